@@ -22,8 +22,8 @@ pub enum Removal {
 }
 
 /// Applies the next change to these nodes. [`Error::Policy`] means that they must stay; after any
-/// other error, call it again.
-pub async fn step(client: &Client, nodes: &[NodeId]) -> Result<Removal, Error> {
+/// other error, call it again. With `accept_loss`, lost nodes go although packs may need them.
+pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Result<Removal, Error> {
     let status = client.status().await?;
     let is_own = |known: &&NodeStatus| nodes.contains(&known.node.id);
     let own = status.nodes.iter().filter(is_own).filter(|known| known.node.state != NodeState::Retired);
@@ -42,7 +42,7 @@ pub async fn step(client: &Client, nodes: &[NodeId]) -> Result<Removal, Error> {
     let plan = operator.plan(&changes, true, &[]).await?;
     if changes.iter().all(|change| matches!(change, Change::Remove(_))) {
         // This is refused until the shards are rebuilt elsewhere, and is then tried again.
-        operator.apply(plan.epoch, Some(&changes), false, false).await?;
+        operator.apply(plan.epoch, Some(&changes), accept_loss, false).await?;
         return Ok(Removal::Waiting);
     }
     // With fewer stores the packs may need another code.

@@ -39,6 +39,9 @@ pub struct SetupArgs {
     /// Move the shards out of a store and stop using it; repeatable
     #[arg(long, value_name = "PROVIDER/REGION")]
     pub remove: Vec<Region>,
+    /// Remove a store that is gone for good, even if some data cannot be read without it
+    #[arg(long, requires = "remove")]
+    pub accept_loss: bool,
     /// Found a cluster with new keys on the stores of a lost one, and fence that one off
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed

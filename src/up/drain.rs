@@ -7,6 +7,7 @@ use crate::exit::{self, Exit};
 use crate::output::text::count;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
+use farshore_core::topology::Region;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,22 +18,31 @@ const STUCK_POLLS: u32 = 30;
 const UNREADABLE_POLLS: u32 = 5;
 
 /// Returns once no store is leaving. A removal that the cluster refuses is reported and dropped. If it
-/// `is_awaited`, that is an error, and so is a removal that needs unreadable packs.
+/// `is_awaited`, that is an error, and so is a removal that needs unreadable packs. `given_up` are the labels
+/// of the stores that may go with such packs.
 pub async fn remove_leaving(
     dir: &Path,
     state: &mut State,
     client: &Client,
     supervisor: &Supervisor,
     is_awaited: bool,
+    given_up: &[Region],
 ) -> Result<(), Exit> {
     let (mut idle_polls, works) = (0, supervisor::working_stores(supervisor));
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();
         let ids = nodes.iter().map(|node| node.id.as_deref().unwrap_or_default().parse());
-        match removal::step(client, &ids.collect::<Result<Vec<_>, _>>().map_err(Exit::failure)?).await {
+        let ids = ids.collect::<Result<Vec<_>, _>>().map_err(Exit::failure)?;
+        let has_worked = works.get(&store.address()) == Some(&true);
+        // Another absent store may be all that the packs need.
+        let accepts_loss = given_up.contains(&label)
+            && !has_worked
+            && state.staying().all(|member| works.get(&member.store.address()) == Some(&true));
+        if accepts_loss {
+            supervisor.cohort().give_up(&ids);
+        }
+        match removal::step(client, &ids, accepts_loss).await {
             Ok(Removal::Done) => {
-                // The place of a store that did not work may hold anything.
-                let has_worked = works.get(&store.address()) == Some(&true);
                 state.stores.remove(at);
                 save_stores(dir, state)?;
                 for node in &nodes {
@@ -42,6 +52,7 @@ pub async fn remove_leaving(
                 let is_readable =
                     client.status().await.is_ok_and(|status| !status.stale && status.unreadable == 0);
                 let is_reused = state.stores.iter().any(|member| member.store.is_same(&store));
+                // The place of a store that did not work may hold anything.
                 let advice =
                     (has_worked && is_readable && !is_reused).then(|| format!(" You can delete {store}."));
                 println!("Store {label} is removed.{}", advice.unwrap_or_default());
@@ -63,7 +74,10 @@ pub async fn remove_leaving(
                 let idle = client.status().await.ok().filter(|status| status.repair.running == 0);
                 idle_polls = if idle.is_some() { idle_polls + 1 } else { 0 };
                 let unreadable = idle.map_or(0, |status| status.unreadable);
-                if is_awaited && unreadable > 0 && idle_polls >= UNREADABLE_POLLS {
+                if is_awaited
+                    && unreadable > 0
+                    && idle_polls >= if accepts_loss { STUCK_POLLS } else { UNREADABLE_POLLS }
+                {
                     return Err(Exit::code(
                         exit::UNAVAILABLE,
                         describe_unreadable(label.as_str(), unreadable),
@@ -87,7 +101,8 @@ pub async fn remove_leaving(
 fn describe_unreadable(label: &str, packs: u64) -> String {
     format!(
         "store {label} is not removed yet, because {} cannot be read. The removal continues once the missing \
-         stores are back, or the snapshots are repaired (docs/runbooks/damaged-snapshots.md)",
+         stores are back. If this one is gone for good and all others work, add --accept-loss \
+         (docs/runbooks/damaged-snapshots.md)",
         count(packs, "pack")
     )
 }

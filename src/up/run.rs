@@ -204,7 +204,7 @@ async fn start(
         Mode::Prepare { .. } => false,
     };
     if has_work || is_trial {
-        Box::pin(supervise(dir, &state, mode, is_trial, global)).await
+        Box::pin(supervise(dir, &state, args, mode, is_trial, global)).await
     } else {
         Ok(Ended::Stopped)
     }
@@ -214,6 +214,7 @@ async fn start(
 async fn supervise(
     dir: &Path,
     state: &State,
+    args: &SetupArgs,
     mode: Mode,
     is_trial: bool,
     global: &Global,
@@ -249,7 +250,7 @@ async fn supervise(
                 "The cluster in this directory has started, so it is resumed and not recovered.",
             );
         }
-        serve(dir, state.clone(), &client, &supervisor, mode, global).await.map(|()| Ended::Stopped)
+        serve(dir, state.clone(), &client, &supervisor, args, mode, global).await.map(|()| Ended::Stopped)
     };
     let ended = tokio::select! {
         biased;
@@ -396,6 +397,7 @@ async fn serve(
     mut state: State,
     client: &Client,
     supervisor: &Supervisor,
+    args: &SetupArgs,
     mode: Mode,
     global: &Global,
 ) -> Result<(), Exit> {
@@ -413,7 +415,8 @@ async fn serve(
         }
         Mode::OnDemand | Mode::Setup => {}
     }
-    drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup).await?;
+    let given_up = if args.accept_loss { &args.remove[..] } else { &[] };
+    drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup, given_up).await?;
     if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
 }
 

@@ -168,3 +168,17 @@ fn one_store_of_three_gets_old_data_only_by_force() {
     failed(home.run(&["backup", "--force", "source"]), 14, "");
     home.ok(&restore);
 }
+
+#[test]
+fn a_dead_store_with_the_only_copy_is_given_up_on_request() {
+    let home = with_disks_swapped();
+    let replace = ["setup", "--remove", "a/x", "c/x=./c", "--accept-loss"];
+    failed(home.run(&replace[..4]), 13, "add --accept-loss");
+    failed(home.run(&["backup", "source"]), 14, "");
+    home.ok(&["restore", "latest", "--target", "back"]);
+    assert!(home.ok(&replace).contains("a/x is removed.\n"));
+    home.ok(&["repair", "snapshots", "--forget"]);
+    home.ok(&["prune", "--erase"]);
+    home.ok(&["maintain"]);
+    assert!(home.ok(&["status"]).starts_with("Your data survives the loss of any one store"));
+}

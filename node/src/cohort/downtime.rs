@@ -54,6 +54,12 @@ impl Cohort {
         }
     }
 
+    /// Ends the grace period of nodes that have not worked since the start, so that they become lost.
+    pub fn give_up(&self, nodes: &[NodeId]) {
+        let Some(leader) = self.leader().map(|leader| leader.node) else { return };
+        nodes.iter().for_each(|node| leader.health.use_grace(*node, leader.health.whole_grace(*node)));
+    }
+
     /// Whether a client has an open session, which holds back garbage collection.
     pub fn has_sessions(&self) -> bool {
         self.leader().is_some_and(|leader| leader.node.view().is_ok_and(|view| view.counts().sessions > 0))

@@ -232,7 +232,7 @@ impl Home {
         let ids = Vec::from_iter(nodes_of(store).map(|node| self.cluster.borrow().machines[node].id));
         self.command(async |agent| {
             loop {
-                match removal::step(agent.client(), &ids).await {
+                match removal::step(agent.client(), &ids, false).await {
                     Ok(Removal::Done) => return,
                     Err(Error::Policy(why)) => panic!("the store stays: {why}"),
                     _ => sleep(Duration::from_secs(1)).await,
