@@ -108,10 +108,19 @@ pub fn move_away(dir: &Path, name: &str) -> Result<Option<PathBuf>, Exit> {
     Ok(Some(to))
 }
 
+/// Holds the process id of the parent, which may end before its child can ask for that id.
+pub(crate) const PARENT_VARIABLE: &str = "_FARSHORE_PARENT";
+
 /// Makes this process exit when the one that started it does.
 pub fn end_with_parent() -> Result<(), Exit> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
-        .map_err(|e| Exit::failure(format!("cannot set the parent-death signal: {e}")))
+        .map_err(|e| Exit::failure(format!("cannot set the parent-death signal: {e}")))?;
+    match std::env::var(PARENT_VARIABLE) {
+        Ok(id) if id.parse() != Ok(std::os::unix::process::parent_id()) => {
+            Err(Exit::failure("the parent process has ended"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn read_initial_voters(path: &Path) -> Result<Vec<Seed>, Exit> {

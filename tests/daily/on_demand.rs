@@ -79,3 +79,14 @@ fn an_unplugged_store_is_named_by_its_address_and_is_not_created_again() {
     fs::rename(home.path("unplugged"), home.path("c")).unwrap();
     wait_for("the store is back", || home.json(&["status"])["stores"][2]["state"] == "ok");
 }
+
+#[test]
+fn a_node_whose_parent_has_ended_does_not_start() {
+    let home = Home::empty();
+    let args = ["node", "run", "--with-parent", "--config", "node.toml"];
+    failed(
+        home.command().env("_FARSHORE_PARENT", "0").args(args).output().unwrap(),
+        1,
+        "parent process has ended",
+    );
+}
