@@ -109,7 +109,9 @@ pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result
     match ended {
         Ended::Stopped => Ok(dir),
         Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
-            "{why}. Start the current directory if you still have it, or continue from the stores with: \
+            "{why}. Start the current directory if you still have it. If another machine runs the cluster now, \
+             `farshore invite` there lets this one use it. Otherwise continue from the stores, which locks any \
+             other machine out, with: \
              farshore {} --dir {} --recover",
             if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
             shell_quoted(&dir)
