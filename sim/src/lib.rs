@@ -5,15 +5,15 @@
 //! Each module uses only those listed below it. The `farshore-sim` binary (`src/bin`) also replaces
 //! the process's clock and randomness, which a library must not do.
 
-#[cfg(test)]
+pub mod fleet;
+
+pub mod scenario;
+
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests take some of the steps"))]
 mod story;
 
 #[doc(hidden)]
 pub mod site;
-
-pub mod fleet;
-
-pub mod scenario;
 
 pub mod mutants;
 

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use farshore_client::api::*;
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
-use farshore_client::{Client, Error, Result, restore};
+use farshore_client::{Client, Error, Repository, Result, restore};
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
     ChunkRecord, PackCommit, RepoChange, RepoRecord, RepoSettings, SnapshotRecord,
@@ -22,30 +22,46 @@ use farshore_node::catalogue::CatalogueError;
 use farshore_node::offline::{self, NodeDir, Offline};
 use std::sync::Arc;
 
-/// Finds these snapshots of one repository. With `compare`, it also restores and compares them.
+/// Finds these snapshots of one repository. If it `compares`, it also restores and compares them.
 pub(crate) async fn read(
     host: Host,
     stores: Vec<DiskImage>,
     promises: Vec<Arc<Promise>>,
-    compare: bool,
+    compares: bool,
 ) -> anyhow::Result<()> {
     let Some(first) = promises.first() else { return Ok(()) };
+    let repository = open(host, stores, first.repository).await?;
+    for promise in &promises {
+        if compares {
+            compare(&repository, promise).await?;
+        } else {
+            repository.resolve(promise.id.as_bytes(), &Filter::default()).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn open(
+    host: Host,
+    stores: Vec<DiskImage>,
+    repository: usize,
+) -> anyhow::Result<Repository> {
     let node =
         |disk: DiskImage| NodeDir { store: "store".into(), disk: Arc::new(disk), prefix: String::new() };
     let offline = offline::open(stores.into_iter().map(node).collect()).await?;
     let shards = offline.shards.clone();
     let client = Client::from_parts(host, Arc::new(Exported(offline)), shards);
-    let repository = client.open_repository(&repository_name(first.repository), PASSPHRASE).await?;
-    for promise in &promises {
-        let (snapshot, _) = repository.resolve(promise.id.as_bytes(), &Filter::default()).await?;
-        if compare {
-            let (target, options) = (SimTarget::with(Tree::new()), restore::Options::default());
-            let restored = repository.restore(&snapshot, &options, &target, &Silent).await;
-            restored.with_context(|| format!("snapshot {} does not restore", promise.id))?;
-            let differences = tree::differences(&promise.tree, &target.tree());
-            ensure!(differences.is_empty(), "snapshot {} differs: {}", promise.id, differences[0]);
-        }
-    }
+    Ok(client.open_repository(&repository_name(repository), PASSPHRASE).await?)
+}
+
+/// Restores a snapshot, and compares it with the files of its time.
+pub(crate) async fn compare(repository: &Repository, promise: &Promise) -> anyhow::Result<()> {
+    let (snapshot, _) = repository.resolve(promise.id.as_bytes(), &Filter::default()).await?;
+    let (target, options) = (SimTarget::with(Tree::new()), restore::Options::default());
+    let restored = repository.restore(&snapshot, &options, &target, &Silent).await;
+    restored.with_context(|| format!("snapshot {} does not restore", promise.id))?;
+    let differences = tree::differences(&promise.tree, &target.tree());
+    ensure!(differences.is_empty(), "snapshot {} differs: {}", promise.id, differences[0]);
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use farshore_client::Result;
 use farshore_client::api::*;
 use farshore_core::catalogue::command::PackCommitted;
+use farshore_core::catalogue::operation::Revision;
 use farshore_core::catalogue::{PackCommit, RepoChange, RepoRecord, RepoSettings, SnapshotRecord};
 use farshore_core::host::task;
 use farshore_core::id::{ChunkId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
@@ -423,6 +424,21 @@ impl CatalogueApi for Recorder {
         let result = self.api.list_packs(repo, from).await;
         pending.end(Answer::of(&result, |page| Answer::Packs(page.clone())));
         result
+    }
+
+    /// Not recorded: only the stories revise snapshots, and their histories are not checked.
+    async fn commit_revision(
+        &self,
+        session: SessionId,
+        snapshot: SnapshotRecord,
+        replaces: Option<SnapshotId>,
+        revision: Revision,
+    ) -> Result<SnapshotCommitted> {
+        self.api.commit_revision(session, snapshot, replaces, revision).await
+    }
+
+    async fn dates(&self, repo: RepoId) -> Result<Dates> {
+        self.api.dates(repo).await
     }
 
     async fn check_removal(

@@ -38,7 +38,7 @@ pub enum Profile {
     DiskFull,
     /// Shard volumes that are temporarily detached.
     Shelf,
-    /// A scripted test of retention over several weeks.
+    /// Weeks of absent stores on one machine. Each 16th seed tests retention on several machines.
     Weeks,
 }
 

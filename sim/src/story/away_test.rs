@@ -72,7 +72,7 @@ async fn counts(home: &Home) -> (usize, usize) {
 #[tokio::test(start_paused = true)]
 async fn retention_keeps_the_last_snapshot_that_the_absent_store_has() {
     let (home, old, _) = with_disk_in_drawer().await;
-    home.command(async |agent| agent.repository(0).set_retention(Some("last=1".into())).await.unwrap()).await;
+    home.retain("last=1").await;
     let last = home.nights(10).await;
     // Retention does not count the newest snapshot yet, because its date follows a jump of the clock.
     assert_eq!(counts(&home).await.0, 3);
@@ -140,7 +140,8 @@ async fn a_full_store_frees_its_space_before_it_catches_up() {
 /// The stored bytes of all large shards, over `len`.
 async fn overhead(home: &Home, len: usize) -> f64 {
     let mut stored = 0;
-    for node in 0..3 * NODES_PER_STORE {
+    let nodes = home.cluster.borrow().machines.len();
+    for node in 0..nodes {
         stored += home.data_shards(node).await.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
     }
     (stored as f64 / len as f64 * 10.0).floor() / 10.0
@@ -202,29 +203,36 @@ async fn an_expected_absence_starts_no_rebuild() {
     }
 }
 
-/// Backs up new data each night, with a third disk that is plugged in on Sundays.
-async fn weeks_with_a_sunday_disk(weeks: usize) {
-    let home = Home { away: Some(Duration::from_secs(14 * 86_400)), ..Home::with_directories(3).await };
-    home.command(async |agent| agent.repository(0).set_retention(Some("last=3".into())).await.unwrap()).await;
-    for night in 0..=7 * weeks {
-        home.write(&format!("file {}", night % 10), 20_000);
-        if night % 7 != 0 {
-            home.unplug(2);
-        }
-        let saved = home.nights(1).await;
-        home.plug_in(2);
-        home.restore_from(&[night % 2, 2], &saved).await.unwrap_or_else(|why| panic!("night {night}: {why}"));
+#[tokio::test(start_paused = true)]
+async fn swapped_disks_each_keep_a_chunk_until_they_meet() {
+    let (home, _, on_first) = with_disk_in_drawer().await;
+    home.plug_only(&[1]);
+    let on_second = home.back_up().await;
+    home.restore(&on_second).await;
+    home.plug_only(&[0]);
+    home.restore(&on_first).await;
+
+    home.plug_only(&[0, 1]);
+    home.status().await;
+    assert_eq!(overhead(&home, 2 * 600_000).await, 2.0);
+    for store in 0..2 {
+        home.restore_from(&[store], &on_second).await.unwrap();
     }
-    assert_eq!(home.status().await.under_target, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_week_with_a_sunday_disk() {
-    weeks_with_a_sunday_disk(1).await;
-}
+async fn a_full_disk_that_has_a_backup_is_swept_without_the_other() {
+    let (home, ..) = with_disk_in_drawer().await;
+    home.plug_only(&[1]);
+    home.write("large", 600_000);
+    let unwanted = home.back_up().await;
+    let had = home.data_shards(2).await.len();
+    home.forget(&unwanted).await;
+    let ids = [unwanted.snapshot.id.parse().unwrap()];
+    home.command(async |agent| agent.repository(0).purge(&ids, true).await.unwrap()).await;
+    assert_eq!(home.data_shards(2).await.len(), had);
 
-#[tokio::test(start_paused = true)]
-#[ignore = "takes minutes"]
-async fn a_year_with_a_sunday_disk() {
-    weeks_with_a_sunday_disk(52).await;
+    nodes_of(1).for_each(|node| home.cluster.borrow_mut().machines[node].config.capacity = 1_200_000);
+    home.status().await;
+    assert!(home.data_shards(2).await.len() < had);
 }

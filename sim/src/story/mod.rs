@@ -2,14 +2,23 @@
 //! nodes, and returns once they have done their maintenance and stopped. Nodes that keep running on
 //! machines of their own are a [`Site`](crate::site::Site). The stories of both are in the `*_test` files.
 
-mod away_test;
+pub(crate) mod absences;
 mod bucket;
 mod line;
-mod outages_test;
 mod process;
+
+#[cfg(test)]
+mod away_test;
+#[cfg(test)]
+mod outages_test;
+#[cfg(test)]
 mod repair_test;
+#[cfg(test)]
 mod short_runs_test;
+#[cfg(test)]
 mod sweep_test;
+#[cfg(test)]
+mod years_test;
 
 use crate::agent::{Agent, PASSPHRASE, Promise};
 use crate::clock::now_secs;
@@ -23,7 +32,7 @@ use crate::world::World;
 use bucket::SimBucket;
 use farshore_client::api::ClusterStatus;
 use farshore_client::removal::{self, Removal};
-use farshore_client::{Error, KdfParams};
+use farshore_client::{Error, KdfParams, Repository};
 use farshore_core::host::Disk;
 use farshore_core::policy::widest_default;
 use farshore_node::cohort::default_settings;
@@ -69,15 +78,15 @@ struct Saved {
 
 impl Home {
     async fn with_directories(stores: usize) -> Self {
-        Home::set_up(stores, None).await
+        Home::set_up(World::new(1, None), stores, None).await
     }
 
     async fn with_buckets(stores: usize, line: &Arc<Line>) -> Self {
-        Home::set_up(stores, Some(line.clone())).await
+        Home::set_up(World::new(1, None), stores, Some(line.clone())).await
     }
 
-    async fn set_up(stores: usize, line: Option<Arc<Line>>) -> Self {
-        let (world, mut rng) = (World::new(1, None), Rng::new(1, 1));
+    async fn set_up(world: World, stores: usize, line: Option<Arc<Line>>) -> Self {
+        let mut rng = Rng::new(world.seed(), 1);
         let (timing, options) = parse_timing(&default_settings(line.is_some()).to_string()).unwrap();
         let files = tree::grow(&mut rng, 0, now_secs(&world));
         let layout = Layout { regions: vec![NODES_PER_STORE; stores], providers: (0..STORES_MAX).collect() };
@@ -164,6 +173,37 @@ impl Home {
         Saved { snapshot: snapshot.into(), degraded_packs }
     }
 
+    /// Like [`Home::back_up`], if the snapshot may need an absent store. Also returns the error that says so.
+    async fn save(&self) -> (Saved, Option<String>) {
+        let tree = self.files.borrow().clone();
+        self.command(async |agent| {
+            let before = agent.begin_list(0).await.unwrap();
+            match agent.begin_back_up(&tree).ended().await {
+                Ok((snapshot, degraded_packs)) => (Saved { snapshot: snapshot.into(), degraded_packs }, None),
+                Err(why) => {
+                    let why = format!("{why:?}");
+                    let id = agent
+                        .begin_list(0)
+                        .await
+                        .unwrap()
+                        .into_iter()
+                        .find(|id| !before.contains(id))
+                        .expect(&why);
+                    (
+                        Saved { snapshot: Promise { repository: 0, id, tree }.into(), degraded_packs: 1 },
+                        Some(why),
+                    )
+                }
+            }
+        })
+        .await
+    }
+
+    async fn retain(&self, policy: &str) {
+        self.command(async |agent| agent.repository(0).set_retention(Some(policy.into())).await.unwrap())
+            .await;
+    }
+
     /// Restores a snapshot, and compares it with the files of its time.
     async fn restore(&self, saved: &Saved) {
         self.command(async |agent| agent.verify(&saved.snapshot).await.unwrap()).await;
@@ -171,12 +211,16 @@ impl Home {
 
     /// Like [`Home::restore`], from these stores and without the cluster.
     async fn restore_from(&self, stores: &[usize], saved: &Saved) -> anyhow::Result<()> {
+        stores_alone::compare(&self.open_stores(stores).await?, &saved.snapshot).await
+    }
+
+    async fn open_stores(&self, stores: &[usize]) -> anyhow::Result<Repository> {
         let mut images = Vec::new();
         for node in stores.iter().flat_map(|store| nodes_of(*store)) {
             images.push(self.shards(node).await);
         }
         let host = self.cluster.borrow_mut().client_host().3;
-        stores_alone::read(host, images, vec![saved.snapshot.clone()], true).await
+        stores_alone::open(host, images, 0).await
     }
 
     async fn forget(&self, saved: &Saved) {
@@ -219,6 +263,14 @@ impl Home {
         });
     }
 
+    /// Plugs in these stores, and unplugs the others.
+    fn plug_only(&self, present: &[usize]) {
+        let stores = self.cluster.borrow().machines.len() / NODES_PER_STORE;
+        (0..stores).for_each(
+            |store| if present.contains(&store) { self.plug_in(store) } else { self.unplug(store) },
+        );
+    }
+
     /// Adds a store for the next start, and returns its number.
     fn add_store(&self) -> usize {
         let mut cluster = self.cluster.borrow_mut();
@@ -259,6 +311,9 @@ impl Home {
     }
 
     async fn shards(&self, node: usize) -> DiskImage {
+        if self.line.is_none() {
+            return self.cluster.borrow().machines[node].disk.image(is_shard);
+        }
         let (disk, mut image) = (self.disk(node), DiskImage::default());
         for dir in disk.list("shards").await.unwrap().iter().filter_map(|name| name.strip_suffix('/')) {
             let names = disk.list(&format!("shards/{dir}")).await.unwrap().into_iter();

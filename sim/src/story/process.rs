@@ -123,7 +123,7 @@ impl Launcher for SimNode {
     }
 
     fn report_failure(&self, _: u32, why: &str) {
-        println!("{} has failed: {why}", self.config.name);
+        eprintln!("{} has failed: {why}", self.config.name);
     }
 }
 
