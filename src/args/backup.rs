@@ -33,7 +33,7 @@ pub struct BackupArgs {
     /// Kind of backup; a snapshot of any kind can be restored on its own
     #[arg(long, value_enum, default_value_t = BackupKind::Incremental)]
     pub kind: BackupKind,
-    /// Read every file again (same as --kind full)
+    /// Like --kind full, and upload again what only absent stores have
     #[arg(short, long)]
     pub force: bool,
     /// Use this snapshot as the parent instead of the newest one in the group

@@ -20,6 +20,9 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// How long a command waits for a store before it says so.
+const SILENT_WAIT: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// What a command reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Need {
@@ -110,13 +113,25 @@ fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTr
     Ok(by_node)
 }
 
+/// A mount may hang, or its disk may only be slow to start.
+async fn warn_of_wait(store: &Store, global: &Global) -> std::convert::Infallible {
+    tokio::time::sleep(SILENT_WAIT).await;
+    terminal::warn(global, &format!("waiting for {store}; if it hangs, run this command without it"));
+    std::future::pending().await
+}
+
 /// The nodes of the stores that can be read, with their read prices. The others get a warning, since
 /// the rest may suffice.
 async fn reachable_nodes(stores: &[Store], global: &Global) -> Result<Vec<(NodeDir, u64)>, Exit> {
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
     let surveys = stores.iter().map(async |store| {
         let disk = store.open().await?;
-        Ok::<_, Exit>((offline::survey(&*disk).await.map_err(|why| unreadable(store, &why))?, disk))
+        let survey = tokio::select! {
+            biased;
+            survey = offline::survey(&*disk) => survey,
+            never = warn_of_wait(store, global) => match never {},
+        };
+        Ok::<_, Exit>((survey.map_err(|why| unreadable(store, &why))?, disk))
     });
     for (store, found) in stores.iter().zip(join_all(surveys).await) {
         let Ok((survey, disk)) = found.map_err(|exit| failures.push(exit.message)) else { continue };
