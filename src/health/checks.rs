@@ -122,7 +122,8 @@ fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<F
         "no node is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
     } else {
         "no node is missing: run a new backup, which uploads what the sources still have; farshore \
-         check lists the affected files, and farshore repair snapshots --forget saves the others"
+         check lists the affected files, and farshore repair snapshots --forget saves the others; the \
+         lost packs go with the trash, or at once with farshore prune --erase"
     };
     let text = format!("too few good shards are reachable to read {}", count(status.unreadable, "pack"));
     (status.unreadable > 0).then(|| finding(Code::DataUnreadable, text, next))

@@ -225,13 +225,24 @@ impl StoreStatus<'_> {
                 &format!("cannot extend its locks{}: {lock_problem}", end.unwrap_or_default()),
                 "check that its keys may list versions and set retention",
             ),
-            (Code::NodeFull, "is full", "free space there, or forget old snapshots"),
+            (
+                Code::NodeFull,
+                "is full",
+                &*format!("free space there, or forget old snapshots with --purge; {}", self.replacement()),
+            ),
             (Code::NodeSlow, "is slow", "check its disk and its connection"),
             (Code::NodeFlapping, "keeps failing and returning", "check its disk and its connection"),
         ];
         let found =
             all.into_iter().filter(|(code, ..)| self.has(*code) || *code == Code::NodeFull && self.is_full());
         found.map(|(code, what, next)| self.problem(code, what, next)).collect()
+    }
+
+    fn replacement(&self) -> String {
+        format!(
+            "or replace it{}",
+            self.report.machine().change_command(&format!("--remove {} NEW-STORE", self.info.label))
+        )
     }
 
     fn describe_outage(&self, code: Code) -> Finding {
@@ -244,13 +255,11 @@ impl StoreStatus<'_> {
             }
             _ => String::new(),
         };
-        let command =
-            self.report.machine().change_command(&format!("--remove {} NEW-STORE", self.info.label));
         let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
         self.problem(
             code,
             &format!("{what}: {why}"),
-            &format!("bring it back{deadline}; or replace it{command}"),
+            &format!("bring it back{deadline}; {}", self.replacement()),
         )
     }
 }

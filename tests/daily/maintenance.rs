@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// No shard of an export or a tree is this large.
 const DATA_SHARD_BYTES_MIN: u64 = 100_000;
 
-fn data_shards(path: &Path) -> Vec<PathBuf> {
+pub fn data_shards(path: &Path) -> Vec<PathBuf> {
     match path.read_dir() {
         Ok(entries) => entries.flat_map(|entry| data_shards(&entry.unwrap().path())).collect(),
         Err(_) => {

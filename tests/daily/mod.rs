@@ -2,6 +2,7 @@
 
 mod away;
 mod maintenance;
+mod next_steps;
 mod on_demand;
 mod schedule;
 mod serving;

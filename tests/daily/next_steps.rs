@@ -1,0 +1,74 @@
+//! Each test causes a fault on one machine, runs the commands that the status prints, and ends healthy.
+
+use super::maintenance::data_shards;
+use crate::harness::home::{Home, STORES};
+use crate::harness::up::failed;
+use crate::harness::{noise, wait_for};
+use std::fs;
+
+fn backed_up() -> Home {
+    let home = Home::set_up(&STORES);
+    home.write("source/large", noise("large", 1_000_000));
+    home.back_up();
+    home.wait_until_stopped();
+    home
+}
+
+#[track_caller]
+fn follow(home: &Home, problem: &str, commands: &[&str]) {
+    let status = home.text(&["status"]);
+    assert!(status.contains(problem), "{status}");
+    for command in commands {
+        assert!(status.contains(&format!("farshore {command}")), "{status}");
+        home.ok(&Vec::from_iter(command.replace("NEW-STORE", "d/x=./d").split(' ')));
+    }
+    home.wait_until_stopped();
+    let status = home.text(&["status"]);
+    // One problem remains: the stores of a test share a file system.
+    assert!(
+        status.starts_with("Your data survives the loss of any one store")
+            && status.matches("next:").count() == 1,
+        "{status}"
+    );
+}
+
+#[test]
+fn a_missing_store() {
+    let home = backed_up();
+    fs::remove_dir_all(home.path("c")).unwrap();
+    follow(&home, "is its disk mounted?", &["setup --remove c/x NEW-STORE"]);
+}
+
+#[test]
+fn a_full_store() {
+    let home = backed_up();
+    home.ok(&["setup", "c/x=./c?capacity=1MiB"]);
+    follow(&home, "is full", &["setup --remove c/x NEW-STORE"]);
+}
+
+#[test]
+fn a_loss_beyond_the_policy() {
+    let home = backed_up();
+    ["a", "b"]
+        .iter()
+        .flat_map(|store| data_shards(&home.path(store)))
+        .for_each(|shard| fs::remove_file(shard).unwrap());
+    failed(home.run(&["check"]), 15, "");
+    wait_for("the loss is recorded", || home.text(&["status"]).contains("cannot be read"));
+    fs::remove_file(home.path("source/large")).unwrap();
+    home.back_up();
+    follow(&home, "run a new backup", &["repair snapshots --forget", "prune --erase"]);
+}
+
+#[test]
+fn a_paused_scrub_and_a_failed_job() {
+    let home = backed_up();
+    home.ok(&["cluster", "scrub", "--pause"]);
+    home.ok(&["schedule", "source", "--before=cat ~/ready", "--no-timer"]);
+    failed(home.run(&["schedule", "run", "source"]), 1, "");
+    assert!(home.text(&["status"]).contains("farshore schedule log source 1"));
+    assert!(home.ok(&["schedule", "log", "source", "1"]).contains("No such file"));
+    home.write("ready", "");
+    home.ok(&["schedule", "run", "source"]);
+    follow(&home, "scrub is paused", &["cluster scrub --resume"]);
+}
