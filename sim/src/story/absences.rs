@@ -10,7 +10,7 @@ use crate::world::World;
 use crate::{event, stores_alone, tree};
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
-use farshore_client::rewrite;
+use farshore_client::{Repository, rewrite};
 use farshore_core::host::task::set_strict;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +37,23 @@ struct Kept {
     snapshot: Arc<Promise>,
     /// The stores whose loss it must survive.
     survives: BTreeSet<usize>,
+    /// What it was before each rewrite.
+    originals: Vec<Arc<Promise>>,
+}
+
+impl Kept {
+    fn versions(&self) -> impl DoubleEndedIterator<Item = &Arc<Promise>> {
+        self.originals.iter().chain([&self.snapshot])
+    }
+
+    /// Stores that were all away during a rewrite cannot know the new id. They must have an original.
+    async fn restore(&self, from: &Repository) -> anyhow::Result<Arc<Promise>> {
+        let listed = from.snapshots(&Filter::default()).await?;
+        let is_listed =
+            |version: &&Arc<Promise>| listed.iter().any(|known| known.id.to_string() == version.id);
+        let newest = self.versions().rfind(is_listed).unwrap_or(&self.snapshot);
+        stores_alone::compare(from, newest).await.map(|()| newest.clone())
+    }
 }
 
 /// Runs the scenario from `setup` to the last check.
@@ -86,11 +103,11 @@ impl Weeks {
             return self.back_up().await;
         }
         let at = self.rng.below(self.kept.len() as u64) as usize;
-        let original = &mut self.kept[at].snapshot;
+        let Kept { snapshot: original, originals, .. } = &mut self.kept[at];
         if let Some(snapshot) =
             self.home.command(async |agent| rewrite_and_erase(&self.world, agent, original).await).await
         {
-            *original = snapshot.into();
+            originals.push(std::mem::replace(original, snapshot.into()));
         }
         Ok(())
     }
@@ -116,7 +133,7 @@ impl Weeks {
                 .map_or(Ok(()), |why| Err(format!("restorable: the present stores lack a backup: {why}")))?;
         }
         let survives = (0..self.stores).filter(|store| is_all_new && self.present != [*store]).collect();
-        self.kept.push(Kept { snapshot: saved.snapshot, survives });
+        self.kept.push(Kept { snapshot: saved.snapshot, survives, originals: Vec::new() });
         Ok(())
     }
 
@@ -139,19 +156,23 @@ impl Weeks {
     async fn check_without(&mut self, lost: usize) -> anyhow::Result<()> {
         let others =
             self.home.open_stores(&Vec::from_iter((0..self.stores).filter(|store| *store != lost))).await?;
-        for Kept { snapshot, survives } in &mut self.kept {
-            match stores_alone::compare(&others, snapshot).await {
-                Ok(()) => _ = survives.insert(lost),
-                Err(why) if survives.contains(&lost) => return Err(why),
+        let mut newest = None;
+        for kept in &mut self.kept {
+            match kept.restore(&others).await {
+                Ok(restored) => (newest, _) = (Some(restored), kept.survives.insert(lost)),
+                Err(why) if kept.survives.contains(&lost) => return Err(why),
                 Err(_) => {}
             }
         }
-        if let Some(kept) = self.kept.iter().rfind(|kept| kept.survives.contains(&lost)) {
-            self.survived.insert(lost, kept.snapshot.clone());
+        if let Some(newest) = newest {
+            self.survived.insert(lost, newest);
         } else if let Some(last) = self.survived.get(&lost) {
             // An unchanged backup may replace it. The export in an absent store has it under the old id.
-            let is_same = |kept: &Kept| tree::differences(&last.tree, &kept.snapshot.tree).is_empty();
-            anyhow::ensure!(self.kept.iter().any(is_same), "no kept snapshot restores any more");
+            let is_same = |version: &Arc<Promise>| tree::differences(&last.tree, &version.tree).is_empty();
+            anyhow::ensure!(
+                self.kept.iter().flat_map(Kept::versions).any(is_same),
+                "no kept snapshot restores any more"
+            );
             stores_alone::compare(&others, last).await?;
         }
         Ok(())
@@ -163,6 +184,7 @@ impl Weeks {
         self.present = (0..self.stores).collect();
         self.home.plug_only(&self.present);
         self.home.keep_running(async {}).await?;
+        self.kept.iter_mut().for_each(|kept| kept.originals.clear());
         self.check().await?;
         let weak = self.kept.iter().find(|kept| kept.survives.len() < self.stores);
         weak.map_or(Ok(()), |kept| {
