@@ -5,6 +5,8 @@ use crate::harness::home::{Home, STORES};
 use crate::harness::up::failed;
 use crate::harness::{noise, wait_for};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
 
 fn backed_up() -> Home {
     let home = Home::set_up(&STORES);
@@ -71,4 +73,26 @@ fn a_paused_scrub_and_a_failed_job() {
     home.write("ready", "");
     home.ok(&["schedule", "run", "source"]);
     follow(&home, "scrub is paused", &["cluster scrub --resume"]);
+}
+
+#[test]
+fn late_maintenance() {
+    let home = backed_up();
+    fs::write(home.cluster().join("maintained"), "1").unwrap();
+    follow(&home, "maintenance has not finished", &["maintain"]);
+}
+
+#[test]
+fn stores_on_one_disk() {
+    let home = Home::set_up(&STORES[..2]);
+    home.back_up();
+    assert!(home.text(&["status"]).contains("farshore setup LABEL=NEW-PLACE"));
+    home.wait_until_stopped();
+    let device = home.path("a").metadata().unwrap().dev();
+    let other = ["/tmp", "/dev/shm"].into_iter().find(|dir| fs::metadata(dir).unwrap().dev() != device);
+    let other = tempfile::tempdir_in(other.unwrap()).unwrap();
+    assert!(Command::new("mv").arg(home.path("b")).arg(other.path()).status().unwrap().success());
+    home.run_setup(&[&format!("b/x={}/b", other.path().display())]);
+    let status = home.text(&["status"]);
+    assert!(status.starts_with("Your data is safe") && !status.contains("next:"), "{status}");
 }
