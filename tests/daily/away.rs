@@ -1,6 +1,7 @@
 //! What the commands say and refuse while a disk is unplugged. Stories of days are in `sim/src/story/`.
 
 use crate::harness::home::{Home, STORES};
+use crate::harness::noise;
 use crate::harness::up::{failed, passed};
 use rustix::process::Signal;
 use std::fs;
@@ -160,11 +161,15 @@ fn a_backup_after_a_swap_restores_from_either_disk() {
 #[test]
 fn one_store_of_three_gets_old_data_only_by_force() {
     let home = Home::set_up(&[STORES[0], "b/x=./b?away=30d", "c/x=./c?away=30d"]);
+    // Each spans all data shards of the pack.
+    ["source/file", "source/other"].iter().for_each(|name| home.write(name, noise("large", 200_000)));
     home.back_up();
     ["b", "c"].iter().for_each(|store| unplug(&home, store));
-    failed(home.run(&["backup", "--kind=full", "source"]), 14, "a restore will need b/x or c/x");
+    failed(home.run(&["backup", "--kind=full", "source"]), 14, "a restore will need one or more of b/x, c/x");
     let restore = ["restore", "latest", "--target", "back"];
     failed(home.run(&restore), 1, "unreachable in b/x and c/x");
+    let said = home.text(&restore);
+    assert!(said.matches("unreachable in").count() == 1 && said.contains(": same error"), "{said}");
     failed(home.run(&["backup", "--force", "source"]), 14, "");
     home.ok(&restore);
 }

@@ -38,8 +38,9 @@ pub(super) async fn restorable(run: &Run<'_>, id: SnapshotId, expected_absent: &
     } else {
         let regions = BTreeSet::from_iter(absent.iter().map(|node| node.region.as_str()));
         let text = format!(
-            "a restore will need {} for older data; `backup --force` uploads that again",
-            Vec::from_iter(regions).join(" or ")
+            "a restore will need {}{} for older data; `backup --force` uploads that again",
+            if regions.len() > 1 { "one or more of " } else { "" },
+            Vec::from_iter(regions).join(", ")
         );
         if absent.iter().all(|node| expected_absent.iter().any(|name| name == node.name.as_str())) {
             report.event(Event::Notice { text: &text });

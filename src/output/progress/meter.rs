@@ -71,6 +71,8 @@ struct Counts {
     errors: u64,
     /// The first failed paths, each with its error.
     failed_paths: Vec<(String, String)>,
+    /// The message of the last error.
+    last_error: String,
     /// The files being read, and when each was started.
     reading: BTreeMap<Vec<u8>, Instant>,
 }
@@ -257,8 +259,13 @@ impl Meter {
         if counts.failed_paths.len() < FAILED_PATHS_MAX {
             counts.failed_paths.push((item.clone(), message.into()));
         }
+        // One unreadable pack fails all of its files in a row.
+        let is_repeated = std::mem::replace(&mut counts.last_error, message.into()) == message;
         drop(counts);
         match (self.json, self.work) {
+            (false, Work::Restore) if is_repeated => {
+                self.bar.suspend(|| eprintln!("farshore: {item}: same error"))
+            }
             (false, _) => self.bar.suspend(|| eprintln!("farshore: {item}: {message}")),
             (true, Work::Check) => StderrLine::CheckError { message, item }.print(),
             (true, work) => {
