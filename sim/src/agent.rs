@@ -14,6 +14,7 @@ use farshore_client::transport::ScrubResult;
 use farshore_client::{Client, Error, Repository, backup, check, restore};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::task::{Scope, splitmix};
+use farshore_core::id::PackNo;
 use farshore_core::policy::Policy;
 use futures_util::future::BoxFuture;
 use std::future::Future;
@@ -351,9 +352,19 @@ impl Agent {
 
     /// Checks every repository, reading all shards and decrypting all chunks.
     pub async fn check(&self) -> Result<(), Violation> {
+        self.check_but(&[]).await
+    }
+
+    /// Like [`Self::check`], but these packs may have shards that no node has had space for.
+    pub(crate) async fn check_but(&self, cramped: &[PackNo]) -> Result<(), Violation> {
         for number in 0..self.repositories.len() {
             let report = join_within("a check", OPERATION_TIMEOUT, self.spawn_check(number)).await?;
-            let report = report.map_err(|e| format!("live: a check does not run: {e}"))?;
+            let mut report = report.map_err(|e| format!("live: a check does not run: {e}"))?;
+            report.damaged.retain(|pack| {
+                !(cramped.contains(&pack.no)
+                    && pack.readable
+                    && pack.shards.iter().all(|shard| shard.node.is_empty()))
+            });
             report.verdict().map_err(|e| format!("heals: {e}: {:?} {:?}", report.broken, report.damaged))?;
         }
         Ok(())

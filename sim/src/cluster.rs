@@ -721,7 +721,9 @@ impl Cluster {
             if !at_target && !self.lacks_room_for(&view, &pack) {
                 return Err(format!("spread: pack {} is not placed as its policy requires", pack.id));
             }
-            for (index, shard) in pack.stripe.shards.iter().enumerate() {
+            for (index, shard) in
+                pack.stripe.shards.iter().enumerate().filter(|(_, shard)| shard.node.is_some())
+            {
                 let label = shard.node.and_then(|id| machines.get(&id)).map_or(0, |m| m.label);
                 recorded.insert((label, shard_file(pack.stripe.id, index)));
             }

@@ -63,7 +63,10 @@ impl Run<'_> {
         self.scrub_until_clean(&inspector).await?;
         self.check_service().await?;
         self.wait_healed(&inspector).await?;
-        inspector.check().await?;
+        let cramped = self.newest.iter().flat_map(|Newest { view, packs }| {
+            packs.iter().filter(|pack| self.cluster.lacks_room_for(view, pack))
+        });
+        inspector.check_but(&Vec::from_iter(cramped.map(|pack| pack.no))).await?;
         for promise in self.promises.clone() {
             inspector.verify(&promise).await?;
             Tallies::add(&mut self.tallies.checks, "durable");
