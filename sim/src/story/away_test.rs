@@ -73,7 +73,10 @@ async fn counts(home: &Home) -> (usize, usize) {
 async fn retention_keeps_the_last_snapshot_that_the_absent_store_has() {
     let (home, old, _) = with_disk_in_drawer().await;
     home.retain("last=1").await;
-    let last = home.nights(10).await;
+    home.nights(9).await;
+    // A jump of the clock is accepted only after one at least as long, and nights differ by milliseconds.
+    home.pass_days(1);
+    let last = home.nights(1).await;
     // Retention does not count the newest snapshot yet, because its date follows a jump of the clock.
     assert_eq!(counts(&home).await.0, 3);
 
