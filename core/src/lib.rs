@@ -39,6 +39,9 @@ pub mod retry;
 
 pub mod host;
 
+#[doc(hidden)]
+pub mod transfer;
+
 pub mod units;
 
 pub mod duration;

@@ -327,9 +327,36 @@ pub const FLAP_WINDOW_MS: u64 = 600_000;
 pub const FLAPS_KEPT: usize = 16;
 /// Longest hold-down of a flapping node.
 pub const FLAP_HOLD_MAX_MS: u64 = 300_000;
-/// Idle timeout of a bucket request. An upload gets extra time for its size.
+/// Concurrent requests to a bucket, unless its `connections` option says otherwise.
+pub const BUCKET_CONNECTIONS: usize = 32;
+/// The same for a remote of rclone. Many SFTP accounts allow ten connections.
+pub const RCLONE_CONNECTIONS: usize = 8;
+/// The highest value of the `connections` option.
+pub const STORE_CONNECTIONS_MAX: usize = 256;
+/// A larger transfer takes a place in the scheduler's window.
+pub const SMALL_TRANSFER_BYTES: u64 = 64 << 10;
+/// The window at first, which fits a stripe.
+pub(crate) const TRANSFER_WINDOW_FIRST: usize = 8;
+/// The smallest window. One transfer fills the line while the other waits for its response.
+pub(crate) const TRANSFER_WINDOW_MIN: usize = 2;
+/// The largest window.
+pub(crate) const TRANSFER_WINDOW_MAX: usize = 64;
+/// A window of large shards is smaller, so that they take about this much memory.
+pub(crate) const TRANSFER_BYTES_MAX: u64 = 256 << 20;
+/// The window shrinks while each transfer gets less than this share of the line (1 Mbit/s).
+pub(crate) const TRANSFER_BYTES_PER_MS_MIN: u64 = 125;
+/// The part of a transfer's duration that is put down to latency.
+pub(crate) const TRANSFER_LATENCY_MS: u64 = 5_000;
+/// How long maintenance lets clients go first. Repair must not starve on a node that is always busy.
+pub(crate) const MAINTENANCE_YIELD_MS: u64 = 600_000;
+/// How long a command waits while none of its machine's remote stores answers.
+pub(crate) const LINE_OUTAGE_MS: u64 = 600_000;
+/// How often a caller asks a node for the progress of a transfer with its remote store.
+pub const TRANSFER_POLL_MS: u64 = 500;
+/// A bucket request fails after this long without progress.
 pub const BUCKET_REQUEST_MS: u64 = 20_000;
-/// The slowest upload to a bucket that its sender waits for, in bytes a millisecond (1 Mbit/s).
+/// The slowest upload to a bucket that its sender waits for if the node reports no progress, as earlier
+/// releases do not. In bytes a millisecond (1 Mbit/s).
 pub const BUCKET_BYTES_PER_MS_MIN: u64 = 125;
 /// Credentials from an AWS profile are read again after this long.
 pub const BUCKET_PROFILE_MS: u64 = 300_000;
@@ -338,8 +365,8 @@ pub const BUCKET_VERSIONS_MAX: usize = 16;
 /// Longest pause between claiming a prefix and checking that no other node has overwritten the
 /// claim.
 pub const BUCKET_CLAIM_MS_MAX: u64 = 5_000;
-/// Deadline to open a connection to a bucket's server.
-pub const BUCKET_CONNECT_MS: u64 = 3_000;
+/// Deadline to open a connection to a bucket's server. On a full line each round trip can take a second.
+pub const BUCKET_CONNECT_MS: u64 = 10_000;
 /// A bucket request is not retried after this long. That outlasts half a minute of throttling, and
 /// ends before a shard's sender gives up.
 pub const BUCKET_RETRY_MS: u64 = 45_000;
@@ -356,10 +383,9 @@ pub const BUCKET_BACKOFF_MS_MAX: u64 = 2_000;
 /// Objects of at least this size are uploaded in parts of this size; an ordinary shard is smaller
 /// and takes one request.
 pub const BUCKET_PART_BYTES: usize = 16 << 20;
-/// Concurrent part uploads per object.
+/// No longer used: an object has one part in flight.
 pub const BUCKET_PARTS_IN_FLIGHT: usize = 2;
-/// Concurrent object uploads. Together with part size and parts in flight, this bounds upload
-/// memory.
+/// No longer used: see [`BUCKET_CONNECTIONS`].
 pub const BUCKET_UPLOADS_MAX: usize = 8;
 /// Read-ahead for a shard in a bucket, because each request costs money and a round trip.
 pub const BUCKET_READ_BYTES: usize = 4 << 20;
@@ -591,8 +617,7 @@ pub const ATTACH_PAUSE_MAX_MS: u64 = 15_000;
 pub const STATUS_CONFIRM_MS: u64 = 2_000;
 /// How long a node that is up may take to look for its shards of one page of a snapshot's packs.
 pub const PROBE_CALL_MS: u64 = 30_000;
-/// Shards of such a page that a node opens. In a bucket it looks for the others only if one of
-/// these is missing.
+/// Shards of such a page that a node opens. In a bucket it opens only the oldest, unless that is missing.
 pub const PROBE_SAMPLE_SHARDS: usize = 32;
 /// Concurrent requests to the store during a probe.
 pub const PROBES_IN_FLIGHT: usize = 32;

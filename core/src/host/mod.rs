@@ -60,6 +60,10 @@ pub trait Disk: Send + Sync {
     /// Overwrites bytes in place and syncs them before it returns; creates the file if needed. For
     /// small fixed slots only: a crash may leave old, new or torn bytes.
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Like [`Disk::write_slot`] at offset 0, if what follows these bytes may go. That saves a bucket a read.
+    async fn replace_slot(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.write_slot(name, 0, bytes).await
+    }
     /// Gives a file another name, replacing what had it. Durable after `sync_dir`.
     async fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file; not an error if there is none. Durable after `sync_dir`.
@@ -104,6 +108,12 @@ pub trait Disk: Send + Sync {
     async fn descriptor(&self, _name: &str) -> io::Result<Option<std::fs::File>> {
         Ok(None)
     }
+    /// The queue of its requests, if it is a remote store that has been opened.
+    #[doc(hidden)]
+    fn queue(&self) -> Option<crate::transfer::Queue> {
+        None
+    }
+
     /// The preferred read size for this file.
     fn stride(&self, _name: &str) -> usize {
         0
