@@ -9,7 +9,7 @@ pub use crate::aliases::health::*;
 use crate::id::NodeId;
 use crate::limits::{
     HEDGE_BYTES_PER_MS, HEDGE_BYTES_PER_MS_FIRST, HEDGE_MS, HEDGE_ROUND_TRIPS, NODE_BACKOFF_DOUBLINGS,
-    NODE_BACKOFF_MS, NODE_SILENT_MS, NODE_SLOW_MS, NODE_SLOW_REPORTED_MS, RETRY_BUDGET_MS,
+    NODE_BACKOFF_MS, NODE_SILENT_MS, NODE_SLOW_MS, NODE_SLOW_REPORTED_MS, RETRY_BUDGET_MS, SHARD_STALL_MS,
     THROUGHPUT_SAMPLE_BYTES_MIN, THROUGHPUT_SAMPLES_KEPT,
 };
 use crate::link::Link;
@@ -50,6 +50,17 @@ struct NodeMarks {
     reported_slow_until: Option<Instant>,
     /// Time of the last reply, or of the first failure after it.
     last_reply: Option<Instant>,
+    /// Its latest read from a remote store, and when that was last seen.
+    read: Option<(Instant, ReadSpeed)>,
+}
+
+/// How a read from a remote store fares.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ReadSpeed {
+    /// The time until its data began to arrive.
+    pub latency: Option<Duration>,
+    /// Bytes a second since then.
+    pub rate: Option<u64>,
 }
 
 impl NodeHealth {
@@ -175,12 +186,29 @@ impl NodeHealth {
         throughputs.push_back(bytes / (time.as_millis() as u64).max(1));
     }
 
+    pub(crate) fn record_speed(&self, node: NodeId, speed: ReadSpeed) {
+        self.nodes().entry(node).or_default().read = Some((Instant::now(), speed));
+    }
+
+    /// The medians of the recent reads from all other nodes. Rates count only `since` a time, because they
+    /// depend on how many reads share the line.
+    pub(crate) fn speed_of_others(&self, node: NodeId, since: Instant) -> ReadSpeed {
+        let mut reads = Vec::from_iter(
+            self.nodes().iter().filter(|(id, _)| **id != node).filter_map(|(_, marks)| marks.read),
+        );
+        reads.retain(|(at, _)| at.elapsed() < Duration::from_millis(SHARD_STALL_MS));
+        ReadSpeed {
+            latency: median(reads.iter().filter_map(|(_, speed)| speed.latency).collect()),
+            rate: median(
+                reads.iter().filter(|(at, _)| *at >= since).filter_map(|(_, speed)| speed.rate).collect(),
+            ),
+        }
+    }
+
     /// How long to wait before hedging a read with `hedge_bytes` of other reads: the time those
     /// would take. On a slow link all reads are slow, and hedging makes them slower.
     pub fn hedge_delay(&self, hedge_bytes: u64) -> Duration {
-        let mut throughputs: Vec<u64> = self.throughputs().iter().copied().collect();
-        throughputs.sort_unstable();
-        let usual = throughputs.get(throughputs.len() / 2).copied().unwrap_or(HEDGE_BYTES_PER_MS_FIRST);
+        let usual = median(self.throughputs().iter().copied().collect()).unwrap_or(HEDGE_BYTES_PER_MS_FIRST);
         Duration::from_millis(HEDGE_MS + hedge_bytes / usual.clamp(1, HEDGE_BYTES_PER_MS))
             + self.link.round_trip() * HEDGE_ROUND_TRIPS
     }
@@ -207,6 +235,11 @@ impl NodeHealth {
     fn throughputs(&self) -> MutexGuard<'_, VecDeque<u64>> {
         self.throughputs.lock().expect("lock poisoned")
     }
+}
+
+fn median<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
+    values.sort_unstable();
+    values.get(values.len() / 2).copied()
 }
 
 fn has_expired(until: Option<Instant>) -> bool {

@@ -7,6 +7,7 @@
 //! Cancel-safe: dropping any of these futures abandons its reads.
 
 mod extents;
+mod hedge;
 mod pool;
 mod sums;
 #[cfg(test)]

@@ -5,21 +5,22 @@
 //! only their bad blocks are erasures.
 
 use super::extents::{Extents, merge, split_at_blocks, subtract};
+use super::hedge::{Lag, Watch};
 use super::{GatherError, Prefer};
 use crate::catalogue::StripeRecord;
 use crate::erasure::Codec;
 use crate::health::{NodeHealth, ReadPenalty};
 use crate::id::{NodeId, RepoId};
 use crate::limits::{
-    HEDGE_MS, HEDGE_PAID_MS, HEDGE_QUEUED_BYTES, PRICE_STEP_MICROS, SALVAGE_READS_IN_FLIGHT,
-    SHARD_BLOCK_BYTES, SHARD_RANGES_MAX,
+    HEDGE_PAID_MS, PRICE_STEP_MICROS, SALVAGE_READS_IN_FLIGHT, SHARD_BLOCK_BYTES, SHARD_RANGES_MAX,
 };
 use crate::peer::{ShardError, ShardIo};
 use crate::shard::{ShardRange, block_span};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,9 +32,6 @@ const RETRIES_MAX: u8 = 1;
 
 /// Pause before each further retry.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// Shortest sleep of the hedge timer, which is the timer resolution.
-const STEP_MIN: Duration = Duration::from_millis(1);
 
 /// The read state of one shard.
 struct Source {
@@ -57,18 +55,8 @@ struct Source {
 }
 
 enum Event {
-    Read {
-        index: u8,
-        read_no: u64,
-        ranges: Vec<ShardRange>,
-        result: Result<Vec<Bytes>, ShardError>,
-    },
-    /// `silent` means that the node has sent nothing at all for a while.
-    Slow {
-        index: u8,
-        read_no: u64,
-        silent: bool,
-    },
+    Read { index: u8, read_no: u64, ranges: Vec<ShardRange>, result: Result<Vec<Bytes>, ShardError> },
+    Slow { index: u8, lag: Lag },
 }
 
 pub struct Pool<'a> {
@@ -79,10 +67,11 @@ pub struct Pool<'a> {
     codec: Codec,
     sources: Vec<Source>,
     bad: Vec<(u8, NodeId, ShardError)>,
-    events: FuturesUnordered<BoxFuture<'a, Event>>,
-    /// The shard index of each read in flight, by read number.
-    reads: BTreeMap<u64, u8>,
+    events: FuturesUnordered<Abortable<BoxFuture<'a, Event>>>,
+    /// The shard index of each read in flight, by read number, with the handles of the read and its watch.
+    reads: BTreeMap<u64, (u8, [AbortHandle; 2])>,
     reads_made: u64,
+    wanted_bytes: u64,
 }
 
 impl<'a> Pool<'a> {
@@ -127,6 +116,7 @@ impl<'a> Pool<'a> {
             events: FuturesUnordered::new(),
             reads: BTreeMap::new(),
             reads_made: 0,
+            wanted_bytes: 0,
         }
     }
 
@@ -180,6 +170,7 @@ impl<'a> Pool<'a> {
     /// recently reachable nodes: during a region outage, a restarting node may be indispensable.
     pub async fn fetch(&mut self, wanted: Wanted, timeout: Duration) -> Result<(), GatherError> {
         let wanted: Wanted = wanted.into_iter().map(|(index, ranges)| (index, merge(ranges))).collect();
+        self.wanted_bytes = wanted.values().flatten().map(|range| range.len).sum();
         let mut stuck = None;
         loop {
             let open = self.open(&wanted);
@@ -201,7 +192,7 @@ impl<'a> Pool<'a> {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
-            if let Some(event) = self.events.next().await {
+            if let Some(Ok(event)) = self.events.next().await {
                 self.handle_event(event);
             }
         }
@@ -290,45 +281,50 @@ impl<'a> Pool<'a> {
         for ranges in lacking.chunks(SHARD_RANGES_MAX).map(<[ShardRange]>::to_vec) {
             let read_no = self.reads_made;
             self.reads_made += 1;
-            self.reads.insert(read_no, index);
-            let bytes: u64 = ranges.iter().map(|range| range.len).sum();
-            let (io, health, began) = (self.io, self.health, Instant::now());
-            // A hedge decodes, so it reads from k shards.
-            let hedge_bytes = bytes * self.codec.k() as u64;
-            self.events.push(Box::pin(async move {
-                let result = io.get(node, shard, &ranges).await;
-                if result.is_ok() {
-                    health.record_read(bytes, began.elapsed());
-                }
+            let (io, bytes) = (self.io, ranges.iter().map(|range| range.len).sum());
+            let watch = Arc::new(Watch::new(self.health, node, bytes, self.codec.k(), self.wanted_bytes));
+            let watched = watch.clone();
+            let read = self.start(Box::pin(async move {
+                let result = watched.run(io.get(node, shard, &ranges)).await;
                 Event::Read { index, read_no, ranges, result }
             }));
-            self.events.push(Box::pin(async move {
-                // The estimates may change while waiting.
-                loop {
-                    let (due, silent) = hedge_time(health, began, hedge_bytes, io.last_heard(node));
-                    let Some(left) = (due + extra_delay).checked_duration_since(Instant::now()) else {
-                        return Event::Slow { index, read_no, silent };
-                    };
-                    tokio::time::sleep(left.clamp(STEP_MIN, Duration::from_millis(HEDGE_MS))).await;
-                }
-            }));
+            let watch = self
+                .start(Box::pin(async move { Event::Slow { index, lag: watch.lag(io, extra_delay).await } }));
+            self.reads.insert(read_no, (index, [read, watch]));
+        }
+    }
+
+    fn start(&mut self, event: BoxFuture<'a, Event>) -> AbortHandle {
+        let (event, handle) = abortable(event);
+        self.events.push(event);
+        handle
+    }
+
+    /// Cancels the reads of a slow shard if k others are sound. It is asked again if one of them fails.
+    fn cancel(&mut self, index: u8) {
+        let is_sound = |source: &&Source| !source.dead && !source.slow && source.cost.0 == ReadPenalty::None;
+        if self.sources.iter().filter(is_sound).count() >= self.codec.k() {
+            let cancelled = self.reads.extract_if(.., |_, (reading, _)| *reading == index);
+            cancelled.flat_map(|(_, (_, handles))| handles).for_each(|handle| handle.abort());
+            self.sources[usize::from(index)].asked.clear();
         }
     }
 
     fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Slow { index, read_no, silent } => {
-                if self.reads.contains_key(&read_no) {
-                    let among = self.sources.len();
-                    let source = &mut self.sources[usize::from(index)];
-                    source.slow = true;
-                    let mark = if silent { NodeHealth::mark_silent } else { NodeHealth::mark_slow };
-                    source.node.into_iter().for_each(|node| mark(self.health, node, among));
+            Event::Slow { index, lag } => {
+                let among = self.sources.len();
+                let source = &mut self.sources[usize::from(index)];
+                let was_slow = std::mem::replace(&mut source.slow, true);
+                let mark = if lag == Lag::Late { NodeHealth::mark_slow } else { NodeHealth::mark_silent };
+                source.node.into_iter().for_each(|node| mark(self.health, node, among));
+                if lag == Lag::SlowStore && !was_slow {
+                    self.cancel(index);
                 }
             }
             Event::Read { index, read_no, ranges, result } => {
-                self.reads.remove(&read_no);
-                let still_reading = self.reads.values().any(|reading| *reading == index);
+                self.reads.remove(&read_no).inspect(|(_, [_, watch])| watch.abort());
+                let still_reading = self.reads.values().any(|(reading, _)| *reading == index);
                 let source = &mut self.sources[usize::from(index)];
                 let Some(node) = source.node else { return };
                 source.asked = subtract(&source.asked, &ranges);
@@ -468,21 +464,4 @@ impl<'a> Pool<'a> {
     fn indexes(&self) -> impl Iterator<Item = u8> + use<> {
         (0..self.sources.len()).map(|index| index as u8)
     }
-}
-
-/// When to hedge a read, and whether the reason is that its node has fallen silent. `heard` is when
-/// the node last sent anything, if that is known.
-fn hedge_time(
-    health: &NodeHealth,
-    began: Instant,
-    hedge_bytes: u64,
-    heard: Option<Instant>,
-) -> (Instant, bool) {
-    let late = began + health.hedge_delay(hedge_bytes);
-    let Some(heard) = heard else { return (late, false) };
-    // While the connection delivers, the read may only be queued behind others.
-    let behind_others = began + health.hedge_delay(hedge_bytes + HEDGE_QUEUED_BYTES);
-    let late = (heard + Duration::from_millis(HEDGE_MS)).min(behind_others).max(late);
-    let silent = heard.max(began) + health.silence_limit();
-    (silent.min(late), silent < late)
 }
