@@ -33,6 +33,8 @@ pub mod listing;
 
 pub mod failure;
 
+mod shared;
+
 mod hex;
 
 /// For `farshore-fuzz`.

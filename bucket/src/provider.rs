@@ -179,13 +179,13 @@ pub(crate) async fn connect_through<C: HttpConnector>(
 }
 
 /// The certificates of `AWS_CA_BUNDLE`, or of its like for another provider.
-async fn extra_roots(provider: Provider, env: &Environment) -> Result<Vec<Certificate>, String> {
+async fn extra_roots(provider: Provider, env: &Environment) -> Result<Vec<u8>, String> {
     let name = format!("{}CA_BUNDLE", provider.variable_prefix());
     let Some(path) = env.get(&name) else { return Ok(Vec::new()) };
     let bytes = tokio::fs::read(path).await.map_err(|why| format!("{name}: cannot read {path}: {why}"))?;
     let pem = farshore_core::text::decode(&bytes).map_err(|why| format!("{name}: {path}: {why}"))?;
     let roots = Certificate::from_pem_bundle(&pem).ok().filter(|roots| !roots.is_empty());
-    roots.ok_or_else(|| format!("{name}: {path} holds no PEM certificate"))
+    roots.map(|_| pem.to_vec()).ok_or_else(|| format!("{name}: {path} holds no PEM certificate"))
 }
 
 /// The region that a well-known endpoint implies.

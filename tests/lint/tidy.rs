@@ -29,7 +29,7 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["bucket/", "node/src/disk/", "sim/src/story/bucket.rs"]),
-    ("reqwest", &["src/notify/", "bucket/src/rclone/", "bucket/src/address.rs"]),
+    ("reqwest", &["src/notify/", "bucket/src/rclone/", "bucket/src/transport/", "bucket/src/address.rs"]),
     ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
@@ -68,7 +68,7 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("tar", &["client/src/dump/as_tar.rs"]),
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/commands/mount/"]),
-    ("hyper", &["proto/src/"]),
+    ("hyper", &["proto/src/", "bucket/src/transport/"]),
     ("maud", &["src/ui/"]),
     ("axum", &["src/http/", "src/ui/", "fuzz/src/cluster/proxy.rs"]),
     ("prost_reflect", &["fuzz/src/cluster/proxy.rs"]),

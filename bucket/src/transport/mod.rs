@@ -14,13 +14,15 @@ mod sigv4;
 
 mod timeouts;
 
+mod connections;
+
 #[cfg(test)]
 mod tests;
 
 use crate::failure::{self, Answer, permanent};
 use crate::listing::Encoding;
 use async_trait::async_trait;
-use farshore_core::limits::{BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS};
+use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS};
 use futures_util::StreamExt;
 use http::header::{ETAG, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -28,17 +30,17 @@ use object_store::aws::AwsCredentialProvider;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use object_store::{Certificate, ClientConfigKey, ClientOptions};
+use object_store::{ClientConfigKey, ClientOptions};
 use percent_encoding::percent_decode_str;
 use sigv4::Slashes;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use timeouts::AdaptiveTimeouts;
 use tokio::time::Instant;
 
 pub(crate) use object_lock::{RetainUntil, add_md5};
 pub(crate) use sigv4::ESCAPED;
+pub(crate) use timeouts::{receive, timed_out};
 
 /// Bytes that are read of an error's body.
 const ERROR_BYTES_MAX: usize = 16 << 10;
@@ -47,8 +49,8 @@ const ERROR_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Server {
     pub bucket: String,
-    /// Trusted in addition to the system's roots.
-    pub roots: Vec<Certificate>,
+    /// PEM certificates that are trusted in addition to the system's roots.
+    pub roots: Vec<u8>,
     /// Whether a server that has answered before is waited for when it becomes unreachable. Nodes
     /// do not wait, because other nodes can take their shards.
     pub is_patient: bool,
@@ -72,11 +74,9 @@ pub(crate) struct Transport(pub Arc<Server>);
 
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let options =
-            self.0.roots.iter().cloned().fold(options.clone(), ClientOptions::with_root_certificate);
         let allows_http =
             options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|on| on != "false");
-        let below = AdaptiveTimeouts.connect(&options)?;
+        let below = timeouts::connect(options, &self.0.roots)?;
         Ok(HttpClient::new(Layer { server: self.0.clone(), below, allows_http, contact: Mutex::default() }))
     }
 }
@@ -211,8 +211,8 @@ impl Layer {
                 sigv4::sign(&mut request, &credential, &region, slashes)?;
             }
         }
-        let is_for_s3 = sigv4::is_signed(&request);
-        let response = self.below.execute(request).await.map_err(|error| self.unreachable(error))?;
+        let (is_for_s3, began) = (sigv4::is_signed(&request), Instant::now());
+        let response = self.below.execute(request).await.map_err(|error| self.unreachable(error, began))?;
         if is_for_s3 {
             self.server.note_date(response.headers());
         }
@@ -226,13 +226,16 @@ impl Layer {
     }
 
     /// Decides whether a transport error is retried. A wrong address or certificate fails soon.
-    fn unreachable(&self, error: HttpError) -> HttpError {
+    fn unreachable(&self, error: HttpError, began: Instant) -> HttpError {
         let mut contact = self.contact.lock().expect("lock poisoned");
         let waits = self.server.is_patient && contact.has_answered;
         match error.kind() {
             _ if !waits && contact.unreachable.outlasts(BUCKET_UNREACHABLE_MS) => permanent(error),
-            // Such as a reset in mid-response.
-            HttpErrorKind::Unknown | HttpErrorKind::Decode => failure::transient(error),
+            HttpErrorKind::Connect
+                if !contact.has_answered && began.elapsed() >= Duration::from_millis(BUCKET_CONNECT_MS) =>
+            {
+                permanent(error)
+            }
             _ => error,
         }
     }
