@@ -2,6 +2,7 @@
 
 use crate::lock_period::LockPeriod;
 use crate::provider::{BucketOptions, Provider};
+use farshore_core::limits::STORE_CONNECTIONS_MAX;
 use std::fmt;
 
 /// Where a node keeps its shards.
@@ -47,4 +48,10 @@ pub fn storage_class(provider: Provider, text: &str) -> Result<String, String> {
             classes.join(", ")
         )
     })
+}
+
+/// Parses the `connections` option. One connection is kept free of shards, so a store needs two.
+pub fn parse_connections(text: &str) -> Result<usize, String> {
+    let count = text.trim().parse().ok().filter(|count| (2..=STORE_CONNECTIONS_MAX).contains(count));
+    count.ok_or_else(|| format!("connections must be a number from 2 to {STORE_CONNECTIONS_MAX}"))
 }

@@ -1,36 +1,42 @@
 //! Calls to rclone's remote control API, with retries. They restart the process if it has ended.
 
+use super::errors::classify;
 use super::process::{Process, STORE};
 use crate::environment::Environment;
 use crate::failure::{describe, permanent, transient};
-use crate::transport::ESCAPED;
+use crate::transport::{ESCAPED, receive, timed_out};
 use bytes::Bytes;
-use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_COMPLETE_MS, BUCKET_RETRY_MS};
-use object_store::client::HttpError;
+use farshore_core::limits::{
+    BUCKET_BACKOFF_MS_MAX, BUCKET_COMPLETE_MS, BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS, FIRST_CONTACT_MS,
+    TRANSFER_POLL_MS,
+};
+use farshore_core::transfer::{Direction, Meter};
+use futures_util::TryStreamExt;
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::{Error, PutPayload, Result};
 use percent_encoding::utf8_percent_encode;
-use reqwest::{Method, RequestBuilder, StatusCode};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// A remote that has never answered is probably mistyped, and is retried only for this long.
-const FIRST_CONTACT: Duration = Duration::from_secs(1);
+/// rclone itself ends a request that is idle for a minute, and tries it twice.
+const IDLE_MAX: Duration = Duration::from_millis(BUCKET_COMPLETE_MS);
 
 /// The API for one remote.
 pub(super) struct Api {
     remote: String,
     env: Environment,
     process: Mutex<Option<Arc<Process>>>,
-    /// The last call got an answer from the remote.
-    is_answering: AtomicBool,
+    /// How long a failure of unknown cause is retried. That is brief once the remote has been given up.
+    patience_ms: AtomicU64,
 }
 
 #[derive(Deserialize)]
@@ -47,19 +53,19 @@ impl Api {
             remote: remote.into(),
             env: env.clone(),
             process: Mutex::default(),
-            is_answering: AtomicBool::default(),
+            patience_ms: FIRST_CONTACT_MS.into(),
         }
     }
 
     /// Calls `operations/NAME`.
     pub async fn call<T: DeserializeOwned>(&self, name: &str, arguments: Value) -> Result<T> {
-        let (_, body) = self.retry(|process| post(process, name, arguments.clone())).await?;
+        let (_, body) = self.retry(|process| timed(post(process, name, arguments.clone()))).await?;
         serde_json::from_slice(&body).map_err(|why| failed(permanent(why)))
     }
 
     /// Like [`Api::call`], without retries.
     pub async fn try_call(&self, name: &str, arguments: Value) -> Result<()> {
-        post(self.process().await?, name, arguments).await.map(drop)
+        timed(post(self.process().await?, name, arguments)).await.map(drop)
     }
 
     /// Reads a file, or a range of it. Also returns the file's size.
@@ -70,7 +76,8 @@ impl Api {
             let with = |request: RequestBuilder, range: &Range<u64>| {
                 request.header("range", format!("bytes={}-{}", range.start, range.end - 1))
             };
-            send(&process, range.iter().fold(process.request(Method::GET, path), with)).await
+            let request = range.iter().fold(process.request(Method::GET, path), with);
+            read(timed(send(&process, request)).await?).await
         };
         let (size, bytes) = self.retry(get).await?;
         Ok((size.unwrap_or(bytes.len() as u64), bytes))
@@ -86,28 +93,46 @@ impl Api {
             tokio::fs::write(file.path(), bytes).await.map_err(spooling)?;
             let (dir, spooled) =
                 (process.dir().to_string_lossy(), file.path().file_name().map(|name| name.to_string_lossy()));
-            let arguments = json!({
-                "srcFs": dir, "srcRemote": spooled, "dstFs": STORE, "dstRemote": name, "_config": {"IgnoreTimes": true}
+            let mut arguments = json!({
+                "srcFs": dir, "srcRemote": spooled, "dstFs": STORE, "dstRemote": name, "_group": spooled,
+                "_config": {"IgnoreTimes": true}
             });
-            // A missing directory or spool file says nothing about the object.
-            post(process.clone(), "copyfile", arguments).await.map_err(|why| failed(transient(why)))
+            let (meter, mut sent) = (Meter::current(), 0);
+            if let Some(rate) = meter.limit(Direction::Up) {
+                arguments["_config"]["BwLimitFile"] = format!("{rate}B").into();
+                meter.advance(Direction::Up, 0).await;
+            }
+            let copied = tokio::select! {
+                biased;
+                copied = post(process.clone(), "copyfile", arguments) => copied,
+                () = stalled(&process, json!({"group": spooled}), &mut sent) => Err(failed(timed_out())),
+            };
+            let reply = copied.map_err(not_absence)?;
+            meter.advance(Direction::Up, (bytes.len() as u64).saturating_sub(sent)).await;
+            Ok(reply)
         };
         self.retry(copy).await.map(drop)
     }
 
-    /// rclone reports every failure of a remote alike, so all are retried.
     async fn retry<F: Future<Output = Result<Reply>>>(
         &self,
         attempt: impl Fn(Arc<Process>) -> F,
     ) -> Result<Reply> {
-        let is_answering = self.is_answering.load(Ordering::Relaxed);
-        let patience = if is_answering { Duration::from_millis(BUCKET_RETRY_MS) } else { FIRST_CONTACT };
-        let (deadline, mut pause) = (Instant::now() + patience, PAUSE_MIN);
+        let (began, mut pause, usual_ms) =
+            (Instant::now(), PAUSE_MIN, self.patience_ms.load(Ordering::Relaxed));
         loop {
-            let result = attempt(self.process().await?).await;
-            let is_answer = matches!(result, Ok(_) | Err(Error::NotFound { .. }));
-            if is_answer || Instant::now() > deadline {
-                self.is_answering.store(is_answer, Ordering::Relaxed);
+            let process = self.process().await?;
+            let result = async { attempt(log_in(process).await?).await }.await;
+            let patience_ms = match result.as_ref().err().and_then(kind_of) {
+                None | Some(HttpErrorKind::Unknown) => {
+                    self.patience_ms.store(BUCKET_RETRY_MS, Ordering::Relaxed);
+                    return result;
+                }
+                Some(HttpErrorKind::Request) => BUCKET_RETRY_MS,
+                Some(_) => usual_ms,
+            };
+            if began.elapsed() > Duration::from_millis(patience_ms) {
+                self.patience_ms.store(BUCKET_UNREACHABLE_MS, Ordering::Relaxed);
                 return result;
             }
             tokio::time::sleep(pause).await;
@@ -128,38 +153,75 @@ impl Api {
     }
 }
 
-async fn post(process: Arc<Process>, name: &str, arguments: Value) -> Result<Reply> {
-    let request = process.request(Method::POST, &format!("operations/{name}"));
-    send(&process, request.header("content-type", "application/json").body(arguments.to_string())).await
+/// Concurrent first calls would each log in, and each spend the same refresh token.
+async fn log_in(process: Arc<Process>) -> Result<Arc<Process>> {
+    let ask = || async { timed(post(process.clone(), "fsinfo", json!({"fs": STORE}))).await.map(drop) };
+    process.logged_in.get_or_try_init(ask).await.map_err(not_absence)?;
+    Ok(process)
 }
 
-async fn send(process: &Process, request: RequestBuilder) -> Result<Reply> {
-    let exchange = async {
-        let response = request.timeout(Duration::from_millis(BUCKET_COMPLETE_MS)).send().await?;
-        let range = response.headers().get("content-range").and_then(|range| range.to_str().ok());
-        let bounds = range.and_then(|range| {
-            let (first, size) = (range.strip_prefix("bytes ")?.split('-').next()?, range.rsplit('/').next()?);
-            Some((first.parse::<u64>().ok()?, size.parse::<u64>().ok()?))
-        });
-        match bounds {
-            // The status and body for a range behind the end differ by remote.
-            Some((first, size)) if first >= size => Ok((StatusCode::OK, Some(size), Bytes::new())),
-            _ => Ok::<_, reqwest::Error>((
-                response.status(),
-                bounds.map(|(_, size)| size),
-                response.bytes().await?,
-            )),
+/// A missing directory or spool file says nothing about the object.
+fn not_absence(error: Error) -> Error {
+    if matches!(error, Error::NotFound { .. }) { failed(transient(error)) } else { error }
+}
+
+/// Meters the upload with this statistics `group`, and resolves once it stands still.
+async fn stalled(process: &Process, group: Value, sent: &mut u64) {
+    let mut changed = Instant::now();
+    while changed.elapsed() < IDLE_MAX {
+        tokio::time::sleep(Duration::from_millis(TRANSFER_POLL_MS)).await;
+        let asked = async {
+            let body = json_request(process, "core/stats", &group)
+                .timeout(IDLE_MAX)
+                .send()
+                .await
+                .ok()?
+                .bytes()
+                .await
+                .ok()?;
+            serde_json::from_slice::<Value>(&body).ok()?["bytes"].as_u64()
+        };
+        if let Some(bytes) = asked.await.filter(|bytes| bytes > sent) {
+            Meter::current().advance(Direction::Up, bytes - std::mem::replace(sent, bytes)).await;
+            changed = Instant::now();
         }
-    };
-    let (status, size, body) = match exchange.await.map_err(|why| describe(&why)) {
-        Ok(answer) => answer,
+    }
+}
+
+async fn timed<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(IDLE_MAX, call).await.map_err(|_| failed(timed_out()))?
+}
+
+fn json_request(process: &Process, path: &str, arguments: &Value) -> RequestBuilder {
+    process.request(Method::POST, path).header("content-type", "application/json").body(arguments.to_string())
+}
+
+async fn post(process: Arc<Process>, name: &str, arguments: Value) -> Result<Reply> {
+    read(send(&process, json_request(&process, &format!("operations/{name}"), &arguments)).await?).await
+}
+
+async fn send(process: &Process, request: RequestBuilder) -> Result<Response> {
+    match request.send().await.map_err(|why| describe(&why)) {
+        Ok(response) => Ok(response),
         Err(why) => {
-            return Err(failed(transient(format!(
-                "rclone does not answer: {why} {}",
-                process.last_words().await
-            ))));
+            Err(failed(transient(format!("rclone does not answer: {why} {}", process.last_words().await))))
         }
-    };
+    }
+}
+
+async fn read(response: Response) -> Result<Reply> {
+    let range = response.headers().get("content-range").and_then(|range| range.to_str().ok());
+    let bounds = range.and_then(|range| {
+        let (first, size) = (range.strip_prefix("bytes ")?.split('-').next()?, range.rsplit('/').next()?);
+        Some((first.parse::<u64>().ok()?, size.parse::<u64>().ok()?))
+    });
+    let (status, size) = (response.status(), bounds.map(|(_, size)| size));
+    // The status and body for a range behind the end differ by remote.
+    if bounds.is_some_and(|(first, size)| first >= size) {
+        return Ok((size, Bytes::new()));
+    }
+    let pieces: Vec<Bytes> = receive(response.into(), IDLE_MAX).try_collect().await.map_err(failed)?;
+    let body = Bytes::from(pieces.concat());
     if status.is_success() {
         return Ok((size, body));
     }
@@ -167,10 +229,15 @@ async fn send(process: &Process, request: RequestBuilder) -> Result<Reply> {
         (StatusCode::NOT_FOUND, Ok(refusal)) => {
             Err(Error::NotFound { path: String::new(), source: refusal.error.into() })
         }
-        (_, Ok(refusal)) => Err(failed(transient(refusal.error.lines().next().unwrap_or_default()))),
+        (_, Ok(refusal)) => Err(failed(classify(&refusal.error))),
         // A file that exists but cannot be opened gets a 404 without JSON.
         (_, Err(_)) => Err(failed(transient(format!("rclone cannot read a file ({status})")))),
     }
+}
+
+fn kind_of(error: &Error) -> Option<HttpErrorKind> {
+    let Error::Generic { source, .. } = error else { return None };
+    source.downcast_ref().map(HttpError::kind)
 }
 
 fn failed(why: HttpError) -> Error {

@@ -4,10 +4,12 @@
 //! fails to overwrite, and the other servers cache listings, which would hide another owner.
 
 mod api;
+mod errors;
 
 mod process;
 
 use crate::environment::Environment;
+use crate::shared::Shared;
 use api::Api;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -22,6 +24,7 @@ use process::STORE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -38,11 +41,14 @@ pub fn is_variable(name: &str) -> bool {
 /// The files below `REMOTE:PATH`. The first request starts rclone. Multipart uploads and conditional
 /// writes are not supported.
 pub fn connect(remote: &str, env: &Environment) -> Arc<dyn ObjectStore> {
-    Arc::new(Rclone(Arc::new(Api::new(remote, env))))
+    Arc::new(Rclone::shared(remote, env))
 }
 
+/// The client of a remote.
+#[doc(hidden)]
 #[derive(Clone)]
-struct Rclone(Arc<Api>);
+#[non_exhaustive]
+pub struct Rclone(Arc<Api>);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -63,6 +69,20 @@ struct Listing {
 }
 
 impl Rclone {
+    /// All clients of one remote share a process. Two would each spend the same OAuth refresh token.
+    pub fn shared(remote: &str, env: &Environment) -> Self {
+        static APIS: Shared<Api> = Shared::new();
+        let variables = Vec::from_iter(env.0.iter().filter(|(name, _)| is_variable(name)));
+        let Ok(api) = APIS
+            .get_or_create(format!("{remote} {variables:?}"), || Ok::<_, Infallible>(Api::new(remote, env)));
+        Rclone(api)
+    }
+
+    /// Whether the remote lists many directories with one request.
+    pub async fn lists_recursively(&self) -> Result<bool> {
+        Ok(self.0.call::<Value>("fsinfo", json!({"fs": STORE})).await?["Features"]["ListR"] == true)
+    }
+
     async fn size_of(&self, name: &Path) -> Result<u64> {
         let Stat { item } = self.0.call("stat", query(name, "filesOnly", true)).await?;
         let missing = || Error::NotFound { path: name.to_string(), source: "no such file".into() };

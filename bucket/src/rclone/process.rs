@@ -14,6 +14,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 /// The alias under which the process knows the store. It keeps the user's text out of URLs.
@@ -23,10 +24,14 @@ pub(super) const STORE: &str = "farshorestore:";
 const SCRIPT: &str = r#"exec 3<&0
 (trap '' HUP INT TERM; read -r _ <&3; rm -rf "$0"; kill -s KILL 0) &
 exec rclone rcd --rc-addr "$0/socket" --rc-serve "$@" </dev/null 3<&- 2>"$0/log""#;
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 10] = [
     "--log-level=CRITICAL",
     "--ask-password=false",
     "--low-level-retries=2",
+    // Each call takes one connection at most.
+    "--checkers=1",
+    "--multi-thread-streams=0",
+    "--fs-cache-expire-duration=8760h",
     "--contimeout=10s",
     "--timeout=60s",
     // Deleted shards must not count against the quota.
@@ -45,6 +50,8 @@ pub(super) struct Process {
     client: Client,
     password: String,
     dir: TempDir,
+    /// Set once it has logged in to the remote.
+    pub logged_in: OnceCell<()>,
 }
 
 impl Process {
@@ -75,8 +82,13 @@ impl Process {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        let process =
-            Process { child: Mutex::new(child), client: client.map_err(io::Error::other)?, password, dir };
+        let process = Process {
+            child: Mutex::new(child),
+            client: client.map_err(io::Error::other)?,
+            password,
+            dir,
+            logged_in: OnceCell::new(),
+        };
         process.wait_until_ready().await.map(|()| process)
     }
 
