@@ -33,6 +33,9 @@ impl VersionedBucket {
         }
         result?;
         let mut warnings = Vec::new();
+        if self.is_versioning_enabled().await.is_err() {
+            warnings.push("it does not say whether it is versioned, which a rollback asks; allow s3:GetBucketVersioning, or readBuckets on B2".into());
+        }
         if !is_removed {
             warnings.push("it refuses to delete versions whose lock has ended, so garbage stays; allow s3:DeleteObjectVersion".into());
         }
