@@ -52,7 +52,10 @@ pub(crate) fn report_findings(
 
 /// Looks for a detached store until it is there. Stops the node if it finds another node's.
 pub(crate) async fn attach_later(ctx: Arc<NodeContext>, reports: Arc<Reports>) {
-    tracing::warn!(store = ?*ctx.store.attachment.borrow(), "the node runs without its store");
+    let store = ctx.store.attachment.borrow().clone();
+    if store != Attachment::Listing {
+        tracing::warn!(?store, "the node runs without its store");
+    }
     let pause_max_ms = if ctx.store.is_in_bucket() { ATTACH_PAUSE_MAX_MS } else { ATTACH_PAUSE_MIN_MS };
     let mut pause_ms = ATTACH_PAUSE_MIN_MS;
     while let Err(error) = attach(&ctx, &reports).await {

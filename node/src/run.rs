@@ -318,6 +318,9 @@ impl Node {
         tracing::info!("workers stopped");
         self.listening.stop().await;
         tracing::info!("listener closed");
+        if let Err(error) = self.shared.store.close().await {
+            tracing::warn!(%error, "cannot close the shard index; the next start lists the store");
+        }
         self.shared.consensus.shutdown().await;
         tracing::info!("consensus stopped");
     }

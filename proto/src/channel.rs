@@ -166,6 +166,9 @@ pub async fn is_serving(channel: Channel) -> Result<bool, String> {
     Ok(reply.into_inner().status() == ServingStatus::Serving)
 }
 
+/// The header of `Shards/Get` by which `Observer/GetTransfer` finds the call.
+pub const CALL_HEADER: &str = "farshore-call";
+
 /// The header of `Recovery/Rebuild` that chooses one of several histories.
 pub const HISTORY_HEADER: &str = "farshore-history";
 

@@ -128,16 +128,16 @@ impl SideChannel {
 
     /// Receives exactly `len` bytes of the payload.
     pub async fn read(&mut self, len: usize) -> io::Result<Bytes> {
+        tokio::time::timeout(TIMEOUT, self.read_untimed(len)).await?
+    }
+
+    pub(crate) async fn read_untimed(&mut self, len: usize) -> io::Result<Bytes> {
         let mut bytes = BytesMut::with_capacity(len).limit(len);
-        let filled = async {
-            while bytes.has_remaining_mut() {
-                if self.0.read_buf(&mut bytes).await? == 0 {
-                    return Err(io::Error::from(ErrorKind::UnexpectedEof));
-                }
+        while bytes.has_remaining_mut() {
+            if self.0.read_buf(&mut bytes).await? == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
             }
-            Ok(())
-        };
-        tokio::time::timeout(TIMEOUT, filled).await??;
+        }
         Ok(bytes.into_inner().freeze())
     }
 

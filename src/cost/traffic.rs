@@ -4,8 +4,7 @@
 use farshore_bucket::lock_period::LockPeriod;
 use farshore_core::limits::{
     BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, EXPORT_BASE_AGE_MS, EXPORT_BASES_KEPT,
-    EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES, PACK_BYTES_DEFAULT, PAGE_ROWS_MAX, PROBE_SAMPLE_SHARDS,
-    STORE_LISTING_MS,
+    EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
 };
 use farshore_core::reliability::economy::{YEAR_DAYS, index_bytes};
 use farshore_node::config::{MARKER_RENEW_EVERY, Options, Timing};
@@ -68,7 +67,7 @@ pub struct Traffic {
 const NONE: Traffic = Traffic { writes: 0.0, reads: 0.0, deletes: 0.0, uploaded: 0.0, downloaded: 0.0 };
 /// A look at the ownership marker.
 const CHECK: Traffic = Traffic { reads: 1.0, ..NONE };
-const RENEWAL: Traffic = Traffic { writes: 1.0, reads: 2.0, ..NONE };
+const RENEWAL: Traffic = Traffic { writes: 1.0, ..CHECK };
 /// At worst each deletion is a batch of its own, with its own ownership check.
 const DELETION: Traffic = Traffic { deletes: 1.0, ..CHECK };
 
@@ -217,11 +216,9 @@ impl Model {
         self.each_shard(bytes, upload) + trees + self.export(bytes / exports) * exports + self.probe()
     }
 
-    /// After a backup, each node opens a sample of its shards for each page of packs.
+    /// After a backup, each node opens its oldest shard.
     fn probe(&self) -> Traffic {
-        let packs = (self.usage.stored as f64 / PACK_BYTES_DEFAULT as f64).ceil();
-        let sample = (packs / PAGE_ROWS_MAX as f64).ceil() * (PROBE_SAMPLE_SHARDS * self.layout.nodes) as f64;
-        Traffic { reads: sample.min(packs * self.layout.n as f64), ..NONE }
+        CHECK * self.layout.nodes as f64
     }
 
     fn exports_per_backup(&self) -> f64 {
@@ -286,7 +283,8 @@ fn upload(shard: f64) -> Traffic {
     Traffic { writes: if parts > 1.0 { parts + 2.0 } else { 1.0 }, uploaded: shard, ..NONE }
 }
 
-/// The header and the checksums take a request each.
+/// An ordinary shard takes one request. The header and the checksums of a larger one take one each.
 fn download(shard: f64) -> Traffic {
-    Traffic { reads: 2.0 + (shard / BUCKET_READ_BYTES as f64).ceil(), downloaded: shard, ..NONE }
+    let strides = shard / BUCKET_READ_BYTES as f64;
+    Traffic { reads: if strides < 3.0 { 1.0 } else { 2.0 + strides.ceil() }, downloaded: shard, ..NONE }
 }

@@ -192,8 +192,17 @@ impl<L: Launcher> Supervisor<L> {
         }
     }
 
-    /// Whether too few stores are attached to be of much use, and another may be soon.
+    /// Whether too few stores are attached to be of much use, and another may be soon. A remote store
+    /// that is being listed is always waited for, because its requests fail if they make no progress.
     fn awaits_stores(&self, waited: Duration) -> bool {
+        if self
+            .cohort()
+            .members()
+            .nodes()
+            .any(|node| node.store.is_in_bucket() && *node.store.attachment.borrow() == Attachment::Listing)
+        {
+            return true;
+        }
         let all = Vec::from_iter(self.nodes().iter().map(|node| node.attachment()));
         let count = |state: Attachment| all.iter().flatten().filter(|now| **now == state).count();
         count(Attachment::Attached) * 2 <= all.len()

@@ -6,36 +6,39 @@
 
 use super::check_name;
 use super::provider::{BucketOptions, Connection, Place, connect};
+use super::requests::Requests;
+use super::upload::Upload;
 use super::versions::Versions;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::failure;
+use farshore_bucket::rclone::Rclone;
 use farshore_bucket::remote::{Remote, ShardOptions};
 use farshore_bucket::versioned::VersionedBucket;
-use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::{Disk, DiskFile, Space};
 use farshore_core::limits::{
-    BUCKET_CLAIM_MS_MAX, BUCKET_CLASS_BYTES_MIN, BUCKET_PARTS_IN_FLIGHT, BUCKET_READ_BYTES,
-    BUCKET_SLOT_BYTES_MAX, BUCKET_SPACE_BYTES, ERROR_TEXT_BYTES_MAX,
+    BUCKET_CLAIM_MS_MAX, BUCKET_READ_BYTES, BUCKET_SLOT_BYTES_MAX, BUCKET_SPACE_BYTES, ERROR_TEXT_BYTES_MAX,
 };
-use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
-use futures_util::TryStreamExt;
-use object_store::buffered::BufWriter;
+use farshore_core::transfer::{Direction, Queue, Request};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode,
+    PutOptions,
 };
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 /// The object that names the prefix's owner. It is outside the shard directories.
 pub(crate) const OWNER: &str = "owner";
+
+/// Directories that are listed at once, where each takes a request.
+const DIRS_IN_FLIGHT: usize = 16;
 
 /// The prefix belongs to another node.
 #[derive(Debug, thiserror::Error)]
@@ -43,17 +46,17 @@ pub(crate) const OWNER: &str = "owner";
 pub(crate) struct ForeignOwner(String);
 
 /// A bucket prefix that this node owns.
+#[derive(Clone)]
 pub struct BucketDisk {
-    store: Arc<dyn ObjectStore>,
-    versions: Option<Versions>,
+    requests: Arc<Requests>,
+    rclone: Option<Rclone>,
+    versions: Option<Arc<Versions>>,
     versioned: Option<Arc<VersionedBucket>>,
     part_bytes: usize,
     class: Option<String>,
     place: Place,
     /// Empty if the prefix is used without a claim.
     owner: String,
-    /// The last ownership check failed, or another request has failed since.
-    ownership_in_doubt: Arc<AtomicBool>,
 }
 
 impl BucketDisk {
@@ -81,20 +84,20 @@ impl BucketDisk {
 
     /// Like [`BucketDisk::unclaimed`], for a simulated bucket that takes each object in one request.
     #[doc(hidden)]
-    pub fn over(store: Arc<dyn ObjectStore>) -> Self {
+    pub fn over(store: Arc<dyn ObjectStore>, queue: Queue) -> Self {
         let place = Place { name: store.to_string(), prefix: String::new() };
-        Self::new(Connection { part_bytes: usize::MAX, ..Connection::to(store) }, place)
+        Self::new(Connection { part_bytes: usize::MAX, queue, ..Connection::to(store) }, place)
     }
 
     /// Makes `owner` the owner of the prefix. The previous owner can no longer start.
     pub async fn take_over(&self, owner: String) -> io::Result<()> {
-        self.store.put(&self.key(OWNER)?, owner.into()).await.map(drop).map_err(|e| self.to_io_error(e))
+        self.put(OWNER, owner.into()).await
     }
 
     /// Writes a small object in the class of data shards, which shows whether the server has that class.
     pub async fn put_like_data(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         let (key, options) = (self.key(name)?, self.data_attributes().into());
-        self.store.put_opts(&key, bytes.into(), options).await.map(drop).map_err(|e| self.to_io_error(e))
+        self.put_small(&key, bytes, options).await.map_err(|e| self.to_io_error(e))
     }
 
     /// The versions and locks of the same prefix, if it is in S3.
@@ -112,22 +115,70 @@ impl BucketDisk {
         self.class.iter().map(|class| (Attribute::StorageClass, class.clone())).collect()
     }
 
-    fn new(Connection { store, versions, versioned, part_bytes, class }: Connection, place: Place) -> Self {
+    fn new(connection: Connection, place: Place) -> Self {
+        let Connection { store, versions, versioned, part_bytes, class, rclone, queue } = connection;
+        let (name, probed) = (place.name.clone(), format!("{}/{OWNER}", place.prefix).into());
+        let requests = Arc::new(Requests { store, queue, name, probed, ownership_in_doubt: false.into() });
+        requests.queue.scheduler().add_probe(Arc::<Requests>::downgrade(&requests));
         BucketDisk {
-            store,
-            versions,
+            requests,
+            rclone,
+            versions: versions.map(Arc::new),
             versioned,
             part_bytes,
             class,
             place,
             owner: String::new(),
-            ownership_in_doubt: Arc::default(),
         }
+    }
+
+    /// Bounds the concurrent requests of this process to the whole store, if a bound is given.
+    #[must_use]
+    pub fn with_connections(self, connections: Option<usize>) -> Self {
+        connections.inspect(|connections| self.requests.queue.set_connections(*connections));
+        self
+    }
+
+    fn store(&self) -> &Arc<dyn ObjectStore> {
+        &self.requests.store
+    }
+
+    async fn put_small(&self, key: &Path, bytes: Bytes, options: PutOptions) -> Result<(), Error> {
+        self.change(self.store().put_opts(key, bytes.into(), options)).await.map(drop)
+    }
+
+    async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.put_small(&self.key(name)?, bytes, PutOptions::default()).await.map_err(|e| self.to_io_error(e))
+    }
+
+    /// Deletes or overwrites. That does not wait for the line: the store may have another owner by then.
+    async fn change<T>(&self, request: impl Future<Output = T>) -> T {
+        let slot = self.requests.queue.admit(Request::Control).await;
+        slot.run(request).await
+    }
+
+    async fn get(
+        &self,
+        request: Request,
+        key: &Path,
+        options: GetOptions,
+    ) -> Result<(ObjectMeta, Bytes), Error> {
+        let get = || async {
+            let found = self.store().get_opts(key, options.clone()).await?;
+            self.note_version(&found.meta);
+            Ok((found.meta.clone(), found.bytes().await?))
+        };
+        self.requests.send(request, &|| Box::pin(get())).await
     }
 
     /// Claims the prefix for `owner`, or checks an existing claim.
     pub async fn claimed_by(self, owner: String) -> io::Result<Self> {
         let disk = BucketDisk { owner, ..self };
+        match disk.read_owner().await {
+            Ok(Some(found)) if found == disk.owner => return Ok(disk),
+            Err(why) if why.kind() != ErrorKind::PermissionDenied => return Err(why),
+            _ => {}
+        }
         let began = Instant::now();
         // This also tests the list permission, without which S3 does not answer "not found".
         let there = disk.list("").await?;
@@ -154,12 +205,12 @@ impl BucketDisk {
     async fn put_owner(&self) -> io::Result<()> {
         let key = self.key(OWNER)?;
         let payload = || self.owner.clone().into();
-        match self.store.put_opts(&key, payload(), PutMode::Create.into()).await {
+        match self.put_small(&key, payload(), PutMode::Create.into()).await {
             Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
             // Servers without conditional PUT refuse it in different ways, Backblaze B2 with 501.
             // Any other cause fails the plain PUT as well.
             Err(_) if self.read_owner().await?.is_some() => Ok(()),
-            Err(_) => self.store.put(&key, payload()).await.map(drop).map_err(|e| self.to_io_error(e)),
+            Err(_) => self.put(OWNER, payload()).await,
         }
     }
 
@@ -168,12 +219,8 @@ impl BucketDisk {
     }
 
     async fn read_owner(&self) -> io::Result<Option<String>> {
-        let key = self.key(OWNER)?;
-        let got = async {
-            self.store.get(&key).await.inspect(|found| self.note_version(&found.meta))?.bytes().await
-        };
-        match got.await {
-            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().into())),
+        match self.get(Request::Control, &self.key(OWNER)?, GetOptions::default()).await {
+            Ok((_, bytes)) => Ok(Some(String::from_utf8_lossy(&bytes).trim().into())),
             Err(Error::NotFound { .. }) => Ok(None),
             Err(e) => Err(self.to_io_error(e)),
         }
@@ -187,7 +234,7 @@ impl BucketDisk {
         }
         let found = self.read_owner().await;
         let is_ours = matches!(&found, Ok(Some(found)) if *found == self.owner);
-        self.ownership_in_doubt.store(!is_ours, Ordering::Relaxed);
+        self.requests.ownership_in_doubt.store(!is_ours, Ordering::Relaxed);
         match found? {
             Some(_) if is_ours => Ok(()),
             Some(found) => {
@@ -203,8 +250,7 @@ impl BucketDisk {
     }
 
     fn to_io_error(&self, error: Error) -> io::Error {
-        self.ownership_in_doubt.store(true, Ordering::Relaxed);
-        to_io_error(&self.place.name, error)
+        self.requests.to_io_error(error)
     }
 
     /// The object key for a file name.
@@ -216,7 +262,13 @@ impl BucketDisk {
     }
 
     async fn head(&self, name: &str) -> io::Result<Option<ObjectMeta>> {
-        match self.store.head(&self.key(name)?).await.inspect(|meta| self.note_version(meta)) {
+        let key = self.key(name)?;
+        match self
+            .requests
+            .send(Request::Control, &|| Box::pin(self.store().head(&key)))
+            .await
+            .inspect(|meta| self.note_version(meta))
+        {
             Ok(meta) => Ok(Some(meta)),
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
             Err(e) => Err(self.to_io_error(e)),
@@ -230,12 +282,12 @@ impl BucketDisk {
         let end = offset.checked_add(len as u64).filter(|end| *end > offset);
         let Some(end) = end else { return Ok(self.head(name).await?.map(|meta| (meta, Bytes::new()))) };
         let range = GetOptions { range: Some(GetRange::Bounded(offset..end)), ..GetOptions::default() };
-        let got = async {
-            let found = self.store.get_opts(&key, range).await?;
-            self.note_version(&found.meta);
-            Ok::<_, Error>((found.meta.clone(), found.bytes().await?))
+        let request = if name.ends_with(".shard") {
+            Request::Shard(Direction::Down, len as u64)
+        } else {
+            Request::Control
         };
-        match got.await {
+        match self.get(request, &key, range).await {
             Ok(got) => Ok(Some(got)),
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
             // A range that starts past the end is rejected, and each provider words that
@@ -254,7 +306,11 @@ impl BucketDisk {
             ("", prefix) => Some(Path::parse(prefix).map_err(|e| self.to_io_error(e.into()))?),
             (dir, _) => Some(self.key(dir)?),
         };
-        let found = match self.store.list_with_delimiter(prefix.as_ref()).await {
+        let found = match self
+            .requests
+            .send(Request::Listing, &|| self.store().list_with_delimiter(prefix.as_ref()))
+            .await
+        {
             // An absent directory lists as empty, so this error is about the bucket itself.
             Err(Error::NotFound { .. }) => return Err(self.fail(ErrorKind::Other, "is gone")),
             found => found.map_err(|e| self.to_io_error(e))?,
@@ -269,6 +325,26 @@ impl BucketDisk {
         entries.sort();
         Ok(entries)
     }
+
+    /// Lists each directory in its turn. rclone would list them one by one, or exceed the connections.
+    async fn walk(&self, top: &str) -> io::Result<Vec<(String, u64)>> {
+        let (mut dirs, mut files) = (vec![top.to_owned()], Vec::new());
+        while !dirs.is_empty() {
+            let list = |dir: String| async move { self.entries(&dir).await.map(|entries| (dir, entries)) };
+            let mut listed =
+                stream::iter(std::mem::take(&mut dirs)).map(list).buffer_unordered(DIRS_IN_FLIGHT);
+            while let Some((dir, entries)) = listed.try_next().await? {
+                for (name, len) in entries {
+                    let path = format!("{dir}/{}", name.trim_end_matches('/'));
+                    match len {
+                        Some(len) => files.push((path, len)),
+                        None => dirs.push(path),
+                    }
+                }
+            }
+        }
+        Ok(files)
+    }
 }
 
 #[async_trait]
@@ -277,15 +353,12 @@ impl Disk for BucketDisk {
     async fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let key = self.key(name)?;
         let lock = self.locking(name).map(VersionedBucket::lock_extensions).transpose()?.unwrap_or_default();
-        let writer = || {
-            BufWriter::with_capacity(self.store.clone(), key.clone(), self.part_bytes)
-                .with_max_concurrency(BUCKET_PARTS_IN_FLIGHT)
-                .with_extensions(lock.clone())
-        };
-        let data_writer = Some(writer().with_attributes(self.data_attributes()));
-        let (place, failed) = (self.place.name.clone(), self.ownership_in_doubt.clone());
-        Ok(Box::new(BucketFile { place, writer: writer(), data_writer, failed }))
+        let options =
+            PutOptions { attributes: self.data_attributes(), extensions: lock, ..PutOptions::default() };
+        let (requests, part_bytes) = (self.requests.clone(), self.part_bytes);
+        Ok(Box::new(Upload { requests, key, options, part_bytes, pieces: Vec::new(), slot: None }))
     }
+
     async fn read(&self, name: &str, offset: u64, len: usize) -> io::Result<Bytes> {
         match self.fetch(name, offset, len).await? {
             Some((_, bytes)) => Ok(bytes),
@@ -306,16 +379,25 @@ impl Disk for BucketDisk {
         slot.resize(slot.len().max(end as usize), 0);
         slot[offset as usize..end as usize].copy_from_slice(bytes);
         let key = self.key(name)?;
-        self.store.put(&key, slot.into()).await.map_err(|e| self.to_io_error(e))?;
+        self.put(name, slot.into()).await?;
         if let Some((versions, version)) = self.versions.as_ref().zip(version)
-            && let Err(error) = versions.delete_replaced(&key, &version).await
+            && let Err(error) = self.change(versions.delete_replaced(&key, &version)).await
         {
             tracing::debug!(%error, name, "an old version stays in the bucket");
         }
         Ok(())
     }
+    /// In a versioned bucket, the read finds the version to delete.
+    async fn replace_slot(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        if self.versions.as_ref().is_some_and(|versions| versions.are_kept()) {
+            self.write_slot(name, 0, bytes).await
+        } else {
+            self.put(name, Bytes::copy_from_slice(bytes)).await
+        }
+    }
+
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        match self.store.copy(&self.key(from)?, &self.key(to)?).await {
+        match self.store().copy(&self.key(from)?, &self.key(to)?).await {
             Ok(()) => self.remove(from).await,
             Err(Error::NotFound { .. }) => {
                 self.check_owner().await?;
@@ -329,12 +411,12 @@ impl Disk for BucketDisk {
         // A locked shard only gets a delete marker. `maintain::object_lock` deletes it later.
         if let Some(versions) = &self.versions
             && self.locking(name).is_none()
-            && versions.delete_all(&key).await.map_err(|e| self.to_io_error(e))?
+            && self.change(versions.delete_all(&key)).await.map_err(|e| self.to_io_error(e))?
         {
             // A deleted bucket also answers "not found".
             return self.check_owner().await;
         }
-        match self.store.delete(&key).await {
+        match self.change(self.store().delete(&key)).await {
             Err(Error::NotFound { .. }) => self.check_owner().await,
             removed => removed.map_err(|e| self.to_io_error(e)),
         }
@@ -349,7 +431,7 @@ impl Disk for BucketDisk {
     async fn space(&self) -> io::Result<Space> {
         // A bucket that is emptied in key order loses `owner` first and the marker that heartbeats
         // check last. Its node must not count as up in between.
-        if self.ownership_in_doubt.load(Ordering::Relaxed) {
+        if self.requests.ownership_in_doubt.load(Ordering::Relaxed) {
             self.check_owner().await?;
         }
         Ok(Space { total: BUCKET_SPACE_BYTES, free: BUCKET_SPACE_BYTES })
@@ -361,69 +443,38 @@ impl Disk for BucketDisk {
         self.entries(dir).await
     }
     async fn list_recursive(&self, dir: &str) -> io::Result<Option<Vec<(String, u64)>>> {
+        if let Some(rclone) = &self.rclone
+            && !rclone.lists_recursively().await.map_err(|e| self.to_io_error(e))?
+        {
+            return self.walk(dir).await.map(Some);
+        }
         let prefix = self.key(dir)?;
-        let (mut objects, mut files) = (self.store.list(Some(&prefix)), vec![]);
-        while let Some(meta) = objects.try_next().await.map_err(|e| self.to_io_error(e))? {
+        let file = |meta: ObjectMeta| {
             let below =
                 meta.location.as_ref().strip_prefix(prefix.as_ref()).filter(|below| !below.is_empty());
-            files.extend(below.map(|below| (format!("{dir}{below}"), meta.size)));
-        }
-        Ok(Some(files))
+            std::future::ready(Ok(below.map(|below| (format!("{dir}{below}"), meta.size))))
+        };
+        let list = || self.store().list(Some(&prefix)).try_filter_map(file).try_collect();
+        self.requests
+            .send(Request::Listing, &|| Box::pin(list()))
+            .await
+            .map(Some)
+            .map_err(|e| self.to_io_error(e))
     }
+
     async fn open(&self, name: &str, len: usize) -> io::Result<Option<(u64, Bytes)>> {
         Ok(self.fetch(name, 0, len).await?.map(|(meta, bytes)| (meta.size, bytes)))
     }
+    fn queue(&self) -> Option<Queue> {
+        Some(self.requests.queue.clone())
+    }
+
     fn stride(&self, _name: &str) -> usize {
         BUCKET_READ_BYTES
     }
     fn can_be_unmounted(&self, _name: &str) -> bool {
         false
     }
-}
-
-/// An object being uploaded. It becomes visible only when synced. Parts that a killed process
-/// uploaded remain until a lifecycle rule removes them.
-struct BucketFile {
-    place: String,
-    writer: BufWriter,
-    /// Replaces `writer` if the first bytes are those of a data shard.
-    data_writer: Option<BufWriter>,
-    /// The disk's `ownership_in_doubt`.
-    failed: Arc<AtomicBool>,
-}
-
-#[async_trait]
-impl DiskFile for BucketFile {
-    async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
-        if let Some(writer) = self.data_writer.take().filter(|_| is_data_shard(&bytes)) {
-            self.writer = writer;
-        }
-        match self.writer.put(bytes).await {
-            Ok(()) => Ok(()),
-            Err(e) => {
-                self.failed.store(true, Ordering::Relaxed);
-                // Abort the multipart upload, or its other parts would be billed.
-                let _ = self.writer.abort().await;
-                Err(to_io_error(&self.place, e))
-            }
-        }
-    }
-    /// Must be called once, after the last append.
-    async fn sync(&mut self) -> io::Result<()> {
-        let synced = self.writer.shutdown().await;
-        self.failed.fetch_or(synced.is_err(), Ordering::Relaxed);
-        synced.map_err(|e| match e.downcast::<Error>() {
-            Ok(e) => to_io_error(&self.place, e),
-            Err(other) => other,
-        })
-    }
-}
-
-/// Whether a file that starts with these bytes gets the store's class. Exports and markers do not:
-/// they are replaced within the minimum age of any colder class.
-fn is_data_shard(start: &[u8]) -> bool {
-    let header = start.get(..SHARD_HEADER_BYTES).and_then(|bytes| ShardHeader::decode(bytes).ok());
-    header.is_some_and(|header| header.repo != EXPORT_REPO && header.payload_len >= BUCKET_CLASS_BYTES_MIN)
 }
 
 /// The start of an error's text on one line. The full text may be a whole page.
@@ -441,18 +492,6 @@ fn one_line(error: &impl ToString) -> String {
 /// Whether the server rejected the request, as opposed to a transport failure.
 fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::Generic { .. }) && !failure::is_unavailable(error)
-}
-
-/// Converts a provider error to an I/O error. The result is never `NotFound`, nor a kind that the
-/// store treats as corruption.
-fn to_io_error(place: &str, error: Error) -> io::Error {
-    let kind = match &error {
-        _ if failure::is_full(&error) => ErrorKind::StorageFull,
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => ErrorKind::PermissionDenied,
-        Error::InvalidPath { .. } => ErrorKind::InvalidInput,
-        _ => ErrorKind::Other,
-    };
-    io::Error::new(kind, format!("{place}: {}", failure::describe(&error)))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, Space};
+use farshore_core::transfer::Queue;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::io;
@@ -44,6 +45,9 @@ impl Disk for LazyDisk {
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.disk().await?.write_slot(name, offset, bytes).await
     }
+    async fn replace_slot(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.disk().await?.replace_slot(name, bytes).await
+    }
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.disk().await?.rename(from, to).await
     }
@@ -76,6 +80,9 @@ impl Disk for LazyDisk {
     }
     async fn descriptor(&self, name: &str) -> io::Result<Option<std::fs::File>> {
         self.disk().await?.descriptor(name).await
+    }
+    fn queue(&self) -> Option<Queue> {
+        self.disk.get()?.queue()
     }
     fn stride(&self, name: &str) -> usize {
         self.disk.get().map_or(0, |disk| disk.stride(name))

@@ -13,6 +13,10 @@ pub mod lazy;
 
 pub mod bucket;
 
+mod upload;
+
+mod requests;
+
 pub mod provider;
 
 mod versions;

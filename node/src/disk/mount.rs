@@ -7,13 +7,11 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, Space};
-use farshore_core::limits::{
-    BUCKET_UPLOADS_MAX, DISK_RESERVE_BYTES, SHARD_BLOCK_BYTES, SHARD_BYTES_MAX, SPOOL_BYTES,
-};
+use farshore_core::limits::{DISK_RESERVE_BYTES, SHARD_BLOCK_BYTES, SHARD_BYTES_MAX, SPOOL_BYTES};
+use farshore_core::transfer::Queue;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// Read size when a file is copied between the disks.
 const COPY_BYTES: usize = 16 * SHARD_BLOCK_BYTES;
@@ -26,14 +24,12 @@ pub struct Mount {
     at: String,
     /// With a trailing `/`.
     spool: String,
-    uploads: Semaphore,
 }
 
 impl Mount {
     /// Routes files below `at` to `mounted`, except those below `spool`. All others go to `own`.
     pub fn new(own: Arc<dyn Disk>, mounted: Arc<dyn Disk>, at: &str, spool: &str) -> Self {
-        let uploads = Semaphore::new(BUCKET_UPLOADS_MAX);
-        Mount { own, mounted, at: format!("{at}/"), spool: format!("{spool}/"), uploads }
+        Mount { own, mounted, at: format!("{at}/"), spool: format!("{spool}/") }
     }
 
     fn is_spooled(&self, name: &str) -> bool {
@@ -68,7 +64,6 @@ impl Mount {
 
     /// Moves a file between the disks. The copy is durable before the source is removed.
     async fn move_across(&self, from: &str, to: &str) -> io::Result<()> {
-        let _permit = self.uploads.acquire().await.map_err(io::Error::other)?;
         let (source, target) = (self.disk(from), self.disk(to));
         let missing = || io::Error::new(ErrorKind::NotFound, format!("no file {from}"));
         let len = source.len(from).await?.ok_or_else(missing)?;
@@ -105,6 +100,10 @@ impl Disk for Mount {
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.disk(name).write_slot(name, offset, bytes).await
     }
+    async fn replace_slot(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.disk(name).replace_slot(name, bytes).await
+    }
+
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         if self.is_mounted(from) == self.is_mounted(to) {
             return self.disk(from).rename(from, to).await;
@@ -155,6 +154,10 @@ impl Disk for Mount {
     async fn open(&self, name: &str, len: usize) -> io::Result<Option<(u64, Bytes)>> {
         self.disk(name).open(name, len).await
     }
+    fn queue(&self) -> Option<Queue> {
+        self.mounted.queue()
+    }
+
     fn stride(&self, name: &str) -> usize {
         self.disk(name).stride(name)
     }

@@ -4,10 +4,11 @@ use super::versions::Versions;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::provider::{self, ConnectError, Connected};
 pub use farshore_bucket::provider::{BucketOptions, BucketUrl, Provider};
-use farshore_bucket::rclone;
+use farshore_bucket::rclone::Rclone;
 use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
-use farshore_core::limits::BUCKET_PART_BYTES;
+use farshore_core::limits::{BUCKET_CONNECTIONS, BUCKET_PART_BYTES, RCLONE_CONNECTIONS};
+use farshore_core::transfer::{Queue, Scheduler};
 use object_store::ObjectStore;
 use std::sync::Arc;
 
@@ -22,15 +23,27 @@ pub(super) struct Connection {
     pub part_bytes: usize,
     /// The storage class of data shards.
     pub class: Option<String>,
+    pub rclone: Option<Rclone>,
+    pub queue: Queue,
 }
 
 impl Connection {
     pub fn to(store: Arc<dyn ObjectStore>) -> Self {
-        Connection { store, versions: None, versioned: None, part_bytes: BUCKET_PART_BYTES, class: None }
+        let queue = Arc::<Scheduler>::default().queue("", BUCKET_CONNECTIONS);
+        Connection {
+            store,
+            queue,
+            rclone: None,
+            versions: None,
+            versioned: None,
+            part_bytes: BUCKET_PART_BYTES,
+            class: None,
+        }
     }
 }
 
 /// A node's part of a store.
+#[derive(Clone)]
 pub(super) struct Place {
     /// For messages.
     pub name: String,
@@ -47,9 +60,18 @@ impl From<&Remote> for Place {
     fn from(remote: &Remote) -> Self {
         match remote {
             Remote::Bucket(options, _) => options.url.clone().into(),
-            _ => Place { name: format!("store {remote}"), prefix: String::new() },
+            _ => Place { name: format!("store {remote}"), prefix: split_node(&remote.to_string()).1.into() },
         }
     }
+}
+
+/// Splits an address into the store and the directory that `setup` gives each of its nodes, if it has one.
+fn split_node(address: &str) -> (&str, &str) {
+    let (store, last) = address.split_at(address.rfind(['/', ':']).map_or(0, |at| at + 1));
+    let is_node = last.strip_prefix("node").is_some_and(|number| number.parse::<u16>().is_ok());
+    let (store, node) =
+        if is_node && (store.ends_with('/') || !store.contains('/')) { (store, last) } else { (address, "") };
+    (store.strip_suffix('/').filter(|store| !store.ends_with(':')).unwrap_or(store), node)
 }
 
 /// Creates the client and obtains its credentials. Sends no request to the bucket.
@@ -57,7 +79,15 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
     let (options, shards) = match remote {
         Remote::Bucket(options, shards) => (options, shards),
         Remote::Rclone(path) => {
-            return Ok(Connection { part_bytes: usize::MAX, ..Connection::to(rclone::connect(path, env)) });
+            let store = split_node(path).0;
+            let (rclone, queue) =
+                (Rclone::shared(store, env), Scheduler::of_process().queue(store, RCLONE_CONNECTIONS));
+            return Ok(Connection {
+                part_bytes: usize::MAX,
+                queue,
+                rclone: Some(rclone.clone()),
+                ..Connection::to(Arc::new(rclone))
+            });
         }
         _ => return Err("nodes do not support this kind of store".into()),
     };
@@ -76,5 +106,19 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
         Connected::Azure(store) => Connection::to(Arc::new(store)),
         Connected::Google(store) => Connection::to(Arc::new(store)),
     };
-    Ok(Connection { class: shards.class.clone(), versioned, ..connection })
+    let (url, server) = (options.url.to_string(), options.endpoint.as_deref().or(env.s3_endpoint()));
+    let store = format!("{} {server:?} {:?}", split_node(&url).0, options.account);
+    let queue = Scheduler::of_process().queue(&store, BUCKET_CONNECTIONS);
+    Ok(Connection { class: shards.class.clone(), versioned, queue, ..connection })
+}
+
+#[test]
+fn the_nodes_of_a_store_share_its_address() {
+    assert_eq!(
+        ["r:x/node1", "r:node1", "r:/node1"].map(split_node),
+        ["r:x", "r:", "r:/"].map(|store| (store, "node1"))
+    );
+    assert!(
+        ["r:x", "r:", "r:/", "r:x/nodes", "r:x/y:node1"].iter().all(|whole| split_node(whole) == (whole, ""))
+    );
 }

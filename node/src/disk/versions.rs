@@ -36,9 +36,13 @@ impl Versions {
         }
     }
 
+    pub fn are_kept(&self) -> bool {
+        self.seen.load(Ordering::Relaxed)
+    }
+
     /// Deletes an object version by version. False if a plain DELETE is still needed.
     pub async fn delete_all(&self, key: &Path) -> Result<bool, Error> {
-        if !self.seen.load(Ordering::Relaxed) {
+        if !self.are_kept() {
             return Ok(false);
         }
         for _ in 0..BUCKET_VERSIONS_MAX {

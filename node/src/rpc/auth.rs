@@ -94,6 +94,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Observer/GetNodeFacts", Nodes),
     ("Observer/ProbeSnapshot", Clients(Add)),
     ("Observer/ProbeShards", Nodes),
+    ("Observer/GetTransfer", Both(List)),
     ("Rewrite/ListDates", Clients(List)),
     ("Rewrite/CommitRevision", Asked),
     ("Rewrite/CompactAll", Both(Govern)),

@@ -12,7 +12,7 @@ use crate::maintain::gc::orphans::is_local_orphan;
 use crate::maintain::repair::rebuild::{BuildFailed, Builder};
 use crate::maintain::repair::throttle::{Foreground, Served};
 use crate::maintain::scrub::suspects::Reports;
-use crate::store::{Reader, ShardStore, StoreError};
+use crate::store::{Put, Reader, ShardStore, StoreError};
 use bytes::Bytes;
 use farshore_core::catalogue::{EXPORT_REPO, Reach, Right};
 use farshore_core::gather::BuildOrder;
@@ -24,6 +24,8 @@ use farshore_core::limits::{
 };
 use farshore_core::peer::{ShardError, ShardRef};
 use farshore_core::shard::{ShardHeader, ShardRange};
+use farshore_core::transfer::Tracker;
+use farshore_proto::channel::CALL_HEADER;
 use farshore_proto::convert::build::terms;
 use farshore_proto::convert::required;
 use farshore_proto::convert::shard::from_get_request;
@@ -41,7 +43,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
@@ -143,24 +144,27 @@ impl ShardService {
             Caller::Node(_) => None,
         };
         let _served = self.served(&caller);
-        let deadline = Instant::now() + upload_timeout(header.payload_len);
+        let (id, len) = (header.id, header.payload_len);
+        let mut put =
+            self.track(&caller, id, 0).follow(self.store.begin_put(header, session)).await.map_err(to_api)?;
         let late = |_| ApiError::Unreachable("the upload timed out: it is too slow".into());
-        let stored =
-            tokio::time::timeout_at(deadline, self.store_frames(caller, parts, side, header, session));
-        let hash = stored.await.map_err(late)??;
+        tokio::time::timeout(upload_timeout(len), Self::receive_frames(&mut put, parts, side, len))
+            .await
+            .map_err(late)??;
+        let hash = self.finish(caller, put, id, len).await?;
         Ok(PutReply { hash: Bytes::copy_from_slice(hash.as_bytes()) })
     }
 
-    async fn store_frames(
-        &self,
-        caller: Caller,
+    fn track(&self, caller: &Caller, shard: ShardId, call: u64) -> Arc<Tracker> {
+        self.store.trackers.add((shard, call), matches!(caller, Caller::Client(_)))
+    }
+
+    async fn receive_frames(
+        put: &mut Put,
         mut parts: Streaming<PutRequest>,
         side: Option<SideChannel>,
-        header: ShardHeader,
-        session: Option<SessionId>,
-    ) -> Result<ShardHash, ApiError> {
-        let (id, len, uncommitted) = (header.id, header.payload_len, self.uncommitted.clone());
-        let mut put = self.store.begin_put(header, session).await.map_err(to_api)?;
+        len: u64,
+    ) -> Result<(), ApiError> {
         if let Some(mut side) = side {
             for offset in (0..len).step_by(SIDE_FRAME_BYTES) {
                 let frame = side.read(SIDE_FRAME_BYTES.min((len - offset) as usize)).await;
@@ -179,6 +183,11 @@ impl ShardService {
             }
             put.write(frame).await.map_err(to_api)?;
         }
+        Ok(())
+    }
+
+    async fn finish(&self, caller: Caller, put: Put, id: ShardId, len: u64) -> Result<ShardHash, ApiError> {
+        let uncommitted = self.uncommitted.clone();
         // The shard is stored even if the caller disconnects, so count it in the task. Do not count
         // while the replica is catching up and cannot tell what is committed.
         let counts = !self.writer()?.ctx.consensus.is_receiving_snapshot();
@@ -372,7 +381,7 @@ fn to_api(error: StoreError) -> ApiError {
     }
 }
 
-/// The total timeout of an upload, which bounds how long a trickling one holds its slot. The frame
+/// The time to receive an upload, which bounds how long a trickling one holds its slot. The frame
 /// timeout detects a stall in a large upload sooner.
 fn upload_timeout(payload_len: u64) -> Duration {
     Duration::from_millis(2 * SHARD_STALL_MS + payload_len / PUT_BYTES_PER_MS_MIN)
@@ -406,9 +415,14 @@ impl shards_server::Shards for ShardService {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Replies>, Status> {
         let side = self.side_channel(&request)?;
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
+        let call = request.metadata().get(CALL_HEADER).and_then(|number| number.to_str().ok()?.parse().ok());
         let (shard, ranges) = from_get_request(request.into_inner())?;
         self.check_reader(&caller, shard.id).await?;
-        answer(self.send(&caller, shard, &ranges, side).await)
+        answer(
+            self.track(&caller, shard.id, call.unwrap_or(0))
+                .follow(self.send(&caller, shard, &ranges, side))
+                .await,
+        )
     }
 
     type SumStream = Sums;
@@ -431,7 +445,7 @@ impl shards_server::Shards for ShardService {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         let shard: ShardRef = required(request.into_inner().shard, "shard")?.try_into()?;
         self.check_reader(&caller, shard.id).await?;
-        answer(self.verify(shard).await)
+        answer(self.track(&caller, shard.id, 0).follow(self.verify(shard)).await)
     }
 }
 

@@ -48,35 +48,52 @@ impl Attachment {
     }
 }
 
-/// Checks that the store is this node's, and matches the index to its files.
+/// Checks that the store is this node's. Returns whether the index is known to be complete. A directory is
+/// always listed, since that is free.
+async fn claim(host: &Host, index: &Index) -> Result<bool, StoreError> {
+    if !host.disk.can_be_unmounted(HERE_FILE) && ownership::is_unchanged(host.disk.as_ref(), index).await? {
+        return Ok(true);
+    }
+    if !check_not_vanished(host, index).await? {
+        ownership::claim(host).await?;
+    }
+    Ok(false)
+}
+
+/// Claims the store, and matches the index to its files unless it is complete.
 pub(super) async fn claim_and_reconcile(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
     on_found: impl FnOnce(),
 ) -> Result<ReconcileReport, StoreError> {
-    if !check_not_vanished(host, index).await? {
-        ownership::claim(host).await?;
+    if claim(host, index).await? {
+        return reconcile::resume(host, index).await;
     }
     on_found();
     reconcile::reconcile(host, cluster, index).await
 }
 
-/// Like [`claim_and_reconcile`], but a store that is away is no error.
+/// Like [`claim_and_reconcile`], but a store that is away is no error. A remote store is listed later, since
+/// that may take minutes.
 pub(super) async fn attach_if_present(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
 ) -> Result<(Attachment, ReconcileReport), StoreError> {
-    let attached = match tokio::time::timeout(Duration::from_millis(STORE_START_MS), host.disk.room()).await {
-        Ok(Ok(_)) => claim_and_reconcile(host, cluster, index, || {}).await,
-        Ok(Err(why)) => Err(why.into()),
-        Err(_) => return Ok((Attachment::Silent, ReconcileReport::default())),
+    let attach = async {
+        let Ok(answer) = tokio::time::timeout(Duration::from_millis(STORE_START_MS), host.disk.room()).await
+        else {
+            return Ok((Attachment::Silent, ReconcileReport::default()));
+        };
+        answer?;
+        Ok(match (claim(host, index).await?, host.disk.can_be_unmounted(HERE_FILE)) {
+            (true, _) => (Attachment::Attached, reconcile::resume(host, index).await?),
+            (_, true) => (Attachment::Attached, reconcile::reconcile(host, cluster, index).await?),
+            _ => (Attachment::Listing, ReconcileReport::default()),
+        })
     };
-    match attached {
-        Ok(report) => Ok((Attachment::Attached, report)),
-        Err(error) => Ok((Attachment::after(error)?, ReconcileReport::default())),
-    }
+    attach.await.or_else(|error| Ok((Attachment::after(error)?, ReconcileReport::default())))
 }
 
 /// A disk that fails until the store is attached.
@@ -94,9 +111,25 @@ impl ShardStore {
         *self.attachment.borrow() == Attachment::Attached
     }
 
+    /// Lets the next start serve a remote store from the index. Makes no request to it.
+    pub(crate) async fn close(&self) -> Result<(), StoreError> {
+        if self.is_in_bucket()
+            && self.is_attached()
+            && self.history.check_deletable().is_ok()
+            && self.lease.reset()
+        {
+            ownership::note_closed(self.host.disk.as_ref(), &self.index).await?;
+        }
+        Ok(())
+    }
+
     /// Does what the start has left out. `host` is the node's own, whose disk has no gate.
     pub(crate) async fn reconcile_late(&self, host: &Host) -> Result<ReconcileReport, StoreError> {
         let on_found = || _ = self.attachment.send_replace(Attachment::Listing);
+        // A slow store is waited for once it has answered.
+        if self.is_in_bucket() && *self.attachment.borrow() == Attachment::Silent {
+            host.disk.room().await.map(|_| on_found())?;
+        }
         let report = claim_and_reconcile(host, self.cluster, &self.index, on_found).await?;
         self.account.reset(report.shards, report.used);
         Ok(report)

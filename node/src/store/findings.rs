@@ -1,5 +1,5 @@
-//! What listings and scrubs have found out about a store. None of it is stored: every start lists
-//! the store, and the index has the time at which each shard was last read.
+//! What listings and scrubs have found out about a store. None of it is stored: the index has the time
+//! of the last listing, and the time at which each shard was last read.
 
 use farshore_core::id::ShardId;
 use std::collections::BTreeSet;
@@ -9,7 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The results of listings and scrubs.
 #[derive(Default)]
 pub(crate) struct Findings {
-    listed_ms: AtomicU64,
+    /// When the node started.
+    pub opened_ms: u64,
     read_ms: AtomicU64,
     /// Bounded by the shards that are recorded on this node.
     unreported: Mutex<BTreeSet<ShardId>>,
@@ -20,17 +21,8 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    pub(super) fn new(listed_ms: u64) -> Self {
-        Findings { listed_ms: listed_ms.into(), ..Findings::default() }
-    }
-
-    /// When the last complete listing began.
-    pub fn listed_ms(&self) -> u64 {
-        self.listed_ms.load(Ordering::Relaxed)
-    }
-
-    pub fn set_listed_ms(&self, ms: u64) {
-        self.listed_ms.store(ms, Ordering::Relaxed);
+    pub(super) fn new(opened_ms: u64) -> Self {
+        Findings { opened_ms, ..Findings::default() }
     }
 
     /// The time since which every shard has been written or read in full.

@@ -10,6 +10,7 @@ use farshore_core::shard::{
     SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, block_count, block_span, blocks_for, file_len,
     sums_len, sums_offset,
 };
+use farshore_core::transfer::Tracker;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -20,6 +21,9 @@ use tokio::time::Instant;
 /// Blocks read, verified and returned per call.
 const BLOCKS_PER_PIECE: u64 = (FRAME_BYTES / SHARD_BLOCK_BYTES) as u64;
 const _: () = assert!(BLOCKS_PER_PIECE > 0);
+
+/// A shard with more whole strides than this is read stride by stride.
+const WHOLE_READ_STRIDES_MAX: u64 = 2;
 
 /// Streams the verified blocks of one shard in ascending order, each block once.
 pub struct Reader {
@@ -33,6 +37,7 @@ pub struct Reader {
     read_ahead: (u64, Bytes),
     /// The permit to keep a read-ahead buffer.
     read_ahead_permit: Option<OwnedSemaphorePermit>,
+    tracker: Arc<Tracker>,
 }
 
 impl ShardStore {
@@ -122,57 +127,88 @@ impl ShardStore {
         payload_len: u64,
         runs: VecDeque<Range<u64>>,
     ) -> Result<Reader, StoreError> {
-        let opened = self.read_checksums(id, hash, payload_len).await;
-        let sums = self.record_damage(id, hash, opened).await?;
+        let read_ahead_permit = self.permit_whole_read(id, payload_len, &runs);
+        let is_whole = read_ahead_permit.is_some() || (self.is_in_bucket() && block_count(payload_len) == 1);
+        let first_bytes = if is_whole { file_len(payload_len) as usize } else { SHARD_HEADER_BYTES };
+        let opened = self.read_checksums(id, hash, payload_len, first_bytes).await;
+        let (sums, start) = self.record_damage(id, hash, opened).await?;
         Ok(Reader {
             store: self.clone(),
             id,
             hash,
             sums,
             runs,
-            read_ahead: (0, Bytes::new()),
-            read_ahead_permit: None,
+            read_ahead: (0, start),
+            read_ahead_permit,
+            tracker: Tracker::current(),
         })
     }
 
-    /// Reads and verifies a shard's block checksums.
+    /// The memory to fetch header, blocks and checksums from a remote store in one request, if at most one
+    /// block is not wanted.
+    fn permit_whole_read(
+        &self,
+        id: ShardId,
+        payload_len: u64,
+        runs: &VecDeque<Range<u64>>,
+    ) -> Option<OwnedSemaphorePermit> {
+        let strides = payload_len.checked_div(self.host.disk.stride(&file_name(id)) as u64)?;
+        let wanted: u64 = runs.iter().map(|run| run.end - run.start).sum();
+        if !self.is_in_bucket() || strides > WHOLE_READ_STRIDES_MAX || wanted + 1 < block_count(payload_len) {
+            return None;
+        }
+        self.read_ahead.clone().try_acquire_many_owned(strides.max(1) as u32).ok()
+    }
+
+    /// Reads and verifies a shard's block checksums. Also returns the first bytes of its file.
     async fn read_checksums(
         &self,
         id: ShardId,
         hash: ShardHash,
         payload_len: u64,
-    ) -> Result<ShardSums, StoreError> {
+        first_bytes: usize,
+    ) -> Result<(ShardSums, Bytes), StoreError> {
         let opened = {
-            let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
-            self.host.disk.open(&file_name(id), SHARD_HEADER_BYTES).await
+            let _permit = self.permit_read().await;
+            self.host.disk.open(&file_name(id), first_bytes).await
         };
-        let (len, bytes) = opened.map_err(|e| classify_read_error(id, e))?.ok_or(StoreError::Missing(id))?;
+        let (len, start) = opened.map_err(|e| classify_read_error(id, e))?.ok_or(StoreError::Missing(id))?;
         if len != file_len(payload_len) {
             let need = file_len(payload_len);
             return Err(StoreError::Corrupt(id, format!("its file has {len} bytes instead of {need}")));
         }
         let corrupt = |what: &dyn ToString| StoreError::Corrupt(id, what.to_string());
-        let header = ShardHeader::decode(&bytes).map_err(|e| corrupt(&e))?;
+        let header =
+            ShardHeader::decode(&start[..start.len().min(SHARD_HEADER_BYTES)]).map_err(|e| corrupt(&e))?;
         if (header.id, header.hash, header.payload_len, header.cluster)
             != (id, hash, payload_len, self.cluster)
         {
             return Err(corrupt(&"its header describes another shard"));
         }
         // Bounded: 32 bytes per 64 KiB of payload, and the payload length has a limit.
-        let bytes = self.read_at(id, sums_offset(payload_len), sums_len(payload_len) as usize).await?;
+        let bytes = if start.len() as u64 == len {
+            start.slice(sums_offset(payload_len) as usize..)
+        } else {
+            self.read_at(id, sums_offset(payload_len), sums_len(payload_len) as usize).await?
+        };
         let sums = ShardSums::decode(&bytes, payload_len).map_err(|e| corrupt(&e))?;
         if sums.root(id) != hash {
             return Err(corrupt(&"its block checksums do not match its hash"));
         }
-        Ok(sums)
+        Ok((sums, start))
+    }
+
+    /// A remote store has a queue of its own, in which clients go first.
+    async fn permit_read(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
+        if self.is_in_bucket() { None } else { self.reads.acquire().await.ok() }
     }
 
     /// Reads exactly `len` bytes of a shard's file.
     async fn read_at(&self, id: ShardId, offset: u64, len: usize) -> Result<Bytes, StoreError> {
-        let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
+        let _permit = self.permit_read().await;
         let begun = Instant::now();
         let read = self.host.disk.read(&file_name(id), offset, len).await;
-        self.latency.record(len as u64, begun);
+        self.record_latency(len as u64, begun);
         match read {
             Ok(bytes) if bytes.len() == len => Ok(bytes),
             Ok(_) => Err(StoreError::Corrupt(id, "its file is too short".into())),
@@ -259,7 +295,7 @@ impl Reader {
         if run.is_empty() {
             self.runs.pop_front();
         }
-        let verified = self.read_verified(piece, rest).await;
+        let verified = self.tracker.clone().follow(self.read_verified(piece, rest)).await;
         let bytes = self.store.record_damage(self.id, self.hash, verified).await?;
         Ok(Some((first, bytes)))
     }

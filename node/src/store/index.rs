@@ -18,6 +18,27 @@ const SCRUB_CURSOR: &[u8] = b"scrub";
 /// Format version of [`Entry`] and of the marker.
 const VERSION: u8 = 1;
 
+/// What the index notes of a remote store. Earlier releases ignore these keys.
+#[derive(Clone, Copy)]
+pub(super) enum Note {
+    /// The checksum of the ownership marker at the last clean stop.
+    ClosedAt,
+    /// When the last complete listing began, in Unix milliseconds.
+    ListedMs,
+    /// The length of an upload that it has refused for lack of space, or 0.
+    RefusedBytes,
+}
+
+impl Note {
+    fn key(self) -> &'static [u8] {
+        match self {
+            Note::ClosedAt => b"closed",
+            Note::ListedMs => b"listed",
+            Note::RefusedBytes => b"refused",
+        }
+    }
+}
+
 /// One shard in the index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
@@ -116,6 +137,15 @@ impl Index {
     pub(super) fn set_formed(&self) -> Result<(), KvError> {
         self.records.write(vec![put(MARKS, FORMED, VERSION, &[])])
     }
+    pub(super) fn note(&self, note: Note) -> Result<Option<u64>, KvError> {
+        let found = self.record_read_error(self.records.get(MARKS, note.key()))?;
+        Ok(found.and_then(|(_, payload)| payload[..].try_into().ok().map(u64::from_be_bytes)))
+    }
+
+    pub(super) fn set_note(&self, note: Note, value: u64) -> Result<(), KvError> {
+        self.records.write(vec![put(MARKS, note.key(), VERSION, &value.to_be_bytes())])
+    }
+
     pub(super) fn scrub_cursor(&self) -> Result<Option<ShardId>, KvError> {
         let found = self.record_read_error(self.records.get(MARKS, SCRUB_CURSOR))?;
         Ok(found.and_then(|(_, payload)| id_of(&payload).ok()))

@@ -2,12 +2,12 @@
 //! the store's back. Nothing here changes a file.
 
 use super::findings::Findings;
-use super::index::{self, Entry};
+use super::index::{self, Entry, Note};
 use super::reconcile::{adopt, entries_under};
 use super::{SHARDS_DIR, ShardStore, StoreError, file_name, id_of_name, shard_dir};
 use farshore_core::host::dir_of;
 use farshore_core::id::ShardId;
-use farshore_core::limits::LISTED_AT_ONCE_MAX;
+use farshore_core::limits::{LISTED_AT_ONCE_MAX, STORE_LISTING_MS};
 use farshore_core::mutant::{Defect, defect};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -24,6 +24,22 @@ impl ShardStore {
     /// The results of listings and scrubs.
     pub(crate) fn findings(&self) -> &Findings {
         &self.findings
+    }
+
+    /// When the last complete listing began.
+    pub(crate) fn listed_ms(&self) -> Result<u64, StoreError> {
+        Ok(self.index.note(Note::ListedMs)?.unwrap_or(self.findings.opened_ms))
+    }
+
+    pub(crate) fn set_listed_ms(&self, ms: u64) -> Result<(), StoreError> {
+        Ok(self.index.set_note(Note::ListedMs, ms)?)
+    }
+
+    /// Whether a listing was due when the node started, and has not finished since. It is due a little
+    /// early, or a nightly run would miss it every other night.
+    pub(crate) fn awaits_listing(&self) -> Result<bool, StoreError> {
+        let age_ms = self.findings.opened_ms.min(self.host.clock.now_ms()).saturating_sub(self.listed_ms()?);
+        Ok(self.is_in_bucket() && age_ms >= STORE_LISTING_MS / 6 * 5)
     }
 
     /// Lists the names and lengths of all shard files, and corrects the index. Callers that wait

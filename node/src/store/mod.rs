@@ -5,7 +5,7 @@
 //! - `presence`: look for shards without reading them.
 //! - `listing`: match the index to the files while the node runs.
 //! - `attachment`: run without the store until it is there.
-//! - `reconcile`: match the index to the files at startup.
+//! - `reconcile`: match the index to the files at startup, unless it is known to be complete.
 //! - `probe`, `standing`: decide whether the store is up, and whether it may change.
 //! - `ownership`: check that the disk or bucket belongs to this node.
 //!
@@ -22,6 +22,10 @@ mod listing;
 mod findings;
 
 mod probe;
+
+mod quota;
+
+mod trackers;
 
 pub(crate) mod standing;
 
@@ -63,7 +67,7 @@ use crate::kv::record::Records;
 use attachment::Attachment;
 use farshore_core::host::{DiskFull, Host, KvError, KvRole, dir_of, task};
 use farshore_core::id::{ClusterId, ShardHash, ShardId};
-use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX};
+use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX, SMALL_TRANSFER_BYTES};
 use farshore_core::peer::ShardError;
 use index::Index;
 use latency::DiskLatency;
@@ -197,6 +201,8 @@ pub struct ShardStore {
     /// Limits concurrent disk reads.
     reads: Semaphore,
     findings: findings::Findings,
+    pub(crate) trackers: trackers::Trackers,
+    space_probed: Mutex<Option<tokio::time::Instant>>,
 }
 
 impl ShardStore {
@@ -241,6 +247,8 @@ impl ShardStore {
             history: standing::HistoryState::default(),
             account: Account::new(report.shards, report.used),
             lease: Lease::default(),
+            trackers: trackers::Trackers::default(),
+            space_probed: Mutex::default(),
             locks: Mutex::default(),
             latency: DiskLatency::default(),
             next_temp: AtomicU64::new(0),
@@ -271,7 +279,7 @@ impl ShardStore {
     /// Advances the ownership marker. This fences off older clones of the machine: of two running
     /// clones one notices, and on a bucket it no longer starts. Only one task may call this.
     pub async fn renew_ownership(&self) -> Result<(), StoreError> {
-        self.note_write(ownership::renew(self.host.disk.as_ref()).await)
+        self.note_write(self.lease.renew(&self.host).await)
     }
 
     /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
@@ -296,6 +304,13 @@ impl ShardStore {
     /// few recent samples.
     pub fn disk_latency(&self) -> Option<std::time::Duration> {
         self.latency.median()
+    }
+
+    /// While shards share the line, the time of a request says nothing about a remote store.
+    fn record_latency(&self, bytes: u64, begun: tokio::time::Instant) {
+        if self.host.disk.queue().is_none_or(|queue| bytes <= SMALL_TRANSFER_BYTES && !queue.is_busy()) {
+            self.latency.record(bytes, begun);
+        }
     }
 
     /// The store's space limits.
@@ -347,7 +362,7 @@ impl ShardStore {
     pub(crate) async fn check_may_delete(&self) -> Result<(), StoreError> {
         self.history.check_deletable()?;
         self.check_mounted().await?;
-        self.lease.check(&self.host).await
+        self.lease.begin_change(&self.host).await
     }
 
     async fn remove_one(&self, id: ShardId) -> Result<(), StoreError> {

@@ -4,7 +4,7 @@
 //! unmounted disk, another node's disk, and a store that a clone of this machine has used. That
 //! check comes before any shard is treated as lost or as garbage.
 
-use super::index::Index;
+use super::index::{Index, Note};
 use super::{StoreError, file_name, is_damage};
 use farshore_core::host::{Disk, DiskFull, Entropy, Host, random};
 use farshore_core::id::sum_parts;
@@ -42,6 +42,10 @@ impl Marker {
         let sum = checksum(&bytes);
         bytes.extend_from_slice(&sum);
         bytes
+    }
+
+    fn fingerprint(self) -> u64 {
+        u64::from_be_bytes(checksum(&self.encode()))
     }
 
     /// Returns `None` for an operator's empty marker and for the marker of an earlier release.
@@ -103,17 +107,18 @@ pub async fn is_store_of(data_dir: &dyn Disk, store: &dyn Disk, prefix: &str) ->
 }
 
 /// Writes the data directory's copy first, so that the marker with the shards is never ahead.
-async fn write(disk: &dyn Disk, marker: Marker) -> Result<(), StoreError> {
+/// Returns false if a disk is full.
+async fn write(disk: &dyn Disk, marker: Marker) -> Result<bool, StoreError> {
     let bytes = marker.encode();
     for name in [PLACE_FILE, HERE_FILE] {
-        match disk.write_slot(name, 0, &bytes).await {
+        match disk.replace_slot(name, &bytes).await {
             Ok(()) => {}
             // A full disk must not prevent startup.
-            Err(why) if DiskFull::is(&why) => return Ok(()),
+            Err(why) if DiskFull::is(&why) => return Ok(false),
             Err(why) => return Err(io::Error::new(why.kind(), format!("write `{name}`: {why}")).into()),
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Fails if the shard directory is not the one that the index describes: refusing to start is
@@ -161,7 +166,7 @@ pub(super) async fn claim(host: &Host) -> Result<(), StoreError> {
         return Ok(());
     }
     let fresh = || Marker { token: random(host.entropy.as_ref()), count: 0 };
-    write(disk, markers.here.or(markers.own).unwrap_or_else(fresh)).await
+    write(disk, markers.here.or(markers.own).unwrap_or_else(fresh)).await.map(drop)
 }
 
 /// Whether a file holds a valid marker or is unreadable.
@@ -182,12 +187,19 @@ pub(crate) async fn is_ahead(disk: &dyn Disk) -> io::Result<bool> {
     Ok(Markers::read(disk).await?.lead() > 1)
 }
 
-/// Increments the marker's count.
-pub(super) async fn renew(disk: &dyn Disk) -> Result<(), StoreError> {
-    match Markers::read(disk).await?.agreed()? {
-        Some(marker) => write(disk, Marker { count: marker.count.saturating_add(1), ..marker }).await,
-        None => Ok(()),
+/// Notes that the index is complete for as long as the marker stays as it is.
+pub(super) async fn note_closed(disk: &dyn Disk, index: &Index) -> Result<(), StoreError> {
+    if let Some(marker) = read(disk, PLACE_FILE).await? {
+        index.set_note(Note::ClosedAt, marker.fingerprint())?;
     }
+    Ok(index.flush().await?)
+}
+
+/// Whether no node has changed the store since [`note_closed`]. Each advances the marker before it does.
+pub(super) async fn is_unchanged(disk: &dyn Disk, index: &Index) -> Result<bool, StoreError> {
+    let Some(closed_at) = index.note(Note::ClosedAt)? else { return Ok(false) };
+    let Markers { here, own } = Markers::read(disk).await?;
+    Ok(here == own && own.map(Marker::fingerprint) == Some(closed_at))
 }
 
 /// Replaces the marker, which fences off the node that has used these shards so far. Returns once
@@ -214,9 +226,42 @@ pub(crate) async fn fence(store: &dyn Disk, prefix: &str, entropy: &dyn Entropy)
 pub(super) struct Lease {
     /// Wall-clock time, because the monotonic clock stops while the machine sleeps.
     checked_ms: AtomicU64,
+    /// Whether this run has advanced the marker. It is locked while that happens.
+    has_advanced: tokio::sync::Mutex<bool>,
 }
 
 impl Lease {
+    /// Increments the marker's count.
+    pub(super) async fn renew(&self, host: &Host) -> Result<(), StoreError> {
+        let mut has_advanced = self.has_advanced.lock().await;
+        *has_advanced |= advance(host, Markers::read(host.disk.as_ref()).await?).await?;
+        Ok(())
+    }
+
+    /// Like [`Self::check`], before a shard is added or deleted. See [`is_unchanged`].
+    pub(super) async fn begin_change(&self, host: &Host) -> Result<(), StoreError> {
+        if host.disk.can_be_unmounted(HERE_FILE) {
+            return self.check(host).await;
+        }
+        let mut has_advanced = self.has_advanced.lock().await;
+        if *has_advanced {
+            drop(has_advanced);
+            return self.check(host).await;
+        }
+        let (now_ms, markers) = (host.clock.now_ms(), Markers::read(host.disk.as_ref()).await?);
+        if markers.lead() > 0 {
+            return Err(StoreError::Strange);
+        }
+        *has_advanced = advance(host, markers).await?;
+        self.checked_ms.store(now_ms, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Makes the next change advance the marker again. Returns false if it is being advanced.
+    pub(super) fn reset(&self) -> bool {
+        self.has_advanced.try_lock().map(|mut has_advanced| *has_advanced = false).is_ok()
+    }
+
     /// Fails if another node has taken over the shards.
     pub(super) async fn check(&self, host: &Host) -> Result<(), StoreError> {
         let now_ms = host.clock.now_ms();
@@ -225,6 +270,16 @@ impl Lease {
             self.checked_ms.store(now_ms, Ordering::Relaxed);
         }
         Ok(())
+    }
+}
+
+/// Returns whether the marker with the shards has changed.
+async fn advance(host: &Host, markers: Markers) -> Result<bool, StoreError> {
+    match markers.agreed()? {
+        Some(marker) => {
+            write(host.disk.as_ref(), Marker { count: marker.count.saturating_add(1), ..marker }).await
+        }
+        None => Ok(false),
     }
 }
 

@@ -20,10 +20,17 @@ impl ShardStore {
     /// Returns the shards that are absent, have the wrong length or are marked bad. `shards` are in
     /// order of age.
     ///
-    /// Each request to a bucket costs money, so a sample stands for the rest there unless it has a
-    /// gap. It includes the oldest shard, which a lifecycle rule would delete first.
-    pub(crate) async fn find_absent(&self, shards: &[ShardId]) -> Result<Vec<ShardId>, StoreError> {
-        let step = shards.len().div_ceil(PROBE_SAMPLE_SHARDS).max(1);
+    /// Each request to a bucket costs money and time, so there the oldest shard stands for the rest unless it
+    /// is missing: a lifecycle rule would delete it first. `is_sampled` says that an even older one was found.
+    pub(crate) async fn find_absent(
+        &self,
+        shards: &[ShardId],
+        is_sampled: bool,
+    ) -> Result<Vec<ShardId>, StoreError> {
+        if is_sampled && self.is_in_bucket() {
+            return self.lacking(shards.to_vec(), Evidence::Indexed).await;
+        }
+        let step = shards.len().div_ceil(if self.is_in_bucket() { 1 } else { PROBE_SAMPLE_SHARDS }).max(1);
         let sample = shards.iter().step_by(step).copied().collect();
         let mut missing = self.lacking(sample, Evidence::Opens).await?;
         if step > 1 {
@@ -75,11 +82,11 @@ mod tests {
                 put(&store, &header, &payload).await.unwrap();
                 ids.push(header.id);
             }
-            assert_eq!(store.find_absent(&ids).await.unwrap(), []);
+            assert_eq!(store.find_absent(&ids, false).await.unwrap(), []);
             bench.overwrite(ids[1], b"cut short").await;
-            assert_eq!(store.find_absent(&ids).await.unwrap().is_empty(), store.is_in_bucket());
+            assert_eq!(store.find_absent(&ids, false).await.unwrap().is_empty(), store.is_in_bucket());
             bench.lose(ids[0]).await;
-            assert_eq!(store.find_absent(&ids).await.unwrap(), ids[..2]);
+            assert_eq!(store.find_absent(&ids, false).await.unwrap(), ids[..2]);
         }
     }
 }

@@ -11,6 +11,7 @@ use farshore_core::id::{SessionId, ShardHash, ShardId};
 use farshore_core::limits::EXPORT_HEADROOM_BYTES;
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::shard::{ShardHeader, ShardSums, SumBuilder, file_len};
+use farshore_core::transfer::Tracker;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ pub struct Put {
     header: ShardHeader,
     session: Option<SessionId>,
     received: u64,
+    tracker: Arc<Tracker>,
     /// `None` if the store already has this shard. The payload is then discarded.
     upload: Option<Upload>,
 }
@@ -73,7 +75,7 @@ impl ShardStore {
             Some(_) => None,
             None => Some(self.note_write(self.begin_upload(&header).await)?),
         };
-        Ok(Put { store: self.clone(), header, session, received: 0, upload })
+        Ok(Put { store: self.clone(), header, session, received: 0, tracker: Tracker::current(), upload })
     }
 
     /// The entry of this shard if an intact copy is stored. An intact shard is never replaced by
@@ -85,6 +87,13 @@ impl ShardStore {
             }
             held => Ok(held),
         }
+    }
+
+    /// Whether the same backup has uploaded this shard to a remote store. Its retry then costs no traffic.
+    fn is_uploaded(&self, header: &ShardHeader, session: Option<SessionId>) -> Result<bool, StoreError> {
+        Ok(self
+            .intact_entry(header)?
+            .is_some_and(|entry| self.is_in_bucket() && session.is_some() && entry.session == session))
     }
 
     /// Verifies a stored copy of this shard and returns its hash as a receipt. `None` if it is
@@ -105,7 +114,7 @@ impl ShardStore {
     async fn begin_upload(&self, header: &ShardHeader) -> Result<Upload, StoreError> {
         // On an unmounted disk, the put would recreate the directory on the wrong file system.
         self.check_mounted().await?;
-        self.lease.check(&self.host).await.map_err(|error| match error {
+        self.lease.begin_change(&self.host).await.map_err(|error| match error {
             StoreError::Io(error) => full(error),
             error => error,
         })?;
@@ -159,14 +168,14 @@ impl Put {
             let (have, need) = (self.received, self.header.payload_len);
             return Err(StoreError::Refused(format!("received {have} of the {need} announced bytes")));
         }
-        run_to_completion(async move {
+        run_to_completion(self.tracker.clone().follow(async move {
             match self.upload {
                 Some(upload) => {
                     self.store.note_write(finish_upload(&self.store, self.header, self.session, upload).await)
                 }
                 None => finish_duplicate(&self.store, self.header, self.session).await,
             }
-        })
+        }))
         .await
     }
 }
@@ -188,11 +197,14 @@ async fn finish_upload(
 
     let lock = store.lock_of(id);
     let _held = lock.lock().await;
-    store.intact_entry(&header)?;
+    if store.is_uploaded(&header, session)? {
+        return Ok(hash);
+    }
     let old = store.index.get(id)?;
     let begun = Instant::now();
     let published = publish(store.host.disk.as_ref(), file, &temp.name, &file_name(id)).await;
-    store.latency.record(header.payload_len, begun);
+    store.record_latency(header.payload_len, begun);
+    store.note_upload(header.payload_len, &published)?;
     let entry = Entry::of(&header, session, store.host.clock.now_ms());
     if let Err(error) = published {
         index_half_published(store, id, entry, old.is_some()).await;
@@ -228,7 +240,9 @@ async fn finish_duplicate(
     session: Option<SessionId>,
 ) -> Result<ShardHash, StoreError> {
     let id = header.id;
-    store.verify(id, header.hash).await.map_err(|_| StoreError::Raced(id))?;
+    if !store.is_uploaded(&header, session)? {
+        store.verify(id, header.hash).await.map_err(|_| StoreError::Raced(id))?;
+    }
     let lock = store.lock_of(id);
     let _held = lock.lock().await;
     let mut entry = store.intact_entry(&header)?.ok_or(StoreError::Raced(id))?;

@@ -2,7 +2,7 @@
 //! crash. It reads only headers; the scrubber verifies payloads. It removes temp files, but never a
 //! shard.
 
-use super::index::{self, Entry, Index};
+use super::index::{self, Entry, Index, Note};
 use super::{
     SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, is_damage, run_to_completion, shard_dir,
 };
@@ -70,11 +70,13 @@ pub(super) async fn reconcile(
 ) -> Result<ReconcileReport, StoreError> {
     let mut report = ReconcileReport::default();
     remove_temps(host, &mut report).await?;
-    let filled = host.disk.filled(SHARDS_DIR).await?;
+    let (began_ms, mut listed) = (host.clock.now_ms(), list_at_once(host).await?);
+    let filled = if listed.is_some() { None } else { host.disk.filled(SHARDS_DIR).await? };
     let is_empty = |first: u8| filled.as_ref().is_some_and(|dirs| !dirs.contains(&format!("{first:02x}/")));
     let dirs = (0..=u8::MAX).map(|first| {
-        let (host, index, is_empty) = (host.clone(), index.clone(), is_empty(first));
-        run_to_completion(async move { reconcile_dir(&host, cluster, &index, first, is_empty).await })
+        let names = listed.as_mut().map(|dirs| dirs.remove(&shard_dir(first)).unwrap_or_default());
+        let (host, index, names) = (host.clone(), index.clone(), names.or(is_empty(first).then(Vec::new)));
+        run_to_completion(async move { reconcile_dir(&host, cluster, &index, first, names).await })
     });
     let (mut parts, mut failed) = (stream::iter(dirs).buffered(DIRS_IN_FLIGHT), Ok(()));
     // Drain the stream even after an error: the index cannot be discarded while a task uses it.
@@ -87,8 +89,37 @@ pub(super) async fn reconcile(
     failed?;
     report.rebuilt = !index.is_formed()? && report.adopted > 0;
     index.set_formed()?;
+    index.set_note(Note::ListedMs, began_ms)?;
     index.flush().await?;
     Ok(report)
+}
+
+/// Starts from an index that is known to be complete.
+pub(super) async fn resume(host: &Host, index: &Index) -> Result<ReconcileReport, StoreError> {
+    let mut report = ReconcileReport::default();
+    remove_temps(host, &mut report).await?;
+    let mut page = index.list(None, PAGE_ROWS_MAX)?;
+    while let Some(&(last, _)) = page.last() {
+        page.iter().for_each(|(id, entry)| report.count(*id, entry));
+        tokio::task::yield_now().await;
+        page = index.list(Some(last), PAGE_ROWS_MAX)?;
+    }
+    Ok(report)
+}
+
+/// The entries of a directory, as [`Disk::list_sized`](farshore_core::host::Disk::list_sized) gives them.
+type Names = Vec<(String, Option<u64>)>;
+
+/// The files by directory, if the disk lists them all at once. That takes about 150 bytes for each.
+async fn list_at_once(host: &Host) -> Result<Option<BTreeMap<String, Names>>, StoreError> {
+    let Some(files) = host.disk.list_recursive(SHARDS_DIR).await? else { return Ok(None) };
+    let mut dirs = BTreeMap::<String, Names>::new();
+    for (path, len) in files {
+        if let Some((dir, name)) = path.rsplit_once('/') {
+            dirs.entry(dir.into()).or_default().push((name.into(), Some(len)));
+        }
+    }
+    Ok(Some(dirs))
 }
 
 /// Reconciles one directory with its part of the index.
@@ -97,10 +128,13 @@ async fn reconcile_dir(
     cluster: ClusterId,
     index: &Index,
     first: u8,
-    is_empty: bool,
+    listed: Option<Names>,
 ) -> Result<ReconcileReport, StoreError> {
     let mut report = ReconcileReport::default();
-    let names = if is_empty { vec![] } else { host.disk.list_sized(&shard_dir(first)).await? };
+    let names = match listed {
+        Some(names) => names,
+        None => host.disk.list_sized(&shard_dir(first)).await?,
+    };
     let mut entries = entries_under(index, first)?;
     let mut to_read = vec![];
     for (name, len) in names {

@@ -23,7 +23,7 @@ const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/forma
 const BEGIN: &str = "<!-- calls: written by node/tests/support/access.rs -->\n";
 const END: &str = "<!-- end of calls -->";
 /// Calls that a grant on any repository allows, because they reveal nothing of another repository.
-const ANYWHERE: [&str; 8] = [
+const ANYWHERE: [&str; 9] = [
     "Catalogue/GetClock",
     "Catalogue/GetTopology",
     "Catalogue/RenewSession",
@@ -32,6 +32,7 @@ const ANYWHERE: [&str; 8] = [
     "Admin/GetUpkeep",
     "Access/ListClients",
     "Observer/GetFacts",
+    "Observer/GetTransfer",
 ];
 
 /// The objects that the sample calls refer to.
@@ -226,6 +227,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             request.repo = repo;
             refused(observer.probe_snapshot(request).await)
         }
+        "Observer/GetTransfer" => refused(observer.get_transfer(wire::GetTransferRequest::default()).await),
         "Observer/ProbeShards" => refused(observer.probe_shards(wire::ProbeShardsRequest::default()).await),
         "History/GetHistory" => refused(history.get_history(wire::GetHistoryRequest::default()).await),
         "History/DiscardHistory" => {

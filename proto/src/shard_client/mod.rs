@@ -4,6 +4,7 @@
 
 mod local;
 mod ranges;
+mod stall;
 
 use crate::channel;
 use crate::channel::Channel;
@@ -18,19 +19,22 @@ use crate::wire::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::gather::{BuildOrder, Built};
 use farshore_core::id::{NodeId, ShardHash, ShardId};
 use farshore_core::limits::{
     BUCKET_BYTES_PER_MS_MIN, CONNECT_MS, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES,
     PUT_BYTES_PER_MS_FAST_LINK, PUT_BYTES_PER_MS_SLOW_LINK, SHARD_RANGES_MAX, SHARD_STALL_MS,
-    SHARD_VERIFY_MS, SIDE_TRANSFER_BYTES_MIN, SUM_PIECE_BYTES,
+    SHARD_VERIFY_MS, SIDE_TRANSFER_BYTES_MIN, SUM_PIECE_BYTES, TRANSFER_POLL_MS,
 };
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef, SumIo, SumPieces, Term};
 use farshore_core::shard::{ShardRange, ShardSums};
+use farshore_core::transfer::{self, Direction, Scheduler};
 use farshore_core::units::total;
 use futures_util::FutureExt;
 use futures_util::stream::{self, StreamExt};
 pub use ranges::Ranges;
+use stall::{Call, Stores};
 use std::future::Future;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,12 +47,19 @@ use tonic::{Code, Request, Status, Streaming};
 /// current.
 pub struct GrpcShards {
     peers: Arc<Peers>,
+    stores: Arc<Stores>,
+    /// Shares the line to the nodes among the uploads.
+    uploads: Arc<Scheduler>,
 }
 
 impl GrpcShards {
     /// Creates a client for the nodes in `peers`.
     pub fn new(peers: Arc<Peers>) -> Self {
-        GrpcShards { peers }
+        GrpcShards { peers, stores: Arc::default(), uploads: Arc::default() }
+    }
+
+    fn call(&self, at: At) -> Call {
+        Call::new(at, self.peers.clone(), self.stores.clone())
     }
 
     fn client(&self, node: NodeId) -> Result<ShardsClient<Channel>, ShardError> {
@@ -68,7 +79,17 @@ impl GrpcShards {
     /// Sends a shard, through a side channel if there is one.
     async fn send(&self, at: At, shard: ShardPut) -> Result<PutReply, ShardError> {
         let (mut client, mut request) = (self.client(at.node)?, Request::new(()));
-        let side = self.side_channel(at.node, shard.payload.len() as u64, &mut request).await;
+        let (call, len) = (self.call(at), shard.payload.len() as u64);
+        let queue = self.uploads.queue(&at.node.to_string(), usize::MAX);
+        let is_export = shard.header.repo == EXPORT_REPO;
+        let slot = queue
+            .admit(if is_export {
+                transfer::Request::Export(len)
+            } else {
+                transfer::Request::Shard(Direction::Up, len)
+            })
+            .await;
+        let side = self.side_channel(at.node, len, &mut request).await;
         let progress = Progress::start(shard.payload.len());
         let (inline, aside) = if side.is_some() {
             (Bytes::new(), shard.payload.clone())
@@ -84,25 +105,28 @@ impl GrpcShards {
             }
             Some(())
         };
-        tokio::select! {
+        let reply = tokio::select! {
             biased;
-            reply = progress.watch(client.put(request.map(|()| parts))) => Ok(reply.map_err(|e| at.error(e))?.into_inner()),
+            reply = progress.watch(&call, client.put(request.map(|()| parts))) => reply.map_err(|e| at.error(e))?,
             never = writing.then(|_| std::future::pending()) => never,
-        }
+        };
+        call.count(len);
+        slot.complete();
+        Ok(reply.into_inner())
     }
 
     /// Starts a read, and verifies the block checksums that its answer begins with.
     async fn begin_get(
         &self,
-        at: At,
+        call: &Call,
         shard: ShardRef,
         ranges: &[ShardRange],
         request: Request<GetRequest>,
     ) -> Result<(Ranges, Streaming<GetReply>), ShardError> {
-        let mut client = self.client(at.node)?;
+        let (at, mut client) = (call.at, self.client(call.at.node)?);
         // The request may queue for the node's disk.
-        let mut parts = within(FRAME_MS, client.get(request)).await.map_err(|e| at.error(e))?.into_inner();
-        let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, at).await? else {
+        let mut parts = call.within(FRAME_MS, client.get(call.label(request))).await?.into_inner();
+        let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, call).await? else {
             return Err(at.corrupt("the answer does not begin with block checksums"));
         };
         let sums = ShardSums::decode(&sums, shard.payload_len).map_err(|e| at.corrupt(e.to_string()))?;
@@ -117,19 +141,19 @@ impl GrpcShards {
     /// read or verified here. The node must then read it, to find and report the damage.
     async fn get_locally(
         &self,
-        at: At,
+        call: &Call,
         shard: ShardRef,
         ranges: &[ShardRange],
     ) -> Result<Option<Vec<Bytes>>, ShardError> {
         let (len, mut request) = (total(ranges.iter().map(|range| range.len)), Request::new(()));
-        let Some(side) = self.side_channel(at.node, len, &mut request).await else { return Ok(None) };
+        let Some(side) = self.side_channel(call.at.node, len, &mut request).await else { return Ok(None) };
         let (wanted, mut parts) =
-            self.begin_get(at, shard, ranges, request.map(|()| get_request(shard, ranges))).await?;
-        match local::read_ranges(side, wanted).await {
+            self.begin_get(call, shard, ranges, request.map(|()| get_request(shard, ranges))).await?;
+        match local::read_ranges(call, side, wanted).await {
             Err(error) if error.kind() == ErrorKind::TimedOut => {
-                Err(ShardError::Unreachable(at.node, "the read has stalled".into()))
+                Err(ShardError::Unreachable(call.at.node, "the read has stalled".into()))
             }
-            read => next_part(&mut parts, at).await.map(|_| read.ok()),
+            read => next_part(&mut parts, call).await.map(|_| read.ok()),
         }
     }
 }
@@ -164,12 +188,13 @@ impl ShardIo for GrpcShards {
                 format!("{} ranges are too many for one call", ranges.len()),
             ));
         }
-        if let Some(bytes) = self.get_locally(at, shard, ranges).await? {
+        let call = &self.call(at);
+        if let Some(bytes) = self.get_locally(call, shard, ranges).await? {
             return Ok(bytes);
         }
         let (mut wanted, mut parts) =
-            self.begin_get(at, shard, ranges, Request::new(get_request(shard, ranges))).await?;
-        while let Some(part) = next_part(&mut parts, at).await? {
+            self.begin_get(call, shard, ranges, Request::new(get_request(shard, ranges))).await?;
+        while let Some(part) = next_part(&mut parts, call).await? {
             let get_reply::Part::Blocks(blocks) = part else {
                 return Err(at.corrupt("a second list of block checksums"));
             };
@@ -182,7 +207,7 @@ impl ShardIo for GrpcShards {
         let at = At { node, shard: shard.id };
         let mut client = self.client(node)?;
         let asked = client.verify(VerifyRequest { shard: Some(shard.into()) });
-        within(SHARD_VERIFY_MS, asked).await.map_err(|e| at.error(e))?;
+        self.call(at).within(SHARD_VERIFY_MS, asked).await?;
         Ok(())
     }
 
@@ -199,12 +224,12 @@ impl SumIo for GrpcShards {
         };
         let at = At { node: relay, shard: first.shard.id };
         let request = SumRequest { terms: terms.iter().copied().map(Into::into).collect() };
-        let mut client = self.client(relay)?;
-        let parts = within(SHARD_STALL_MS, client.sum(request)).await.map_err(|e| at.error(e))?.into_inner();
+        let (call, mut client) = (self.call(at), self.client(relay)?);
+        let parts = call.within(SHARD_STALL_MS, client.sum(request)).await?.into_inner();
         let limit_ms = piece_ms(first.shard.payload_len);
-        let pieces = stream::try_unfold(parts, move |mut parts| async move {
-            let next = within(limit_ms, parts.message()).await.map_err(|e| at.error(e))?;
-            Ok(next.map(|reply| (reply.piece, parts)))
+        let pieces = stream::try_unfold((parts, call), move |(mut parts, call)| async move {
+            let next = call.within(limit_ms, parts.message()).await?;
+            Ok(next.map(|reply| (reply.piece, (parts, call))))
         });
         Ok(pieces.boxed())
     }
@@ -223,7 +248,7 @@ impl GrpcShards {
         let shard = ShardId { stripe: order.pack.stripe.id, index: order.index };
         let at = At { node: builder, shard };
         let expected = order.pack.stripe.shards.get(usize::from(order.index)).map(|shard| shard.hash);
-        let mut client = self.client(builder)?;
+        let (call, mut client) = (self.call(at), self.client(builder)?);
         // The builder reports after each piece. A piece may wait for one stalled source, and then
         // queue.
         let limit_ms = piece_ms(order.pack.stripe.shard_len).max(FRAME_MS) + FRAME_MS + SHARD_STALL_MS;
@@ -240,7 +265,7 @@ impl GrpcShards {
         };
         let mut parts = parts.into_inner();
         loop {
-            let next = within(limit_ms, parts.message()).await.map_err(|e| at.error(e))?;
+            let next = call.within(limit_ms, parts.message()).await?;
             match next.and_then(|reply| reply.part) {
                 Some(build_reply::Part::Made(bytes)) => made.store(bytes, Ordering::Relaxed),
                 Some(build_reply::Part::Built(built)) => {
@@ -326,18 +351,14 @@ fn frames(payload: Bytes, progress: Progress) -> impl Iterator<Item = Bytes> {
     })
 }
 
-async fn next_part(parts: &mut Streaming<GetReply>, at: At) -> Result<Option<get_reply::Part>, ShardError> {
-    match within(FRAME_MS, parts.message()).await.map_err(|e| at.error(e))? {
+async fn next_part(
+    parts: &mut Streaming<GetReply>,
+    call: &Call,
+) -> Result<Option<get_reply::Part>, ShardError> {
+    match call.within(FRAME_MS, parts.message()).await? {
         None => Ok(None),
         Some(GetReply { part: Some(part) }) => Ok(Some(part)),
-        Some(GetReply { part: None }) => Err(at.corrupt("an empty part in the answer")),
-    }
-}
-
-async fn within<T>(limit_ms: u64, call: impl Future<Output = Result<T, Status>>) -> Result<T, ApiError> {
-    match tokio::time::timeout(Duration::from_millis(limit_ms), call).await {
-        Ok(reply) => reply.map_err(ApiError::from_status),
-        Err(_) => Err(ApiError::Unreachable(format!("no progress for {limit_ms} ms"))),
+        Some(GetReply { part: None }) => Err(call.at.corrupt("an empty part in the answer")),
     }
 }
 
@@ -372,7 +393,7 @@ impl Progress {
         // The kernel accepts an initial burst even on a slow link.
         let ms = ((last - self.began).as_millis() as u64).max(SHARD_STALL_MS);
         let rate = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_SLOW_LINK, PUT_BYTES_PER_MS_FAST_LINK);
-        // After the last frame, a node with a bucket has to upload the whole shard.
+        // After the last frame, a node of an earlier release uploads the whole shard without a word.
         let storing =
             if before + FRAME_BYTES >= self.len { self.len as u64 / BUCKET_BYTES_PER_MS_MIN } else { 0 };
         last + Duration::from_millis(SHARD_STALL_MS + storing.max(self.buffered / rate))
@@ -380,17 +401,25 @@ impl Progress {
 
     /// Waits for the reply as long as the upload makes progress. After the last frame, the node has
     /// at least the stall timeout to make the shard durable.
-    async fn watch<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, ApiError> {
-        let mut call = std::pin::pin!(call);
-        loop {
-            // Recheck periodically: the deadline moves closer once the link proves to be fast.
-            let recheck_at = self.deadline().min(Instant::now() + Duration::from_millis(SHARD_STALL_MS));
-            match tokio::time::timeout_at(recheck_at, call.as_mut()).await {
-                Ok(reply) => return reply.map_err(ApiError::from_status),
-                Err(_) if Instant::now() < self.deadline() => {}
-                Err(_) => return Err(ApiError::Unreachable("the upload has stalled".into())),
+    async fn watch<T>(
+        &self,
+        call: &Call,
+        reply: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, ApiError> {
+        let deadline = || {
+            if call.is_remote() != Some(true)
+                && self.began.elapsed() > Duration::from_millis(2 * TRANSFER_POLL_MS)
+            {
+                call.count(
+                    self.taken.lock().expect("lock poisoned").1.saturating_sub(PUT_BUFFERED_BYTES) as u64
+                );
             }
-        }
+            self.deadline()
+        };
+        let reply = call.until(&deadline, reply).await;
+        reply
+            .ok_or_else(|| ApiError::Unreachable("the upload has stalled".into()))?
+            .map_err(ApiError::from_status)
     }
 }
 

@@ -3,8 +3,10 @@
 
 use super::line::Line;
 use async_trait::async_trait;
+use farshore_core::transfer::Scheduler;
 use farshore_node::disk::bucket::BucketDisk;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -25,11 +27,13 @@ pub struct SimBucket {
     objects: Arc<InMemory>,
     line: Arc<Line>,
     is_away: Arc<AtomicBool>,
+    /// A line that only its downloads cross.
+    pub own_line: Option<Arc<Line>>,
 }
 
 impl SimBucket {
     pub fn behind(line: Arc<Line>) -> Self {
-        SimBucket { objects: Arc::default(), line, is_away: Arc::default() }
+        SimBucket { objects: Arc::default(), line, is_away: Arc::default(), own_line: None }
     }
 
     /// While it is away, every request fails.
@@ -39,25 +43,35 @@ impl SimBucket {
 
     /// Its objects without the line, for checks and for damage.
     pub fn direct(&self) -> BucketDisk {
-        BucketDisk::over(self.objects.clone())
+        BucketDisk::over(self.objects.clone(), Arc::<Scheduler>::default().queue("", usize::MAX))
     }
 
     async fn request(&self, bytes: u64) -> Result<()> {
         let is_away = self.is_away.load(Ordering::Relaxed);
         self.line.request(if is_away { 0 } else { bytes }).await;
-        if is_away { Err(failure("connection refused")) } else { Ok(()) }
+        self.check_reachable()
+    }
+
+    async fn receive(&self, bytes: u64) -> Result<()> {
+        self.line.receive(bytes, self.own_line.as_deref()).await;
+        self.check_reachable()
+    }
+
+    fn check_reachable(&self) -> Result<()> {
+        let refused = || failure(HttpError::new_boxed(HttpErrorKind::Connect, "connection refused".into()));
+        if self.is_away.load(Ordering::Relaxed) || self.line.is_down() { Err(refused()) } else { Ok(()) }
     }
 
     async fn send_listing(&self, entries: usize) -> Result<()> {
         for first in (0..entries.max(1)).step_by(PAGE_ENTRIES) {
             self.request(0).await?;
-            self.line.receive(PAGE_ENTRIES.min(entries - first) as u64 * ENTRY_BYTES).await;
+            self.receive(PAGE_ENTRIES.min(entries - first) as u64 * ENTRY_BYTES).await?;
         }
         Ok(())
     }
 }
 
-fn failure(why: &str) -> Error {
+fn failure(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::Generic { store: "simulated", source: why.into() }
 }
 
@@ -75,7 +89,7 @@ impl ObjectStore for SimBucket {
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
         self.request(0).await?;
         let (is_head, found) = (options.head, self.objects.get_opts(key, options).await?);
-        self.line.receive(if is_head { 0 } else { found.range.end - found.range.start }).await;
+        self.receive(if is_head { 0 } else { found.range.end - found.range.start }).await?;
         Ok(found)
     }
 

@@ -10,6 +10,8 @@ mod process;
 #[cfg(test)]
 mod away_test;
 #[cfg(test)]
+mod line_test;
+#[cfg(test)]
 mod outages_test;
 #[cfg(test)]
 mod repair_test;
@@ -34,7 +36,9 @@ use farshore_client::api::ClusterStatus;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Error, KdfParams, Repository};
 use farshore_core::host::Disk;
+use farshore_core::limits::BUCKET_CONNECTIONS;
 use farshore_core::policy::widest_default;
+use farshore_core::transfer::{Direction, Scheduler};
 use farshore_node::cohort::default_settings;
 use farshore_node::config::parse_timing;
 use line::Line;
@@ -67,6 +71,8 @@ struct Home {
     linger: Duration,
     /// The `away` option of every store.
     away: Option<Duration>,
+    /// The saved limit of both directions, in bytes a second.
+    limit: Option<u64>,
 }
 
 /// A backup that has succeeded.
@@ -104,6 +110,7 @@ impl Home {
             is_running: false.into(),
             linger: Duration::ZERO,
             away: None,
+            limit: None,
         };
         home.keep_running(home.create_repository()).await.unwrap();
         home.cluster.borrow_mut().machines[0].config.bootstrap = None;
@@ -139,14 +146,25 @@ impl Home {
         }
         let (nodes, operator) = {
             let cluster = &mut *self.cluster.borrow_mut();
-            let nodes = Vec::from_iter(cluster.in_service())
-                .into_iter()
-                .map(|at| SimNode::of(cluster, at, self.bucket(at), self.away));
+            let scheduler = self.new_scheduler();
+            let queue = |at: usize| scheduler.queue(&(at / NODES_PER_STORE).to_string(), BUCKET_CONNECTIONS);
+            let nodes = Vec::from_iter(cluster.in_service()).into_iter().map(|at| {
+                SimNode::of(cluster, at, self.bucket(at).map(|bucket| (bucket, queue(at))), self.away)
+            });
             (nodes.collect(), (cluster.client_host().3, cluster.profile("sim")?))
         };
         let done = timeout(COMMAND_MAX, Box::pin(process::run(nodes, operator, self.linger, work))).await;
         self.is_running.set(false);
         done.expect("the cluster stops")
+    }
+
+    fn new_scheduler(&self) -> Arc<Scheduler> {
+        let (scheduler, limit) = (Arc::<Scheduler>::default(), self.limit);
+        scheduler.outlast_outages();
+        for direction in [Direction::Up, Direction::Down] {
+            scheduler.set_limit(direction, Box::new(move || limit));
+        }
+        scheduler
     }
 
     /// Runs any command. Its process ends when it returns.

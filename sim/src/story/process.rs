@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use farshore_core::host::Host;
 use farshore_core::id::NodeId;
 use farshore_core::topology::{Name, NodeRecord};
+use farshore_core::transfer::Queue;
 use farshore_node::cohort::{Cohort, Launcher, ShortRun, Supervisor, wait_until_idle};
 use farshore_node::config::{Config, Options};
 use farshore_node::disk::bucket::BucketDisk;
@@ -27,7 +28,7 @@ pub struct SimNode {
     id: NodeId,
     host: Host,
     disk: SimDisk,
-    bucket: Option<SimBucket>,
+    bucket: Option<(SimBucket, Queue)>,
     away: Option<Duration>,
     config: Config,
     options: Options,
@@ -37,7 +38,12 @@ pub struct SimNode {
 }
 
 impl SimNode {
-    pub fn of(cluster: &mut Cluster, at: usize, bucket: Option<SimBucket>, away: Option<Duration>) -> Self {
+    pub fn of(
+        cluster: &mut Cluster,
+        at: usize,
+        bucket: Option<(SimBucket, Queue)>,
+        away: Option<Duration>,
+    ) -> Self {
         let (.., host) = cluster.client_host();
         let (machine, hub) = (&cluster.machines[at], cluster.hub.clone());
         let (label, disk, stores) = (machine.label, machine.disk.clone(), machine.stores.clone());
@@ -65,10 +71,11 @@ impl SimNode {
     /// Returns `None` if the node is retired.
     async fn start(&self, cohort: &Cohort) -> anyhow::Result<Option<Node>> {
         let (mut host, mut options) = (self.host.clone(), self.options);
-        if let Some(bucket) = self.bucket.clone() {
+        if let Some((bucket, queue)) = self.bucket.clone() {
             let owner = self.id;
             let bucket = LazyDisk::new(false, move || {
-                let claimed = BucketDisk::over(Arc::new(bucket.clone())).claimed_by(owner.to_string());
+                let claimed =
+                    BucketDisk::over(Arc::new(bucket.clone()), queue.clone()).claimed_by(owner.to_string());
                 Box::pin(async move { Ok(Arc::new(claimed.await?) as _) })
             });
             host.disk = Arc::new(Mount::new(host.disk, Arc::new(bucket), SHARDS_DIR, TEMP_DIR));

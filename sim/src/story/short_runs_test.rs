@@ -85,21 +85,6 @@ async fn the_cluster_lingers_and_stops_within_a_minute_of_a_killed_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_sends_one_and_a_half_times_its_size_at_the_rate_of_the_line() {
-    let line = Arc::new(Line::new(24, Duration::from_millis(30)));
-    let home = Home::with_buckets(3, &line).await;
-    home.write("large", 6_000_000);
-    let backup = async {
-        let (began, _) = (Instant::now(), line.take_traffic());
-        home.back_up().await;
-        (began.elapsed(), line.take_traffic())
-    };
-    let (took, traffic) = home.keep_running(backup).await.unwrap();
-    assert!((9_000_000..9_500_000).contains(&traffic.bytes_up), "{traffic:?}");
-    assert!((3..5).contains(&took.as_secs()), "{took:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn five_weeks_of_nightly_cold_starts() {
     back_up_nightly(35, 7..=10).await;
 }

@@ -58,6 +58,8 @@ pub struct Sweeper {
 
 impl Sweeper {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+        // A bucket's marker is renewed before the first change, so a run that only reads costs no write.
+        let marker_renewed = ctx.store.is_in_bucket().then(Instant::now);
         Sweeper {
             ctx,
             after: None,
@@ -67,7 +69,7 @@ impl Sweeper {
             keeps_garbage: None,
             verifier: ReplacementVerifier::default(),
             keeping: None,
-            marker_renewed: None,
+            marker_renewed,
             renew_every: MARKER_RENEW_EVERY,
         }
     }
@@ -131,8 +133,10 @@ impl Worker for Sweeper {
             ctx.store.renew_ownership().await?;
             self.marker_renewed = Some(Instant::now());
         }
-        // A recovered catalogue may condemn the only copy of a shard that moved after the export.
-        if ctx.is_deletion_paused() {
+        ctx.store.recheck_space().await?;
+        // A recovered catalogue may condemn the only copy of a shard that moved after the export. A listing
+        // may show that live data is gone.
+        if ctx.is_deletion_paused() || ctx.store.awaits_listing()? {
             return Ok(Pace::Idle);
         }
         if self.after.is_none() {

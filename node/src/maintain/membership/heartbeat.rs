@@ -61,6 +61,8 @@ pub struct HeartbeatWorker {
     disk: Pending<Result<u64, WorkFailed>>,
     /// Why the bucket or shard disk does not work; empty while it does.
     store_error: String,
+    /// The last answer, unless the store has failed since.
+    free: Option<u64>,
     store_poll: StorePoll,
     policies: DefaultPolicies,
 }
@@ -100,6 +102,7 @@ impl HeartbeatWorker {
             round_trips: RoundTrips::default(),
             leader_timeout: Duration::ZERO,
             disk: Pending(None),
+            free: None,
             store_error: String::new(),
             store_poll: StorePoll::default(),
             policies: DefaultPolicies::default(),
@@ -109,7 +112,12 @@ impl HeartbeatWorker {
     /// Applies `timing.store_poll`. A local disk is checked at every heartbeat, which is free.
     pub(crate) fn with_store_poll(self, poll: Option<Duration>) -> Self {
         let every = poll.filter(|_| self.ctx.store.is_in_bucket()).unwrap_or_default();
-        HeartbeatWorker { store_poll: StorePoll::every(every), ..self }
+        let mut store_poll = StorePoll::every(every);
+        if self.ctx.store.is_attached() {
+            // The start has just checked it.
+            store_poll.start_check(Instant::now());
+        }
+        HeartbeatWorker { store_poll, ..self }
     }
 
     /// The configured interval, shortened to fit three heartbeats into the leader's timeout.
@@ -121,6 +129,7 @@ impl HeartbeatWorker {
     async fn load(&mut self) -> Result<Load, WorkFailed> {
         // The check of a detached store is free, and the first after that is always due.
         let is_due = !self.ctx.store.is_attached()
+            || !self.ctx.store.standing().permits_writes()
             || self.store_poll.start_check(Instant::now())
             || (self.store_error.is_empty() && self.ctx.store.needs_probe());
         if !is_due && !self.store_error.is_empty() && self.disk.0.is_none() {
@@ -133,11 +142,18 @@ impl HeartbeatWorker {
                     ctx.store.check_up().await?;
                 }
                 // This asks a bucket only if a request to it has failed since the last check.
-                Ok(ctx.host.disk.room().await?)
+                let free = ctx.host.disk.room().await?;
+                Ok(if ctx.store.is_over_quota()? { 0 } else { free })
             })
         };
         // A leader with a hung disk must keep detecting the failures of other nodes.
-        let free = self.disk.within(self.ctx.timing.suspect_after, ask).await;
+        let free =
+            match self.free.filter(|_| self.ctx.host.disk.queue().is_some_and(|queue| queue.may_be_late())) {
+                // The check stays outstanding, and fails by itself if it makes no progress.
+                Some(last) => self.disk.within(self.interval() / 4, ask).await.or(Some(Ok(last))),
+                None => self.disk.within(self.ctx.timing.suspect_after, ask).await,
+            };
+        self.free = free.as_ref().and_then(|free| free.as_ref().ok().copied());
         self.store_error = match &free {
             Some(Ok(_)) => String::new(),
             Some(Err(error)) => error.to_string(),

@@ -21,7 +21,7 @@ pub(crate) async fn list_store(ctx: &NodeContext, reports: &Reports) -> Result<(
     let began_ms = ctx.host.clock.now_ms();
     ctx.store.list_files().await?;
     find_missing(ctx, reports, |_| {}).await?;
-    ctx.store.findings().set_listed_ms(began_ms);
+    ctx.store.set_listed_ms(began_ms)?;
     update_last_full_read(ctx).await
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn missing_of(
 pub(crate) struct StoreLister {
     ctx: Arc<NodeContext>,
     reports: Arc<Reports>,
-    /// Whether the listing made at startup has been compared with the catalogue.
+    /// Whether the index has been compared with the catalogue.
     compared: bool,
 }
 
@@ -88,8 +88,10 @@ impl Worker for StoreLister {
             find_missing(ctx, &self.reports, |_| {}).await?;
             self.compared = true;
         }
-        let age_ms = ctx.host.clock.now_ms().abs_diff(ctx.store.findings().listed_ms());
-        if Duration::from_millis(age_ms) >= self.period() {
+        let age_ms = ctx.host.clock.now_ms().abs_diff(ctx.store.listed_ms()?);
+        if ctx.store.is_attached()
+            && (Duration::from_millis(age_ms) >= self.period() || ctx.store.awaits_listing()?)
+        {
             list_store(ctx, &self.reports).await?;
         }
         Ok(Pace::Idle)

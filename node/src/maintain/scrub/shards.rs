@@ -61,7 +61,7 @@ pub(crate) async fn scrub_all(
     ctx.store.list_files().await?;
     let mut progress = Progress { total: ctx.store.stats().shards, ..Progress::default() };
     progress.missing = find_missing(ctx, reports, |shard| progress.name(shard, Fault::Missing)).await?;
-    ctx.store.findings().set_listed_ms(began_ms);
+    ctx.store.set_listed_ms(began_ms)?;
     let mut after = None;
     loop {
         let page = ctx.store.list(after, PAGE_ROWS_MAX)?;

@@ -94,5 +94,9 @@ pub(crate) struct Observations {
 pub(crate) fn observations(ctx: &NodeContext) -> Result<Observations, WorkFailed> {
     let findings = ctx.store.findings();
     let missing = lost_export_shards(ctx, &ctx.view()?)?.len() + findings.unreported().len();
-    Ok(Observations { listed_ms: findings.listed_ms(), read_ms: findings.read_ms(), missing: missing as u64 })
+    Ok(Observations {
+        listed_ms: ctx.store.listed_ms()?,
+        read_ms: findings.read_ms(),
+        missing: missing as u64,
+    })
 }

@@ -52,7 +52,8 @@ pub(super) fn of_this_node(ctx: &NodeContext) -> Result<NodeFacts, ApiError> {
         let seen = observations(ctx).map_err(internal)?;
         let age = |at_ms| ctx.host.clock.now_ms().saturating_sub(at_ms);
         facts.listed_ago_ms = Some(age(seen.listed_ms));
-        facts.listing_overdue = age(seen.listed_ms) > 2 * STORE_LISTING_MS;
+        facts.listing_overdue =
+            age(seen.listed_ms.max(ctx.store.findings().opened_ms)) > 2 * STORE_LISTING_MS;
         facts.read_ago_ms = seen.read_ms.map(age);
         facts.missing_shards = seen.missing;
     }

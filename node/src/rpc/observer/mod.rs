@@ -64,13 +64,32 @@ impl observer_server::Observer for ObserverService {
         answer(snapshot::probe(&self.ctx, &self.reports, repo, id).await)
     }
 
+    async fn get_transfer(
+        &self,
+        request: Request<wire::GetTransferRequest>,
+    ) -> Result<Response<wire::Transfer>, Status> {
+        self.gate.allow(&request, Reach::Anywhere).await?;
+        let wire::GetTransferRequest { shard, call, .. } = request.into_inner();
+        let shard = shard.map(ShardId::try_from).transpose()?;
+        let mut reply = wire::Transfer::default();
+        reply.is_remote = self.ctx.store.is_in_bucket();
+        if let Some(queue) = self.ctx.host.disk.queue() {
+            (reply.is_busy, reply.is_offline) = (queue.is_busy(), queue.scheduler().is_offline());
+        }
+        if let Some(tracker) = shard.and_then(|shard| self.ctx.store.trackers.get((shard, call))) {
+            (reply.is_queued, reply.bytes) = (tracker.is_queued(), tracker.bytes());
+        }
+        Ok(Response::new(reply))
+    }
+
     async fn probe_shards(
         &self,
         request: Request<wire::ProbeShardsRequest>,
     ) -> Result<Response<wire::ProbeShardsReply>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        let shards = list(request.into_inner().shards, PROBED_SHARDS_MAX, "shards", ShardId::try_from)?;
-        let missing = snapshot::missing_here(&self.ctx, &self.reports, &shards).await?;
+        let wire::ProbeShardsRequest { shards, is_sampled, .. } = request.into_inner();
+        let shards = list(shards, PROBED_SHARDS_MAX, "shards", ShardId::try_from)?;
+        let missing = snapshot::missing_here(&self.ctx, &self.reports, &shards, is_sampled).await?;
         let mut reply = wire::ProbeShardsReply::default();
         reply.missing = missing.into_iter().map(Into::into).collect();
         Ok(Response::new(reply))

@@ -11,6 +11,7 @@ use farshore_core::host::waiting;
 use farshore_core::id::{NodeId, PackId, PackNo, RepoId, ShardId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, PROBE_CALL_MS, STATUS_CONFIRM_MS};
 use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::transfer::Tracker;
 use farshore_proto::channel;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{ProbeShardsRequest, ProbeSnapshotReply};
@@ -40,6 +41,7 @@ pub(super) async fn probe(
             ctx,
             reports,
             found: Default::default(),
+            sampled: BTreeSet::new(),
             readable: LiveSet::default(),
             unreadable: Vec::new(),
         },
@@ -98,9 +100,12 @@ pub(super) async fn missing_here(
     ctx: &NodeContext,
     reports: &Reports,
     shards: &[ShardId],
+    is_sampled: bool,
 ) -> Result<Vec<ShardId>, ApiError> {
-    let missing =
-        ctx.store.find_absent(shards).await.map_err(|why| ApiError::Unreachable(why.to_string()))?;
+    let missing = Tracker::new(true)
+        .follow(ctx.store.find_absent(shards, is_sampled))
+        .await
+        .map_err(|why| ApiError::Unreachable(why.to_string()))?;
     missing.iter().for_each(|shard| reports.suspect(*shard));
     Ok(missing)
 }
@@ -109,6 +114,8 @@ struct Probe<'a> {
     ctx: &'a NodeContext,
     reports: &'a Reports,
     found: ProbeSnapshotReply,
+    /// The nodes that have had all shards of a page.
+    sampled: BTreeSet<NodeId>,
     readable: LiveSet,
     unreadable: Vec<(PackId, Ordinals)>,
 }
@@ -149,6 +156,7 @@ impl Probe<'_> {
             if !missing.is_empty() && !self.found.lacking.contains(&node.id.0) {
                 self.found.lacking.push(node.id.0);
             }
+            self.sampled.extend(missing.is_empty().then_some(node.id));
             present.extend(held.into_iter().filter(|shard| !missing.contains(shard)));
         }
         Ok(present)
@@ -163,10 +171,15 @@ impl Probe<'_> {
 
     /// The shards that a node lacks, or `None` if it cannot tell.
     async fn ask(&self, node: &NodeRecord, held: &[ShardId]) -> Option<BTreeSet<ShardId>> {
+        let is_sampled = self.sampled.contains(&node.id);
         if node.id == self.ctx.own.id {
-            return missing_here(self.ctx, self.reports, held).await.ok().map(BTreeSet::from_iter);
+            return missing_here(self.ctx, self.reports, held, is_sampled)
+                .await
+                .ok()
+                .map(BTreeSet::from_iter);
         }
         let mut request = ProbeShardsRequest::default();
+        request.is_sampled = is_sampled;
         request.shards = held.iter().copied().map(Into::into).collect();
         match channel::observer(self.ctx.peers.channel(node.id)?).probe_shards(request).await {
             Ok(reply) => reply.into_inner().missing.into_iter().map(|shard| shard.try_into().ok()).collect(),

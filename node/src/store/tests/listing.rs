@@ -91,3 +91,52 @@ async fn the_cursor_of_the_scrub_survives_a_restart() {
         assert_eq!(bench.open().await.0.scrub_cursor().unwrap(), cursor);
     }
 }
+
+async fn bench_on(bucket: &FaultyBucket) -> Bench {
+    let dir = tempfile::tempdir().unwrap();
+    let own = Arc::new(RealDisk::new(dir.path()));
+    Bench::on_bucket(dir, own, bucket.disk().await)
+}
+
+#[tokio::test]
+async fn a_start_skips_the_listing_only_if_no_node_has_changed_the_bucket_since_a_clean_stop() {
+    let bucket = FaultyBucket::new();
+    let (bench, copy) = (bench_on(&bucket).await, bench_on(&bucket).await);
+    // Returns the shards at the start, and whether that listed them.
+    let run = async |bench: &Bench, added: Option<u8>, is_clean: bool| {
+        bucket.take_requests();
+        let (store, report) = bench.open().await;
+        if let Some((header, payload)) = added.map(|seed| shard(seed, 1000, 1)) {
+            put(&store, &header, &payload).await.unwrap();
+        }
+        if is_clean {
+            store.close().await.unwrap();
+        }
+        (report.shards, bucket.take_requests().contains_key("list"))
+    };
+    assert_eq!(run(&bench, Some(1), true).await, (0, true));
+    assert_eq!(run(&bench, None, false).await, (1, false));
+    assert_eq!(run(&bench, Some(2), false).await, (1, false));
+    assert_eq!(run(&bench, None, true).await, (2, true), "after a crash");
+    run(&copy, Some(3), true).await;
+    assert_eq!(run(&bench, None, true).await, (3, true), "after another directory has used it");
+}
+
+#[tokio::test]
+async fn a_bucket_stays_full_across_a_restart_until_it_takes_an_upload() {
+    let (bucket, (header, payload)) = (FaultyBucket::new(), shard(1, 1000, 1));
+    let bench = bench_on(&bucket).await;
+    let (store, _) = bench.open().await;
+    let mut put = store.begin_put(header, None).await.unwrap();
+    put.write(payload.into()).await.unwrap();
+    bucket.inject(Some(Fault::Full));
+    assert!(matches!(put.finish().await, Err(StoreError::Full { .. })));
+    bucket.inject(None);
+    store.close().await.unwrap();
+    wait_for_cleanup(&bench, &store).await;
+    drop(store);
+    let (store, _) = bench.open().await;
+    assert!(store.is_over_quota().unwrap());
+    store.recheck_space().await.unwrap();
+    assert!(!store.is_over_quota().unwrap());
+}

@@ -175,7 +175,9 @@ async fn a_receipt_for_a_repeated_put_is_true(backend: Backend) {
     let mut bytes = bench.bytes(header.id).await;
     bytes[300] ^= 1;
     bench.overwrite(header.id, &bytes).await;
-    assert!(matches!(put(&store, &header, &payload).await, Err(StoreError::Raced(_))));
+    let mut later = store.begin_put(header.clone(), Some(SessionId([6; 16]))).await.unwrap();
+    later.write(payload.clone().into()).await.unwrap();
+    assert!(matches!(later.finish().await, Err(StoreError::Raced(_))));
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 
@@ -269,21 +271,22 @@ async fn a_bucket_is_asked_seldom_and_listed_only_at_a_start() {
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 9_000_000, 1);
     bucket.take_requests();
+    tokio::try_join!(put(&store, &header, &payload), put(&store, &header, &payload)).unwrap();
     put(&store, &header, &payload).await.unwrap();
-    assert_eq!(bucket.take_requests(), [("get", 1), ("put", 1)].into(), "the ownership marker, the shard");
+    assert_eq!(
+        bucket.take_requests(),
+        [("get", 1), ("put", 2)].into(),
+        "the ownership marker, the shard once"
+    );
     let first = ShardRange { offset: 0, len: 1 };
     store.get_blocks(header.id, header.hash, &[first]).await.unwrap();
     assert_eq!(bucket.take_requests(), [("get", 3)].into(), "header, sums, one block");
     assert_eq!(get(&store, &header).await.unwrap(), payload);
-    assert_eq!(bucket.take_requests(), [("get", 5)].into(), "header, sums, three long reads");
+    assert_eq!(bucket.take_requests(), [("get", 1)].into());
     drop(store);
     let (store, report) = bench.open().await;
     assert_eq!(report.shards, 1);
-    assert_eq!(
-        bucket.take_requests(),
-        [("get", 1), ("list", 2)].into(),
-        "one listing a directory, no request a shard"
-    );
+    assert_eq!(bucket.take_requests(), [("get", 1), ("list", 1)].into(), "one listing, no request a shard");
     remove(&store, header.id).await.unwrap();
-    assert_eq!(bucket.take_requests(), [("delete", 1), ("get", 1)].into());
+    assert_eq!(bucket.take_requests(), [("delete", 1), ("get", 1), ("put", 1)].into());
 }
