@@ -69,7 +69,7 @@ impl Counts {
                 self.bytes_sent += sent;
             }
             Event::Problem { .. } => self.problems += 1,
-            Event::Notice { .. } | Event::Gone { .. } => {}
+            Event::Notice { .. } | Event::Gone { .. } | Event::Uploading { .. } => {}
         }
     }
 

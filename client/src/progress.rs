@@ -87,6 +87,13 @@ pub enum Event<'a> {
         /// The message, in one line.
         text: &'a str,
     },
+    /// A part of a pack has reached the stores. Its [`Event::Stored`] follows, and counts them again.
+    Uploading {
+        /// Bytes before erasure coding.
+        bytes: u64,
+        /// Bytes uploaded, including parity.
+        sent: u64,
+    },
 }
 
 /// Receives progress events. The operation calls it inline, so it must not block.

@@ -39,6 +39,7 @@ pub mod tree;
 pub mod tree_cache;
 pub mod unchanged;
 pub mod upload;
+mod upload_progress;
 mod verify;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use super::Context;
 use super::cluster_view::ClusterView;
 use super::pack::FullPack;
 use super::parity::ParityBuffers;
+use super::upload_progress::PackProgress;
 use super::verify::Verifier;
 use crate::api::Topology;
 use crate::error::{Error, Result};
@@ -148,9 +149,11 @@ impl Upload<'_> {
         let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
         let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         verifier.verify(self.ctx, &stripe.pack).await?;
-        let sending = Instant::now();
+        let (sending, mut progress) =
+            (Instant::now(), PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64));
         let scattered = loop {
-            let scattered = self.send(&nodes, coding.scheme, &stripe.puts, began).await;
+            let scattered =
+                progress.follow(&stripe.puts, self.send(&nodes, coding.scheme, &stripe.puts, began)).await;
             match nodes.adapt(&scattered, coding.scheme) {
                 Some(scheme) => coding.scheme = scheme,
                 None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,

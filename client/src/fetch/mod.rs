@@ -37,6 +37,7 @@ use farshore_core::host::{Compute, Host};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::NodeRecord;
+use farshore_core::transfer::Tracker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -220,7 +221,9 @@ impl ChunkReader {
         // At equal cost, data shards come first because they need no decoding.
         let prefer = |node: NodeId| self.costs.of(node);
         let io = self.shards.as_ref();
-        let gathered = gather_ranges(io, stripe, pack.repo, pack.len, ranges, &prefer, &self.health).await;
+        let gathered = Tracker::new(true)
+            .follow(gather_ranges(io, stripe, pack.repo, pack.len, ranges, &prefer, &self.health))
+            .await;
         if gathered.is_ok() {
             self.health.link().record_transfer(bytes, began);
         }

@@ -117,7 +117,7 @@ impl RateLimiter {
     }
 
     /// The current limit in bytes per second, or `None` for unlimited.
-    fn rate(&self) -> Option<u64> {
+    pub fn rate(&self) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         let local = (now_ms / 60_000).saturating_add_signed((self.offset)(now_ms).unwrap_or(0).into());
         self.limits.at((local % u64::from(DAY_MIN)) as u32)

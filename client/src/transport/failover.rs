@@ -8,13 +8,15 @@ use crate::error::Error;
 use farshore_core::host::{Entropy, Net};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    CATALOGUE_CALL_MS, CONNECT_MS, CONTACT_STEP_MS, FIRST_CONTACT_MS, LOCATE_HEDGE_MS, RETRY_BUDGET_MIN_MS,
-    RETRY_BUDGET_MS, ROWS_CALL_MS, SCAN_CALL_MS,
+    CATALOGUE_CALL_MS, CONNECT_MS, CONTACT_STEP_MS, EXPORT_MAKE_MS, FIRST_CONTACT_MS, LOCATE_HEDGE_MS,
+    RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS, ROWS_CALL_MS, SCAN_CALL_MS,
 };
 use farshore_core::retry::{Budget, Retry};
 use farshore_proto::channel::{Answering, Channel, connect_tracked};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::{Expect, Tls, TlsError};
+use farshore_proto::wire::GetTransferRequest;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -202,7 +204,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut budget = Budget::new(self.retry_budget());
+        let (began, mut budget) = (Instant::now(), Budget::new(self.retry_budget()));
         // A busy node may be waiting for a throttled store.
         let mut while_busy = Budget::new(Duration::from_millis(RETRY_BUDGET_MS));
         let mut tried = Vec::<String>::new();
@@ -259,6 +261,11 @@ impl FailoverConnection {
             // Retrying cannot fix a certificate.
             let hopeless = matches!(error, Attempt::Distrust(_)) && distrusted.len() >= round;
             let budget = if matches!(error, Attempt::Error(ApiError::TooBusy(_))) {
+                if (RETRY_BUDGET_MIN_MS..EXPORT_MAKE_MS).contains(&(began.elapsed().as_millis() as u64))
+                    && is_transferring(self.channel()).await
+                {
+                    while_busy = Budget::new(Duration::from_millis(RETRY_BUDGET_MS));
+                }
                 &mut while_busy
             } else {
                 &mut budget
@@ -410,6 +417,15 @@ fn answered(answer: ApiError) -> Error {
         ApiError::NoSession(why) => Error::Invalid(why),
         other => Error::Protocol(other.to_string()),
     }
+}
+
+/// Whether a node is busy with its remote store. An export then takes as long as the line needs.
+fn is_transferring(channel: Channel) -> BoxFuture<'static, bool> {
+    Box::pin(async move {
+        let mut node = farshore_proto::channel::observer(channel);
+        let asked = attempt(CATALOGUE_CALL_MS, node.get_transfer(GetTransferRequest::default()));
+        asked.await.is_ok_and(|transfer| transfer.is_busy)
+    })
 }
 
 #[cfg(test)]

@@ -67,6 +67,8 @@ struct Counts {
     reused_bytes: u64,
     stored_bytes: u64,
     sent_bytes: u64,
+    /// The same two, with the packs that are under way.
+    uploading: (u64, u64),
     removed: u64,
     errors: u64,
     /// The first failed paths, each with its error.
@@ -159,7 +161,7 @@ impl Meter {
         self.set_totals(total(entries), stats.total_bytes);
     }
 
-    /// Keeps the status current during an upload, which reports no event until a pack is stored.
+    /// Keeps the status current while an upload stands still.
     pub fn tick(&self) {
         if self.status().pending_bytes() > 0 {
             self.update();
@@ -193,8 +195,8 @@ impl Meter {
             errors: counts.errors,
             upload: matches!(self.work, Work::Backup | Work::Copy).then(|| Upload {
                 read: counts.bytes.saturating_sub(counts.reused_bytes),
-                stored: counts.stored_bytes,
-                sent: counts.sent_bytes,
+                stored: counts.stored_bytes.max(counts.uploading.0),
+                sent: counts.sent_bytes.max(counts.uploading.1),
             }),
         }
     }
@@ -353,6 +355,10 @@ impl Progress for Meter {
                 counts.stored_bytes += bytes;
                 counts.sent_bytes += sent;
             }
+            Event::Uploading { bytes, sent } => {
+                let mut counts = self.counts();
+                counts.uploading = (counts.uploading.0 + bytes, counts.uploading.1 + sent);
+            }
             Event::Problem { path, why } => self.on_error(path, why),
             Event::Gone { path } => _ = self.counts().reading.remove(path),
             Event::ScanDone => self.on_scan_done(),
@@ -387,6 +393,7 @@ mod tests {
         assert_eq!(progress(&[Event::Bytes { bytes }, reused]), (0.5, 0.5, 0));
         let read = Event::FileDone { path, bytes, change: Change::New };
         assert_eq!(progress(&[Event::Reading { path }, Event::Bytes { bytes }, read]), (1.0, 0.5, 0));
+        assert_eq!(progress(&[Event::Uploading { bytes: 250, sent: 375 }]), (1.0, 0.75, 375));
         assert_eq!(progress(&[Event::Stored { bytes, sent: 750, degraded: false }]), (1.0, 1.0, 750));
     }
 }

@@ -33,7 +33,7 @@ pub struct Status {
 pub struct Upload {
     /// Bytes read from the source, without files that were reused from the parent.
     pub read: u64,
-    /// Bytes of the packs that are durable, before erasure coding.
+    /// Bytes of packs that have reached the stores, before erasure coding.
     pub stored: u64,
     /// Bytes sent for those packs, including parity.
     pub sent: u64,
@@ -42,7 +42,7 @@ pub struct Upload {
 impl Status {
     /// An upper estimate of the bytes that are read but not yet durable.
     ///
-    /// The library reports a pack only once it is stored, and not how much source data it holds.
+    /// The library does not report how much source data a pack holds.
     /// So the estimate is exact for new, incompressible data. Otherwise it is too high, by at most
     /// the capacity of the pipeline.
     pub fn pending_bytes(&self) -> u64 {
