@@ -5,13 +5,19 @@ use crate::context::store::Store;
 use crate::exit::Exit;
 use crate::provision::object_lock;
 use farshore_core::host::real::OsEntropy;
-use farshore_core::host::{Disk, random};
+use farshore_core::host::{Disk, publish, random};
 use farshore_core::topology::Region;
+use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::offline::NodeDir;
 use futures_util::future::join_all;
 use rustix::fs::{Access, access};
+use std::io;
 use std::path::Path;
+use std::time::Duration;
+
+/// A disk may have to spin up.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(60);
 
 /// Lists each store and returns the node directories that it has. Writes nothing.
 pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Exit> {
@@ -24,12 +30,12 @@ pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Ex
     all_or_every_failure(stores, join_all(inspected).await)
 }
 
-/// Writes to each remote store, and refuses two that turn out to be one place.
+/// Writes to each store, and refuses two that turn out to be one place.
 pub async fn try_writing(stores: &[(Region, Store)]) -> Result<(), Exit> {
-    let tried = stores
-        .iter()
-        .enumerate()
-        .map(async |(at, (_, store))| write_to(store, &[&stores[..at], &stores[at + 1..]].concat()).await);
+    let tried = stores.iter().enumerate().map(async |(at, (_, store))| match store.is_directory() {
+        true => try_directory(Path::new(&store.location)).await,
+        false => write_to(store, &[&stores[..at], &stores[at + 1..]].concat()).await,
+    });
     all_or_every_failure(stores, join_all(tried).await).map(drop)
 }
 
@@ -39,14 +45,16 @@ pub async fn write_to(store: &Store, others: &[(Region, Store)]) -> Result<(), E
     let env = store.environment()?;
     let Some(remote) = store.remote(&env) else { return Ok(()) };
     let disk = BucketDisk::connect(&remote, &env).await.map_err(Exit::failure)?;
-    let name = format!("probe-{:016x}", u64::from_le_bytes(random(&OsEntropy)));
+    let name = probe_name();
     disk.put_like_data(&name, name.clone().into()).await.map_err(Exit::failure)?;
     let read = disk.read(&name, 0, name.len()).await;
     let seen = join_all(others.iter().map(|(_, other)| sees(other, store, &name))).await;
+    let rewritten = rewrite(&disk, &name).await;
     disk.remove(&name).await.map_err(Exit::failure)?;
     if read.map_err(Exit::failure)? != name {
         return Err(Exit::failure("it returns other bytes than were written"));
     }
+    rewritten?;
     if let Some(((other, _), _)) = others.iter().zip(seen).find(|(_, is_seen)| *is_seen) {
         return Err(Exit::failure(format!(
             "{store} overlaps the store of {other}; give each a place of its own"
@@ -59,6 +67,51 @@ pub async fn write_to(store: &Store, others: &[(Region, Store)]) -> Result<(), E
             .for_each(|warning| eprintln!("farshore: {store}: {warning}"));
     }
     Ok(())
+}
+
+fn probe_name() -> String {
+    format!("probe-{:016x}", u64::from_le_bytes(random(&OsEntropy)))
+}
+
+/// Changes a file as a node changes its ownership marker.
+async fn rewrite(disk: &dyn Disk, name: &str) -> Result<(), Exit> {
+    let failed = |why: io::Error| Exit::failure(format!("cannot change a file in place: {why}"));
+    disk.write_slot(name, 0, b"P").await.map_err(failed)?;
+    match disk.read(name, 0, 5).await.map_err(failed)? == "Probe" {
+        true => Ok(()),
+        false => Err(failed(io::Error::other("it returns other bytes than were written"))),
+    }
+}
+
+/// Does to a directory, or to the one that it would be created in, what a node will do.
+async fn try_directory(dir: &Path) -> Result<(), Exit> {
+    let root = nearest_existing(dir).join(probe_name());
+    let disk = RealDisk::new(&root);
+    let store = async {
+        tokio::fs::create_dir(&root).await?;
+        let mut file = disk.create("tmp/shard").await?;
+        file.append("probe".into()).await?;
+        publish(&disk, file, "tmp/shard", "00/shard").await
+    };
+    let tried = async {
+        let used = match store.await {
+            Ok(()) => rewrite(&disk, "00/shard").await.map_err(|exit| {
+                Exit::failure(format!(
+                    "{}; for a mount of rclone, give rclone:REMOTE:PATH instead",
+                    exit.message
+                ))
+            }),
+            Err(why) => Err(Exit::failure(format!("cannot store a file: {why}"))),
+        };
+        let removed = tokio::fs::remove_dir_all(&root).await;
+        used.and(removed.map_err(|why| Exit::failure(format!("cannot remove {}: {why}", root.display()))))
+    };
+    let hung = |_| Exit::failure(format!("{} does not answer", dir.display()));
+    tokio::time::timeout(DIRECTORY_WAIT, tried).await.map_err(hung)?
+}
+
+fn nearest_existing(dir: &Path) -> &Path {
+    dir.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(dir)
 }
 
 /// Whether `other` has a file that was written to `store`.
@@ -84,7 +137,7 @@ fn all_or_every_failure<T>(
 
 /// Checks the directory, or the one that it would be created in.
 fn check_writable(dir: &Path) -> Result<(), Exit> {
-    let existing = dir.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(dir);
+    let existing = nearest_existing(dir);
     if !existing.is_dir() {
         return Err(Exit::failure(format!("{} is not a directory", existing.display())));
     }
