@@ -94,7 +94,8 @@ pub struct Global {
     /// Limit the upload rate, such as 10M
     ///
     /// The rate is in bytes a second; a bare number is KiB, as in restic. It can vary by the time
-    /// of day: 08:00=2M,18:00=off.
+    /// of day: 08:00=2M,18:00=off. `setup` and `up` save it for all traffic with remote stores;
+    /// `off` ends that.
     #[arg(long, global = true, env = "FARSHORE_LIMIT_UPLOAD", value_name = "RATE")]
     pub limit_upload: Option<Limits>,
     /// Limit the download rate

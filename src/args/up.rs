@@ -31,8 +31,8 @@ pub struct SetupArgs {
     /// A store, as PROVIDER/REGION=URL or PROVIDER/REGION=DIRECTORY
     ///
     /// A URL starts with s3://, az:// or gs://, or is rclone:REMOTE:PATH. Options follow as
-    /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, away, class, lock, prices such as
-    /// egress_price, and credentials, which names a file of the provider's environment variables.
+    /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, away, connections, class, lock, prices
+    /// such as egress_price, and credentials, which names a file of the provider's environment variables.
     /// Without that file, the variables that are set now are saved in DIR.
     #[arg(value_name = "STORE")]
     pub labelled_stores: Vec<String>,

@@ -167,7 +167,7 @@ fn describe(dir: &Path) -> Option<Machine> {
             label,
             address: store.address(),
             absence,
-            free: store.free_bytes(),
+            free: store.free_bytes(dir),
             error,
             nodes: names,
         }

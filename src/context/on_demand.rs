@@ -26,7 +26,7 @@ pub(crate) const MAINTAINED_FILE: &str = "maintained";
 /// The variables of a command that the cluster gets besides the saved ones. None holds a passphrase.
 const PASSED_ON: [&str; 6] = ["HOME", "SSH_AUTH_SOCK", "TMPDIR", "TZ", "FARSHORE_LOG", "FARSHORE_LOG_FORMAT"];
 const POLL: Duration = Duration::from_millis(10);
-/// A start lists every store, which takes minutes in a large one.
+/// A start after a crash lists every store, which takes minutes in a large one.
 const START_MAX: Duration = Duration::from_secs(1_800);
 /// A longer start is announced on a terminal.
 const START_SILENT_MAX: Duration = Duration::from_secs(4);

@@ -96,6 +96,8 @@ async fn configure(client: Client, global: &Global) -> Result<Client, Exit> {
     if let Some(home) = &global.near {
         client = client.near(home).await?;
     }
+    let warned = global.clone();
+    farshore_core::transfer::on_outage(Box::new(move |text| crate::output::terminal::warn(&warned, text)));
     if global.limit_upload.is_some() || global.limit_download.is_some() {
         client = client.limited(global.limit_upload.clone(), global.limit_download.clone());
     }

@@ -8,7 +8,7 @@ use farshore_bucket::address::{Access, Address, absolute, split_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::lock_period::LockPeriod;
 use farshore_bucket::rclone;
-use farshore_bucket::remote::{Remote, ShardOptions, storage_class};
+use farshore_bucket::remote::{Remote, ShardOptions, parse_connections, storage_class};
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::host::Disk;
 use farshore_core::units::Bytes;
@@ -25,6 +25,9 @@ use std::time::Duration;
 /// Parts of the names of the variables that select credentials.
 const KEY_WORDS: [&str; 8] =
     ["KEY", "SECRET", "TOKEN", "PROFILE", "CREDENTIALS", "SERVICE_ACCOUNT", "CLIENT_ID", "ROLE"];
+
+/// With this much free space, the disk of the cluster's directory stops no backup.
+const HOME_FREE_BYTES_MIN: u64 = 1 << 30;
 
 const AWAY_SECONDS_MAX: u32 = 366 * 86_400;
 
@@ -50,6 +53,8 @@ pub struct Store {
     pub(crate) lock: Option<LockPeriod>,
     /// For how many seconds it is expected to stay away.
     pub(crate) away_seconds: Option<u32>,
+    /// The most requests at once.
+    pub(crate) connections: Option<usize>,
     /// The prices that it states, by option.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) prices: BTreeMap<String, f64>,
@@ -107,6 +112,8 @@ impl Store {
         match (key, self.url()) {
             ("capacity", _) => self.capacity = Some(parse_capacity(value)?),
             ("away", _) => self.away_seconds = Some(parse_away(value)?),
+            ("connections", _) if self.is_directory() => return Err("a directory has no connections".into()),
+            ("connections", _) => self.connections = Some(parse_connections(value)?),
             ("class", Some(url)) => self.class = Some(storage_class(url.provider, value)?),
             ("lock", Some(url)) => self.lock = Some(LockPeriod::parse(url.provider, value)?),
             ("lock", None) => return Err("lock needs an S3 bucket with Object Lock".into()),
@@ -133,9 +140,13 @@ impl Store {
                 self.prices.insert(key.into(), price.ok_or(format!("{key} must be a number such as 0.02"))?);
             }
             _ => {
-                let known = [&Access::OPTIONS[..], &["capacity", "away", "class", "lock"], &prices::OPTIONS]
-                    .concat()
-                    .join(", ");
+                let known = [
+                    &Access::OPTIONS[..],
+                    &["capacity", "away", "connections", "class", "lock"],
+                    &prices::OPTIONS,
+                ]
+                .concat()
+                .join(", ");
                 return Err(format!("there is no option {key:?}; the options are {known}"));
             }
         }
@@ -190,11 +201,13 @@ impl Store {
         self.away_seconds.filter(|seconds| *seconds > 0).map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// The free space of a directory that answers.
-    pub(crate) fn free_bytes(&self) -> Option<u64> {
-        let path = Some(PathBuf::from(&self.location)).filter(|_| self.is_directory())?;
+    /// The free space of a directory that answers. A remote store reports none, so it is taken to be the
+    /// cause of a full node unless the disk of `home` can be.
+    pub(crate) fn free_bytes(&self, home: &Path) -> Option<u64> {
+        let path = if self.is_directory() { PathBuf::from(&self.location) } else { home.into() };
         let stat = with_deadline(move || rustix::fs::statvfs(&path))?.ok()?;
-        Some(stat.f_bavail.saturating_mul(stat.f_frsize))
+        let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+        if self.is_directory() { Some(free) } else { (free >= HOME_FREE_BYTES_MIN).then_some(0) }
     }
 
     pub(crate) fn is_directory(&self) -> bool {
@@ -249,7 +262,12 @@ impl Store {
     pub async fn open(&self) -> Result<Arc<dyn Disk>, Exit> {
         let env = self.environment()?;
         match self.remote(&env) {
-            Some(remote) => Ok(Arc::new(BucketDisk::connect(&remote, &env).await.map_err(Exit::failure)?)),
+            Some(remote) => Ok(Arc::new(
+                BucketDisk::connect(&remote, &env)
+                    .await
+                    .map_err(Exit::failure)?
+                    .with_connections(self.connections),
+            )),
             None => Ok(Arc::new(RealDisk::new(&self.location))),
         }
     }
@@ -313,6 +331,7 @@ impl Store {
             account: new.account.or(old.account),
             capacity: new.capacity.or(old.capacity),
             away_seconds: new.away_seconds.or(old.away_seconds),
+            connections: new.connections.or(old.connections),
             class: new.class.or(old.class),
             lock: new.lock.or(old.lock),
             ..old
@@ -325,6 +344,7 @@ impl Store {
             == Store {
                 capacity: self.capacity,
                 away_seconds: self.away_seconds,
+                connections: self.connections,
                 prices: self.prices.clone(),
                 ..other.clone()
             }

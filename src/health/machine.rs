@@ -28,7 +28,7 @@ pub(crate) struct StoreInfo {
     pub away: Option<Duration>,
     /// The time since it last worked.
     pub unseen: Option<Duration>,
-    /// The free bytes of its file system, if it is a directory.
+    /// The free bytes that it is assumed to have if one of its nodes is full.
     pub free: Option<u64>,
     /// Why a node last failed to start.
     pub error: Option<String>,

@@ -25,7 +25,7 @@ const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(3
 /// Whether a node has its process to itself.
 pub(crate) enum Hosting {
     Alone { hangup: Signal },
-    Shared { net: Arc<dyn Net>, cohort: Arc<Cohort> },
+    Shared { net: Arc<dyn Net>, cohort: Arc<Cohort>, connections: Option<usize> },
 }
 
 /// How a node has ended, if not by a failure.
@@ -49,13 +49,18 @@ struct Bucket {
     env: Environment,
     config: Config,
     owner: String,
+    connections: Option<usize>,
+    /// Outlives a failed claim, because ending rclone in the middle of a login can lose its token.
+    client: OnceLock<BucketDisk>,
     /// Its versions and locks, once it is connected, if it is in S3.
     versioned: OnceLock<Arc<VersionedBucket>>,
 }
 
 impl Bucket {
     async fn connect(self: Arc<Self>) -> io::Result<Arc<dyn Disk>> {
-        let disk = BucketDisk::connect(&self.remote, &self.env).await?.claimed_by(self.owner.clone()).await?;
+        let disk = BucketDisk::connect(&self.remote, &self.env).await?.with_connections(self.connections);
+        self.client.get_or_init(|| disk.clone());
+        let disk = disk.claimed_by(self.owner.clone()).await?;
         if let Some((versioned, options)) = disk.versioned().zip(self.config.bucket.as_ref()) {
             let proven = object_lock::prove_once(&versioned, options, &self.env, &self.config.data_dir).await;
             proven.map_err(|exit| io::Error::other(exit.message))?;
@@ -111,15 +116,24 @@ pub(crate) async fn serve(
 async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Option<Started>, Exit> {
     let mut prepared = prepare_local(path)?;
     let (owner, config) = (prepared.owner()?, prepared.config.clone());
+    let connections = if let Hosting::Shared { connections, .. } = hosting { *connections } else { None };
     let bucket = read_store(path)?.map(|remote| {
-        Arc::new(Bucket { remote, env: env.clone(), config, owner, versioned: OnceLock::new() })
+        Arc::new(Bucket {
+            remote,
+            env: env.clone(),
+            config,
+            owner,
+            connections,
+            client: OnceLock::new(),
+            versioned: OnceLock::new(),
+        })
     });
     if let Some(bucket) = bucket.clone() {
         prepared.mount(Arc::new(LazyDisk::new(false, move || Box::pin(bucket.clone().connect()))));
     }
     let Prepared { mut host, config, credentials, bootstrap_file } = prepared;
     let (mut options, http) = (read_options(path)?, config.http.clone());
-    if let Hosting::Shared { net, cohort } = hosting {
+    if let Hosting::Shared { net, cohort, .. } = hosting {
         (host.net, options.starts_with_peers) = (net.clone(), !cohort.knows_leader());
     }
     let node = match Node::start_with_options(host, config, options, credentials.clone()).await {

@@ -13,6 +13,7 @@ pub mod update;
 
 pub mod change;
 pub mod layout;
+mod line;
 pub mod probe;
 pub(crate) mod sheet;
 pub mod unit;

@@ -18,7 +18,7 @@ use crate::resources::release_free_memory;
 use crate::up::host::Host;
 use crate::up::state::{Member, State};
 use crate::up::supervisor::{self, Supervisor};
-use crate::up::{change, drain, layout, local, probe, read_prices, recover, sheet, update};
+use crate::up::{change, drain, layout, line, local, probe, read_prices, recover, sheet, update};
 use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
 use farshore_node::cohort::ShortRun;
@@ -65,7 +65,8 @@ pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result
     if mode != Mode::OnDemand {
         check_owner(&args.dir)?;
     }
-    if matches!(mode, Mode::Serve | Mode::Setup) && change_notifications(args).await? {
+    let has_limits = global.limit_upload.is_some() || global.limit_download.is_some();
+    if matches!(mode, Mode::Serve | Mode::Setup) && !has_limits && change_notifications(args).await? {
         print_info(global, "The running cluster has changed its notifications.");
         return args.dir.canonicalize().map_err(Exit::failure);
     }
@@ -173,12 +174,17 @@ async fn start(
     mode: Mode,
     global: &Global,
 ) -> Result<Ended, Exit> {
+    line::save_limits(&mut state, global);
+    line::configure(&state)?;
     layout::write(dir, &mut state)?;
     if mode != Mode::OnDemand {
         sheet::refresh(dir, &state)?;
     }
     if has_new_stores && mode != (Mode::Prepare { is_silent: true }) {
         describe(&state, global)?;
+    }
+    if matches!(mode, Mode::Serve | Mode::Setup) {
+        line::describe(&state).inspect(|limits| print_info(global, limits));
     }
     if mode != Mode::OnDemand {
         warn_of_stores(&state, global);

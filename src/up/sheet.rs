@@ -88,7 +88,10 @@ fn needs(state: &State, member: &Member) -> String {
     match credentials_file(state, member) {
         _ if member.store.is_directory() => "needs its disk, mounted there".into(),
         Some(file) => format!("needs the file {file}, which sets {}", names.join(", ")),
-        None if member.store.rclone().is_some() => "needs rclone, with that remote configured".into(),
+        None if member.store.rclone().is_some() => {
+            "needs rclone, with that remote configured (Google Drive: the same client id, or scope=drive)"
+                .into()
+        }
         None if names.is_empty() => "needs the provider's usual credentials".into(),
         None => format!("needs the variables {}", names.join(", ")),
     }

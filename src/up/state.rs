@@ -20,6 +20,10 @@ pub struct State {
     version: u32,
     /// The host name under which other machines reach the nodes. `None` keeps them on loopback.
     pub advertise: Option<String>,
+    /// The value of `--limit-upload`.
+    pub(crate) limit_upload: Option<String>,
+    /// The value of `--limit-download`.
+    pub(crate) limit_download: Option<String>,
     /// The webhooks of `--notify`.
     #[serde(default)]
     pub notify: Vec<Target>,
@@ -83,6 +87,8 @@ impl State {
             advertise,
             notify,
             settings,
+            limit_upload: None,
+            limit_download: None,
             recovered_as_of: None,
             recovery,
             witness,

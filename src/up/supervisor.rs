@@ -149,7 +149,11 @@ impl Launcher for LocalNode {
     async fn run(&self, cohort: &Arc<Cohort>, stop: BoxFuture<'_, ()>) -> Result<(), String> {
         let config = node_dir(&self.dir, &self.file.name).join("node.toml");
         let env = environment_of(self.store.as_ref()).map_err(|exit| exit.message)?;
-        let hosting = Hosting::Shared { net: self.net.clone(), cohort: cohort.clone() };
+        let hosting = Hosting::Shared {
+            net: self.net.clone(),
+            cohort: cohort.clone(),
+            connections: self.store.as_ref().and_then(|store| store.connections),
+        };
         serve(&config, &env, hosting, stop.map(Ok).boxed()).await.map(drop).map_err(|exit| exit.message)
     }
 

@@ -14,6 +14,7 @@ use farshore_core::host::real;
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::NodeRecord;
+use farshore_core::transfer::Scheduler;
 use farshore_node::offline::as_of::PastStore;
 use farshore_node::offline::{self, Forks, NodeDir, Offline, OfflineError, Shortfall, find_nodes};
 use futures_util::future::join_all;
@@ -90,6 +91,7 @@ async fn connect_to(
     }
     let prices = prices_by_node(&stored.offline, repo.id, &prices)?;
     let Offline { cluster, view, shards, .. } = stored.offline;
+    Scheduler::of_process().outlast_outages();
     let catalogue = ExportedCatalogue { cluster, view, forks, shards: shards.clone() };
     Ok((
         Client::from_parts(real::client_host(), Arc::new(catalogue), shards).with_read_prices(prices),
