@@ -8,8 +8,8 @@ from pathlib import Path
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
-# These need up to 60 GB of disk, and run only when named.
-LARGE_SECTIONS = ["growth", "neighbour", "catalogue", "disaster", "year", "vm"]
+# These need hours or up to 60 GB of disk, and run only when named.
+LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "year", "vm"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
@@ -26,6 +26,7 @@ class Options(argparse.Namespace):
     tree: Path | None
     sections: list[str]
     sets: list[str]
+    mbit: list[int]
     part: float
     runs: int
     dir: Path | None
@@ -76,6 +77,7 @@ def add_scope(parser: argparse.ArgumentParser) -> None:
     add("--only", dest="sections", nargs="+", choices=SECTIONS + LARGE_SECTIONS, default=SECTIONS[1:])
     add("--sets", nargs="+", choices=SETS, default=SETS, help="data sets of the local section")
     add("--tree", type=absolute, metavar="DIR", help="files of your own, as a further data set")
+    add("--mbit", nargs="+", type=int, default=[1, 4, 10, 100, 500], help="rates of the line section")
     add("--part", type=float, default=1.0, metavar="FRACTION", help="scale the data")
     add("--runs", type=int, default=1, metavar="N", help="report the median of N runs")
     add("--dir", type=absolute, help="where the scratch directory goes; use a real disk")
