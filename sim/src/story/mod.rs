@@ -35,9 +35,11 @@ use bucket::SimBucket;
 use farshore_client::api::ClusterStatus;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Error, KdfParams, Repository};
+use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::Disk;
 use farshore_core::limits::BUCKET_CONNECTIONS;
 use farshore_core::policy::widest_default;
+use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
 use farshore_core::transfer::{Direction, Scheduler};
 use farshore_node::cohort::default_settings;
 use farshore_node::config::parse_timing;
@@ -53,7 +55,7 @@ const NODES_PER_STORE: usize = 2;
 const STORES_MAX: usize = 16;
 /// A command that takes longer hangs.
 const COMMAND_MAX: Duration = Duration::from_secs(1_800);
-/// No shard of an export or a tree is this large.
+/// No shard of a tree is this large.
 const DATA_SHARD_BYTES_MIN: usize = 100_000;
 
 /// One machine with its stores, which are numbered from 0, and the files that it backs up. A command
@@ -348,9 +350,13 @@ impl Home {
             .await
             .0
             .into_iter()
-            .filter(|(_, bytes)| bytes.len() > DATA_SHARD_BYTES_MIN)
+            .filter(|(_, bytes)| bytes.len() > DATA_SHARD_BYTES_MIN && !is_export(bytes))
             .collect()
     }
+}
+
+fn is_export(shard: &[u8]) -> bool {
+    ShardHeader::decode(&shard[..SHARD_HEADER_BYTES]).is_ok_and(|header| header.repo == EXPORT_REPO)
 }
 
 fn nodes_of(store: usize) -> std::ops::Range<usize> {
