@@ -5,8 +5,8 @@ use crate::exit::Exit;
 use crate::provision::directory::{self, NodeFile, POLL, free_port};
 use crate::provision::process::{Child, stop_all};
 use crate::provision::setup::{self, Layout, NewNode, node_dir};
-use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
+use farshore_client::{Client, Error};
 use farshore_core::host::real;
 use farshore_core::topology::{Name, NodeState};
 use farshore_proto::profile::Profile;
@@ -77,9 +77,19 @@ impl DevCluster {
         let path = self.profile_path();
         let profile = Profile::parse(&read(&path)?);
         let profile = profile.map_err(|e| Exit::failure(format!("{}: {e}", path.display())))?;
-        match Client::connect(real::client_host(), profile).await {
-            Ok(client) => Ok(client),
-            Err(error) => Err(self.failed_start().unwrap_or_else(|| Exit::failure(error))),
+        let deadline = Instant::now() + READY;
+        loop {
+            let error = match Client::connect(real::client_host(), profile.clone()).await {
+                Ok(client) => return Ok(client),
+                Err(error) => error,
+            };
+            self.failed_start().map_or(Ok(()), Err)?;
+            // On a busy machine, the cluster takes longer to form than a client waits for its first answer.
+            if !matches!(error, Error::NoQuorum { .. } | Error::Unreachable { .. })
+                || Instant::now() > deadline
+            {
+                return Err(Exit::failure(error));
+            }
         }
     }
 
