@@ -31,7 +31,7 @@ use crate::format::{Opener, Pool};
 use crate::keyring::KeyRing;
 use bytes::Bytes;
 use farshore_core::catalogue::{PackKind, PackRecord};
-use farshore_core::gather::{GatherError, PackRange, gather_ranges};
+use farshore_core::gather::{GatherError, PackRange, RecentStripes};
 use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{Compute, Host};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
@@ -153,9 +153,16 @@ impl ChunkReader {
 
     /// Reads one batch. On failure, reloads the topology and the chunk locations and retries once:
     /// repair may have moved a shard, possibly to a node that joined after this client connected.
-    async fn fetch(&self, kind: PackKind, pack: Option<&PackRecord>, fetch: PackFetch, out: &Sink) {
+    async fn fetch(
+        &self,
+        kind: PackKind,
+        pack: Option<&PackRecord>,
+        fetch: PackFetch,
+        recent: &RecentStripes,
+        out: &Sink,
+    ) {
         let first = match pack {
-            Some(pack) => self.fetch_once(kind, pack, &fetch, false, out).await,
+            Some(pack) => self.fetch_once(kind, pack, &fetch, false, recent, out).await,
             None => Err(Error::Protocol("a chunk lies in a pack that is not described".into())),
         };
         let Err(error) = first else { return };
@@ -169,18 +176,18 @@ impl ChunkReader {
             Err(error) => Err(error),
         };
         match fresh {
-            Ok(plan) => self.fetch_again(kind, plan, out).await,
+            Ok(plan) => self.fetch_again(kind, plan, recent, out).await,
             Err(error) => fail(ids, error, out).await,
         }
     }
 
-    async fn fetch_again(&self, kind: PackKind, plan: FetchPlan, out: &Sink) {
+    async fn fetch_again(&self, kind: PackKind, plan: FetchPlan, recent: &RecentStripes, out: &Sink) {
         for id in &plan.missing {
             fail(vec![*id], unknown(id), out).await;
         }
         for fetch in &plan.fetches {
             let Some(pack) = plan.packs.get(&fetch.pack) else { continue };
-            if let Err(error) = self.fetch_once(kind, pack, &fetch.by_chunk(), true, out).await {
+            if let Err(error) = self.fetch_once(kind, pack, &fetch.by_chunk(), true, recent, out).await {
                 fail(fetch.chunks().map(|c| c.id).collect(), error, out).await;
             }
         }
@@ -193,11 +200,12 @@ impl ChunkReader {
         pack: &PackRecord,
         fetch: &PackFetch,
         last: bool,
+        recent: &RecentStripes,
         out: &Sink,
     ) -> Result<()> {
         let ranges: Vec<_> =
             fetch.ranges.iter().map(|r| PackRange { offset: r.offset, len: r.len }).collect();
-        let (bytes, short) = match self.gather(pack, &ranges).await {
+        let (bytes, short) = match self.gather(pack, &ranges, recent).await {
             Ok(bytes) => (bytes, Error::corrupt("pack", "a range came back short")),
             Err((error, there)) if last && !there.is_empty() => (there, error),
             Err((error, _)) => return Err(error),
@@ -212,18 +220,18 @@ impl ChunkReader {
         &self,
         pack: &PackRecord,
         ranges: &[PackRange],
+        recent: &RecentStripes,
     ) -> Result<Vec<Bytes>, (Error, Vec<Bytes>)> {
         let bytes = ranges.iter().map(|range| range.len).sum();
         if let Some(limiter) = &self.limiter {
             limiter.acquire(bytes).await;
         }
-        let (stripe, began) = (&pack.stripe, Instant::now());
+        let began = Instant::now();
         // At equal cost, data shards come first because they need no decoding.
         let prefer = |node: NodeId| self.costs.of(node);
         let io = self.shards.as_ref();
-        let gathered = Tracker::new(true)
-            .follow(gather_ranges(io, stripe, pack.repo, pack.len, ranges, &prefer, &self.health))
-            .await;
+        let gathered =
+            Tracker::new(true).follow(recent.gather(io, pack, ranges, &prefer, &self.health)).await;
         if gathered.is_ok() {
             self.health.link().record_transfer(bytes, began);
         }

@@ -2,6 +2,7 @@
 
 use super::{ChunkReader, FetchPlan, Fetched, Sink};
 use farshore_core::catalogue::PackKind;
+use farshore_core::gather::RecentStripes;
 use farshore_core::host::task::Owned;
 use farshore_core::limits::{
     FETCH_BATCH_BYTES, FETCHES_IN_FLIGHT, FETCHES_IN_FLIGHT_MAX, FETCHING_BYTES_MAX,
@@ -34,9 +35,9 @@ impl Reading {
     }
 }
 
-/// The bytes that a fetch has in flight, once it has started its last batch.
+/// The bytes that a fetch has in flight, once it has started its last batch, and its latest downloads.
 #[derive(Clone)]
-pub(crate) struct Turn(watch::Receiver<Option<u64>>);
+pub(crate) struct Turn(watch::Receiver<Option<u64>>, Arc<RecentStripes>);
 
 impl Turn {
     /// `None` while the fetch still has batches to start.
@@ -49,16 +50,16 @@ impl ChunkReader {
     /// Starts executing a plan, several packs at a time. Chunks arrive in any order, and the plan's
     /// missing chunks are not reported. Dropping the result cancels the reads.
     pub fn start(self: &Arc<Self>, kind: PackKind, plan: FetchPlan) -> Reading {
-        self.start_after(kind, plan, Turn(watch::channel(Some(0)).1))
+        self.start_after(kind, plan, Turn(watch::channel(Some(0)).1, Arc::default()))
     }
 
     /// Like [`Self::start`], but shares the budget with an earlier fetch, which goes first. The link
     /// then stays busy while that one ends.
     pub(crate) fn start_after(self: &Arc<Self>, kind: PackKind, plan: FetchPlan, earlier: Turn) -> Reading {
         let ((send, receive), (held, turn)) = (mpsc::channel(OPENED_WAITING), watch::channel(None));
-        let reader = self.clone();
+        let (reader, turn) = (self.clone(), Turn(turn, earlier.1.clone()));
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
-        Reading { receive, turn: Turn(turn), _task: task }
+        Reading { receive, turn, _task: task }
     }
 
     async fn fetch_all(
@@ -70,6 +71,7 @@ impl ChunkReader {
         out: &Sink,
     ) {
         let FetchPlan { packs, fetches, .. } = plan;
+        let recent = earlier.1.clone();
         let (mut running, mut bytes) = (FuturesUnordered::new(), 0);
         for fetch in fetches {
             let (pack, len) = (packs.get(&fetch.pack), fetch.bytes());
@@ -82,7 +84,7 @@ impl ChunkReader {
                 }
             }
             bytes += len;
-            running.push(self.fetch(kind, pack, fetch, out).map(move |()| len));
+            running.push(self.fetch(kind, pack, fetch, &recent, out).map(move |()| len));
         }
         held.send_replace(Some(bytes));
         while let Some(freed) = running.next().await {
@@ -115,8 +117,11 @@ mod tests {
         p.flush_all().await;
         let reader = p.repository().await.reader();
         let (held, earlier) = watch::channel(None);
-        let mut reading =
-            reader.start_after(PackKind::Data, reader.plan(&[id]).await.unwrap(), Turn(earlier));
+        let mut reading = reader.start_after(
+            PackKind::Data,
+            reader.plan(&[id]).await.unwrap(),
+            Turn(earlier, Arc::default()),
+        );
         for still in [None, Some(FETCHING_BYTES_MAX * 10)] {
             held.send_replace(still);
             assert!(tokio::time::timeout(Duration::from_millis(50), reading.next()).await.is_err());

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use blocks::{Blocks, PackRead, Place};
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
-use farshore_core::gather::PackRange;
+use farshore_core::gather::{PackRange, RecentStripes};
 use farshore_core::host::{compute, waiting};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::FETCHES_IN_FLIGHT_MAX;
@@ -78,7 +78,7 @@ impl TreeReader {
         }
         self.reader.api.topology().await?;
         let place = self.locate(&[*id]).await?.pop().ok_or_else(|| unknown(id))?;
-        let read = self.reader.gather(&place.pack, &[place.range]).await;
+        let read = self.reader.gather(&place.pack, &[place.range], &RecentStripes::default()).await;
         read.map_err(|(error, _)| error)?.pop().ok_or_else(|| unknown(id))
     }
 
@@ -120,7 +120,7 @@ impl TreeReader {
     }
 
     async fn fetch(&self, read: PackRead) {
-        match self.reader.gather(&read.pack, &read.blocks).await {
+        match self.reader.gather(&read.pack, &read.blocks, &RecentStripes::default()).await {
             Ok(bytes) => self.blocks().insert(&read, &bytes),
             Err((error, _)) => {
                 tracing::debug!(%error, "cannot read ahead in a tree pack");

@@ -9,6 +9,7 @@
 mod extents;
 mod hedge;
 mod pool;
+mod recent;
 mod sums;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -23,6 +24,7 @@ use crate::peer::{ShardError, ShardIo};
 use crate::shard::{ShardRange, hash_shard};
 use bytes::{Bytes, BytesMut};
 use pool::Pool;
+pub use recent::RecentStripes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 pub use sums::{BuildOrder, Built, RegionSum, plan_sums};
@@ -98,6 +100,17 @@ pub async fn gather_ranges(
     health: &NodeHealth,
 ) -> Result<Gathered<Vec<Bytes>>, GatherError> {
     check_record(stripe, Some(pack_len))?;
+    let mut pool = Pool::new(io, stripe, repo, prefer, health);
+    let bytes = read_ranges(&mut pool, stripe, pack_len, ranges).await?;
+    Ok(Gathered { bytes, bad: pool.into_bad() })
+}
+
+async fn read_ranges(
+    pool: &mut Pool<'_>,
+    stripe: &StripeRecord,
+    pack_len: u64,
+    ranges: &[PackRange],
+) -> Result<Vec<Bytes>, GatherError> {
     let mut want = BTreeMap::<u8, Vec<ShardRange>>::new();
     for range in ranges {
         if range.offset.checked_add(range.len).is_none_or(|end| end > pack_len) {
@@ -107,7 +120,6 @@ pub async fn gather_ranges(
             want.entry(index).or_default().push(part);
         }
     }
-    let mut pool = Pool::new(io, stripe, repo, prefer, health);
     if pool.is_cheaper_decoded(&want) {
         pool.prefer_cheapest_k();
     }
@@ -116,14 +128,13 @@ pub async fn gather_ranges(
             let is_there = |(index, part): &(u8, ShardRange)| pool.bytes(*index, *part).is_some();
             let begin = |range: &PackRange| {
                 let parts = parts_of(*range, stripe.shard_len).into_iter();
-                join(&pool, parts.take_while(is_there).collect())
+                join(pool, parts.take_while(is_there).collect())
             };
             *there = ranges.iter().map(begin).collect();
         }
         return Err(error);
     }
-    let bytes = ranges.iter().map(|range| join(&pool, parts_of(*range, stripe.shard_len))).collect();
-    Ok(Gathered { bytes, bad: pool.into_bad() })
+    Ok(ranges.iter().map(|range| join(pool, parts_of(*range, stripe.shard_len))).collect())
 }
 
 /// Reads a whole pack from the k shards that cost least, data shards first among equals. With

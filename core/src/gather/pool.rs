@@ -120,6 +120,12 @@ impl<'a> Pool<'a> {
         }
     }
 
+    /// Exchanges the received bytes of all shards.
+    pub fn swap_received(&mut self, other: &mut Vec<Extents>) {
+        other.resize_with(self.sources.len(), Extents::default);
+        self.sources.iter_mut().zip(other).for_each(|(source, other)| std::mem::swap(&mut source.got, other));
+    }
+
     /// Makes all but the k cheapest shards fallbacks.
     pub fn prefer_cheapest_k(&mut self) {
         let mut costs: Vec<_> = self.sources.iter().map(|source| source.cost).collect();

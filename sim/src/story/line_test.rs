@@ -128,12 +128,15 @@ async fn a_saved_limit_covers_backups_and_repair() {
     assert!(seconds >= 24.0 && traffic.bytes_down < 2_200_000, "{seconds} s, {traffic:?}");
 }
 
-/// A restore reads small files in windows, two of which then read the same shard at once.
+/// A restore reads small files in windows, two of which need the same pack.
 #[tokio::test(start_paused = true)]
-async fn a_restore_of_small_files_hedges_no_read_on_a_full_line() {
+async fn a_restore_of_small_files_downloads_each_pack_once() {
     let (home, _) = behind(10, 60).await;
     (0..64).for_each(|number| home.write(&number.to_string(), 1_000_000));
     let saved = home.back_up().await;
-    let ((), _, traffic) = measure(&home, home.restore(&saved)).await;
-    assert!(traffic.bytes_down <= 64_000_000 * 102 / 100, "{traffic:?}");
+    for present in [&[0, 1, 2][..], &[0, 2], &[1, 2]] {
+        home.plug_only(present);
+        let ((), _, traffic) = measure(&home, home.restore(&saved)).await;
+        assert!(traffic.bytes_down <= 64_000_000 * 102 / 100, "{present:?}: {traffic:?}");
+    }
 }
