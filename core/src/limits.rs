@@ -512,7 +512,7 @@ pub const LISTED_AT_ONCE_MAX: u64 = 500_000;
 /// Longest pause between attempts that read shards in vain: to repair an unreadable pack, or to
 /// verify the replacement of a copy.
 pub const FUTILE_READ_PAUSE_MAX_MS: u64 = 3_600_000;
-/// Timeout for re-reading a whole shard after it was moved.
+/// Timeout for re-reading a whole shard on the leader's disk after it was moved.
 pub const MOVED_SHARD_VERIFY_MS: u64 = 300_000;
 /// Regions that may be moved at the same time.
 pub const MIGRATIONS_MAX: usize = 8;
@@ -700,9 +700,13 @@ pub const EXPORT_RECORD_STEP_BYTES: u64 = 1 << 30;
 pub const EXPORT_RECORD_MAX_MS: u64 = 12 * 3_600 * 1_000;
 /// Increments that a large catalogue may record ahead of that average.
 pub const EXPORT_RECORD_BURST: u64 = 64;
-/// A small catalogue is exported whole at least this often, whether it changed or not. The shards
-/// of a large catalogue's exports are verified instead.
+/// A small catalogue is exported whole this often, whether it changed or not. A node re-reads the
+/// shards of older exports on its disk just as often.
 pub const EXPORT_BASE_AGE_MS: u64 = 24 * 3_600 * 1_000;
+/// A larger full export lasts [`EXPORT_BASE_AGE_MS`] for each this many bytes, to spare a slow uplink.
+pub const EXPORT_BASE_DAILY_BYTES: u64 = 1 << 20;
+/// How often a node re-reads the shards of exports in a remote store, which costs egress.
+pub const EXPORT_REMOTE_VERIFY_MS: u64 = 30 * EXPORT_BASE_AGE_MS;
 /// Increments may grow to this size, however small the catalogue, before it is exported whole.
 pub const EXPORT_INCREMENT_BYTES_MIN: u64 = 16 << 20;
 /// Base timeout for writing an export.

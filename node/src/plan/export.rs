@@ -3,8 +3,7 @@
 //! A base is a full export; an increment holds the log entries since the previous export.
 //! Increments are frequent, because changes not yet exported are lost if every replica is lost. A
 //! new base is due when increments pile up, when too few nodes hold the chain, or when the last
-//! base failed. A small catalogue also gets one daily, to replace shards lost to bit rot. The
-//! shards of a large one are verified instead.
+//! base failed. A small catalogue also gets one by age, which keeps the chain short for a recovery.
 //!
 //! Only a base frees export rows in the catalogue. A large catalogue that keeps changing therefore
 //! writes most increments as *interim* ones, which get no row. A recorded increment repeats their
@@ -12,10 +11,10 @@
 
 use farshore_core::catalogue::ExportRecord;
 use farshore_core::erasure::Scheme;
-use farshore_core::id::{NodeId, ShardId};
+use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    EXPORT_BASE_AGE_MS, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX, EXPORT_LARGE_INCREMENTS_MAX,
-    EXPORT_RECORD_BURST, EXPORT_WEAK_AGE_MS, STRIPE_SHARDS_MAX,
+    EXPORT_BASE_AGE_MS, EXPORT_BASE_DAILY_BYTES, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX,
+    EXPORT_LARGE_INCREMENTS_MAX, EXPORT_RECORD_BURST, EXPORT_WEAK_AGE_MS, STRIPE_SHARDS_MAX,
 };
 use farshore_core::placement::{Candidate, candidates};
 use farshore_core::policy::Policy;
@@ -69,7 +68,9 @@ const PAUSE_INTERVALS: u64 = 10;
 
 /// Returns the export that is due, if any.
 pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
-    plan_within(view, EXPORT_BASE_AGE_MS, EXPORT_INCREMENTS_MAX)
+    let days =
+        newest_chain(view.exports).first().map_or(1, |base| base.bytes / EXPORT_BASE_DAILY_BYTES).max(1);
+    plan_within(view, EXPORT_BASE_AGE_MS.saturating_mul(days), EXPORT_INCREMENTS_MAX)
 }
 
 /// Like [`plan_export`], for a chain of at most this age and length.
@@ -164,26 +165,6 @@ pub(crate) fn plan_large_export(view: &ExportView<'_>, large: &LargeView) -> Opt
 /// The newest base and the increments after it. Empty if there is no base.
 pub(crate) fn newest_chain(exports: &[ExportRecord]) -> &[ExportRecord] {
     &exports[exports.iter().rposition(|export| export.base).unwrap_or(exports.len())..]
-}
-
-/// Whether the shards of the newest chain are due for verification. `verified_ms` is when this
-/// leader last began one.
-pub(crate) fn is_verification_due(exports: &[ExportRecord], verified_ms: Option<u64>, now_ms: u64) -> bool {
-    let is_old = |ms| now_ms.abs_diff(ms) >= EXPORT_BASE_AGE_MS;
-    newest_chain(exports).first().is_some_and(|base| is_old(base.made_ms)) && verified_ms.is_none_or(is_old)
-}
-
-/// Clears the holders of `lost` shards, so that the planner replaces a chain that they weaken.
-pub(crate) fn discount_lost(exports: &mut [ExportRecord], lost: &BTreeSet<ShardId>) {
-    if lost.is_empty() {
-        return;
-    }
-    for part in exports.iter_mut().flat_map(|export| &mut export.parts) {
-        let stripe = part.stripe();
-        for (shard, index) in part.shards.iter_mut().zip(0..) {
-            shard.node = shard.node.filter(|_| !lost.contains(&ShardId { stripe, index }));
-        }
-    }
 }
 
 /// Whether a part is held by fewer than three quarters of the eligible nodes, or would not survive
@@ -481,19 +462,11 @@ mod tests {
     }
 
     #[test]
-    fn an_old_base_of_a_large_catalogue_is_verified_and_replaced_only_if_weak() {
-        let (nodes, mut exports) = (nodes(6), [large_base()]);
-        assert!(
-            !is_verification_due(&exports, None, DAY_MS - 1) && is_verification_due(&exports, None, DAY_MS)
-        );
-        assert!(!is_verification_due(&exports, Some(DAY_MS), 2 * DAY_MS - 1));
-        assert!(is_verification_due(&exports, Some(DAY_MS), 2 * DAY_MS));
-        let stripe = exports[0].parts[0].stripe();
-        let mut without = |lost| {
-            discount_lost(&mut exports, &(0..lost).map(|index| ShardId { stripe, index }).collect());
-            plan_large_export(&ExportView { news: false, ..view(&exports, &nodes, 365 * DAY_MS) }, &LARGE)
-        };
-        assert_eq!([without(0), without(1), without(2)], [None, None, Some(Step::Recorded(Export::Base))]);
+    fn a_base_lasts_a_day_for_each_mebibyte_unless_the_catalogue_is_large() {
+        let (nodes, exports) = (nodes(6), [ExportRecord { bytes: 20 << 20, ..large_base() }]);
+        let after = |days| ExportView { news: false, ..view(&exports, &nodes, days * DAY_MS) };
+        assert_eq!([19, 20].map(|days| plan_export(&after(days))), [None, Some(Export::Base)]);
+        assert_eq!(plan_large_export(&after(365), &LARGE), None);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::offline::{self, NodeDir};
 use farshore_core::catalogue::{Command, ExportRecord};
 use farshore_core::id::{SessionId, ShardId};
 use farshore_core::limits::{EXPORT_BASE_AGE_MS, EXPORT_RECORD_BURST, EXPORT_RECORD_MS};
+use farshore_core::shard::file_name;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,8 @@ async fn recoverable(dir: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn interim_increments_are_recoverable_and_a_lost_base_is_replaced() {
+#[expect(clippy::disallowed_methods, reason = "the test damages shard files")]
+async fn interim_increments_are_recoverable_and_a_corrupt_base_is_replaced() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(Ahead::default()));
     let node = start(dir.path(), clock.clone()).await;
     let exports = || node.view().unwrap().exports().unwrap();
@@ -55,7 +57,11 @@ async fn interim_increments_are_recoverable_and_a_lost_base_is_replaced() {
     let base = newest_base();
     let held = base.parts[0].shards.iter().zip(0..).filter(|(shard, _)| shard.node.is_some());
     let shards: Vec<_> = held.map(|(_, index)| ShardId { stripe: base.parts[0].stripe(), index }).collect();
-    node.store().remove(node.store().hold(shards).await).await.failed.unwrap();
+    // Only a read finds this damage.
+    for shard in shards {
+        let path = dir.path().join(file_name(shard));
+        std::fs::write(&path, vec![0; std::fs::metadata(&path).unwrap().len() as usize]).unwrap();
+    }
     clock.0.store(EXPORT_BASE_AGE_MS, Ordering::Relaxed);
     eventually("the base is replaced", async || newest_base() != base).await;
     assert!(recoverable(dir.path()).await >= index);

@@ -4,7 +4,6 @@
 
 pub(crate) mod awaited;
 pub mod schedule;
-mod verify;
 
 #[cfg(test)]
 mod large_test;

@@ -10,7 +10,7 @@ use crate::maintain::export::awaited::{last_awaited, last_entry_where};
 use crate::maintain::export::verify::ExportVerifier;
 use crate::maintain::export::{write_export, write_unrecorded};
 use crate::plan::export::{
-    Export, ExportView, Interim, LargeView, Step, chain_keeps, discount_lost, is_chain_durable, plan_export,
+    Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, plan_export,
     plan_large_export,
 };
 use crate::raft::types::{Entry, EntryPayload};
@@ -171,7 +171,6 @@ pub struct Exporter {
     unexported: ChangeCursor,
     /// The interim increments, and the end of the recorded export that they follow.
     interim: Option<(u64, Interim)>,
-    verifier: ExportVerifier,
     base: Option<FullExport>,
     /// When the last full export failed. Only increments run for a while afterwards.
     base_failed: Option<Instant>,
@@ -200,7 +199,6 @@ impl Exporter {
             unrecorded: ChangeCursor::default(),
             unexported: ChangeCursor::default(),
             interim: None,
-            verifier: ExportVerifier::default(),
             base: None,
             base_failed: None,
             searched_to: 0,
@@ -282,12 +280,8 @@ impl Exporter {
         {
             return Ok(None);
         }
-        let mut exports = view.exports()?;
+        let exports = view.exports()?;
         let recorded = exports.last().map(|newest| newest.to);
-        if self.ctx.consensus.log_budget(&view.counts()) > 0 {
-            let lost = self.verifier.poll(&self.ctx, &exports);
-            discount_lost(&mut exports, lost);
-        }
         if self.exports.clients_wait {
             self.request_awaited(&view, &exports)?;
         }
@@ -466,7 +460,7 @@ impl Worker for Exporter {
         if ctx.leading().is_none() {
             // Pending requests are for the next leader to handle.
             (self.base, self.base_failed) = (None, None);
-            (self.interim, self.verifier) = (None, ExportVerifier::default());
+            self.interim = None;
             (self.searched_to, self.awaited, self.forced) = (0, 0, None);
             *self.exports.state() = State::default();
             return Ok(Pace::Idle);

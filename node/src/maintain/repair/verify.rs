@@ -133,7 +133,11 @@ pub(crate) async fn verify_shards(
         if let Some(wanted) = pack.stripe.shard(pack.repo, index).filter(|_| answers) {
             checks.push(async move {
                 let check = ctx.shards.verify(node, wanted);
-                match tokio::time::timeout(Duration::from_millis(MOVED_SHARD_VERIFY_MS), check).await {
+                // Only this node's own disk has nothing that notices a lack of progress.
+                let is_own_disk = node == ctx.own.id && !ctx.store.is_in_bucket();
+                let limit =
+                    if is_own_disk { Duration::from_millis(MOVED_SHARD_VERIFY_MS) } else { Duration::MAX };
+                match tokio::time::timeout(limit, check).await {
                     Ok(Ok(())) => 1 << index,
                     Ok(Err(error)) => {
                         tracing::warn!(pack = pack.no.0, index, %node, %error, "shard verification failed");

@@ -1,14 +1,16 @@
-//! Has the catalogue exported again when this node has lost a shard of the newest exports. Repair
-//! does not rebuild such shards, and a new base works even if every store has lost its share.
+//! Re-reads this node's shards of the newest exports, and has the catalogue exported again when one is
+//! lost. Repair does not rebuild such shards, and a new base works even if every store has lost its share.
 
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::plan::export::newest_chain;
-use crate::store::StoreError;
+use crate::store::{Entry, StoreError};
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::id::{ShardHash, ShardId};
-use farshore_core::limits::{EXPORT_BASE_BACKOFF_MS, EXPORT_CALL_MS};
+use farshore_core::limits::{
+    EXPORT_BASE_AGE_MS, EXPORT_BASE_BACKOFF_MS, EXPORT_CALL_MS, EXPORT_REMOTE_VERIFY_MS,
+};
 use farshore_proto::channel::admin;
 use farshore_proto::wire::ExportCatalogueRequest;
 use std::sync::Arc;
@@ -19,12 +21,25 @@ pub(super) fn lost_export_shards(
     ctx: &NodeContext,
     view: &View,
 ) -> Result<Vec<(ShardId, ShardHash)>, WorkFailed> {
+    lost_or(ctx, view, |_| false)
+}
+
+/// Like [`lost_export_shards`], with the shards whose entry `is_due`.
+fn lost_or(
+    ctx: &NodeContext,
+    view: &View,
+    is_due: impl Fn(&Entry) -> bool,
+) -> Result<Vec<(ShardId, ShardHash)>, WorkFailed> {
     let mut lost = Vec::new();
     for part in newest_chain(&view.exports()?).iter().flat_map(|export| &export.parts) {
         for (shard, index) in part.shards.iter().zip(0..).filter(|(shard, _)| shard.node == Some(ctx.own.id))
         {
             let id = ShardId { stripe: part.stripe(), index };
-            if ctx.store.entry(id)?.is_none_or(|entry| entry.bad || entry.hash != shard.hash) {
+            if ctx
+                .store
+                .entry(id)?
+                .is_none_or(|entry| entry.bad || entry.hash != shard.hash || is_due(&entry))
+            {
                 lost.push((id, shard.hash));
             }
         }
@@ -32,7 +47,7 @@ pub(super) fn lost_export_shards(
     Ok(lost)
 }
 
-/// The worker that watches the index for lost shards of exports.
+/// The worker that verifies the shards of exports.
 pub(crate) struct ExportWatcher {
     ctx: Arc<NodeContext>,
 }
@@ -42,16 +57,14 @@ impl ExportWatcher {
         ExportWatcher { ctx }
     }
 
-    /// Whether the current catalogue and the medium confirm a loss.
-    async fn confirm_loss(&self) -> Result<bool, WorkFailed> {
-        let lost = lost_export_shards(&self.ctx, &self.ctx.confirmed_view().await?)?;
-        for (shard, hash) in lost {
-            match self.ctx.store.verify(shard, hash).await {
-                Err(StoreError::Missing(_) | StoreError::Corrupt(..)) => return Ok(true),
-                verified => verified?,
-            }
-        }
-        Ok(false)
+    /// The next shard to read. The index remembers each read, so a restart repeats none.
+    fn next_shard(&self, view: &View) -> Result<Option<(ShardId, ShardHash)>, WorkFailed> {
+        let NodeContext { store, host, .. } = &*self.ctx;
+        let period_ms = if store.is_in_bucket() { EXPORT_REMOTE_VERIFY_MS } else { EXPORT_BASE_AGE_MS };
+        let is_old = |ms: u64| host.clock.now_ms().abs_diff(ms) >= period_ms;
+        let rereads = store.is_attached()
+            && newest_chain(&view.exports()?).first().is_some_and(|base| is_old(base.made_ms));
+        Ok(lost_or(&self.ctx, view, |entry| rereads && is_old(entry.last_verified_ms))?.first().copied())
     }
 
     async fn request_base(&self) -> Result<(), WorkFailed> {
@@ -73,11 +86,18 @@ impl Worker for ExportWatcher {
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        if !lost_export_shards(&self.ctx, &self.ctx.view()?)?.is_empty() && self.confirm_loss().await? {
-            self.ctx.store.check_disk().await?;
-            tracing::warn!("a shard of a catalogue export is missing or corrupt; requesting a new export");
-            self.request_base().await?;
+        if self.next_shard(&self.ctx.view()?)?.is_none() {
+            return Ok(Pace::Idle);
         }
+        let Some((shard, hash)) = self.next_shard(&self.ctx.confirmed_view().await?)? else {
+            return Ok(Pace::Idle);
+        };
+        match self.ctx.store.verify(shard, hash).await {
+            Err(StoreError::Missing(_) | StoreError::Corrupt(..)) => self.ctx.store.check_disk().await?,
+            verified => return Ok(verified.map(|()| Pace::Busy)?),
+        }
+        tracing::warn!("a shard of a catalogue export is missing or corrupt; requesting a new export");
+        self.request_base().await?;
         Ok(Pace::Idle)
     }
 
