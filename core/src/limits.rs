@@ -742,6 +742,8 @@ pub const RECOVERY_GRACE_MS: u64 = 24 * 3_600 * 1_000;
 /// How long shards are kept that the catalogue cannot explain, and packs after a recovery that may
 /// have missed backups.
 pub const UNEXPLAINED_KEEP_MS: u64 = 30 * 24 * 3_600 * 1_000;
+/// How long routine requests to remote stores wait after a start, unless maintenance is asked for.
+pub const COMMAND_HEAD_START_MS: u64 = 15_000;
 /// How long a stopping node waits for a last export.
 pub const EXPORT_FLUSH_MS: u64 = 4_000;
 /// How long a starting node refuses shards while silent peers keep it from reading an unknown export.

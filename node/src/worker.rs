@@ -175,6 +175,11 @@ impl Default for Workers {
 impl Workers {
     /// Spawns a worker, which runs until shutdown.
     pub fn start(&mut self, worker: impl Worker) {
+        self.start_after(Duration::ZERO, worker);
+    }
+
+    /// Like [`Self::start`], with a first pause that [`Pacer::catch_up`] cuts short.
+    pub(crate) fn start_after(&mut self, delay: Duration, worker: impl Worker) {
         let name = worker.name();
         let runner = Runner {
             worker,
@@ -185,7 +190,7 @@ impl Workers {
             signals: self.pacer.signals_of(name),
             waiters: Vec::new(),
         };
-        self.running.push((name, task::spawn(runner.run())));
+        self.running.push((name, task::spawn(runner.run(delay))));
     }
 
     pub(crate) fn pacer(&self) -> Pacer {
@@ -237,7 +242,10 @@ struct Runner<W> {
 }
 
 impl<W: Worker> Runner<W> {
-    async fn run(mut self) {
+    async fn run(mut self, delay: Duration) {
+        if !delay.is_zero() {
+            self.pause(delay).await;
+        }
         while !self.stop.asked() {
             self.admit_waiters();
             // A panic must not end the worker, which would stop its work unnoticed.

@@ -30,6 +30,7 @@ use farshore_core::catalogue::{Command, Reply};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
 use farshore_core::id::ClusterId;
+use farshore_core::limits::COMMAND_HEAD_START_MS;
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::peers::Peers;
@@ -55,6 +56,7 @@ use scrub::reporter::SuspectReporter;
 use scrub::shards::ShardScrubber;
 use scrub::suspects::Reports;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[doc(hidden)]
 pub use crate::aliases::maintain::modules::*;
@@ -119,19 +121,26 @@ impl Shared {
     /// The simulator's pinned scenarios depend on this order.
     pub(crate) fn start_workers_with(self: &Arc<Self>, workers: &mut Workers, options: Options) {
         let ctx = self.context();
+        // The command that has started these nodes gets the line first.
+        let head_start =
+            options.store_poll.unwrap_or_default().min(Duration::from_millis(COMMAND_HEAD_START_MS));
+        let delay = if self.store.is_in_bucket() { head_start } else { Duration::ZERO };
         workers.start(self.heartbeat_worker().with_store_poll(options.store_poll));
         workers.start(LeaseWorker::from_parts(ctx.clone(), self.leases.clone()));
         workers.start(self.repair_scheduler());
         workers.start(MoveVerifier::from_parts(ctx.clone()));
         workers.start(self.gc_worker());
-        workers.start(OrphanScanner::from_parts(ctx.clone()));
+        workers.start_after(delay, OrphanScanner::from_parts(ctx.clone()));
         workers.start(SuspectReporter::from_parts(ctx.clone(), self.reports.clone()));
-        workers.start(ShardScrubber::from_parts(ctx.clone(), self.reports.clone()));
+        workers.start_after(delay, ShardScrubber::from_parts(ctx.clone(), self.reports.clone()));
         workers.start(RedundancyScanner::from_parts(ctx.clone(), self.health.clone(), self.surveyed.clone()));
         workers.start(Sweeper::from_parts(ctx.clone()).with_store_poll(options.store_poll));
-        workers.start(Exporter::from_parts(ctx.clone(), self.peer_health(), self.exports.clone()));
-        workers.start(StoreLister::new(ctx.clone(), self.reports.clone()));
-        workers.start(ExportWatcher::new(ctx.clone()));
+        workers.start(
+            Exporter::from_parts(ctx.clone(), self.peer_health(), self.exports.clone())
+                .with_head_start(head_start),
+        );
+        workers.start_after(delay, StoreLister::new(ctx.clone(), self.reports.clone()));
+        workers.start_after(delay, ExportWatcher::new(ctx.clone()));
         workers.start(CatalogueScrubber::from_parts(ctx));
     }
 

@@ -74,8 +74,10 @@ async fn requests_do_not_grow_with_the_repository() {
         }
     };
     home.keep_running(Box::pin(age)).await.unwrap();
+    home.pass_days(1);
     let (_, _, listing) =
         measure(&home, home.command(async |agent| agent.begin_list(0).await.unwrap())).await;
+    home.pass_days(1);
     home.write("new", 1 << 20);
     let (saved, _, backup) = measure(&home, home.back_up()).await;
     let (_, _, restore) = measure(&home, home.restore(&saved)).await;

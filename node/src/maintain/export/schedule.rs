@@ -179,6 +179,8 @@ pub struct Exporter {
     /// The last entry that a client waits for, or has waited for.
     awaited: u64,
     forced: Option<ForcedBase>,
+    /// Until then, no export runs just because of its schedule.
+    scheduled_from: Instant,
 }
 
 /// The last base that was made because the chain was too weak.
@@ -204,7 +206,13 @@ impl Exporter {
             searched_to: 0,
             awaited: 0,
             forced: None,
+            scheduled_from: Instant::now(),
         }
+    }
+
+    /// Delays the scheduled exports.
+    pub(crate) fn with_head_start(self, delay: Duration) -> Self {
+        Exporter { scheduled_from: Instant::now() + delay, ..self }
     }
 
     /// Requests an export of the entries that clients wait for.
@@ -300,12 +308,13 @@ impl Exporter {
             Duration::from_millis(EXPORT_BASE_BACKOFF_MS)
         });
         let urgent = recorded.is_some_and(|to| self.is_urgent(to));
+        let is_scheduled = recorded.is_none() || Instant::now() >= self.scheduled_from;
         let input = ExportView {
             exports: &exports,
             nodes: &view.nodes()?,
-            news: changed || urgent,
+            news: (changed && is_scheduled) || urgent,
             entries: recorded.map_or(0, |to| view.applied().saturating_sub(to)),
-            may_base,
+            may_base: may_base && is_scheduled,
             base_failed: self.base_failed.is_some(),
             now_ms: self.ctx.host.clock.now_ms(),
             every_ms: if urgent { 0 } else { self.ctx.timing.export_every.as_millis() as u64 },
@@ -485,6 +494,10 @@ impl Worker for Exporter {
     /// A client may be waiting, and retries for only a minute.
     fn pause_max(&self) -> Duration {
         if self.exports.clients_wait { AWAITED_PAUSE_MAX } else { Duration::from_millis(WORKER_PAUSE_MAX_MS) }
+    }
+
+    fn set_catching_up(&mut self, _: bool) {
+        self.scheduled_from = Instant::now();
     }
 
     fn is_caught_up(&self, _: Pace) -> bool {
