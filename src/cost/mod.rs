@@ -83,12 +83,18 @@ pub(crate) fn estimate_at(
         return Err(Exit::failure("the interval between backups must be greater than zero"));
     }
     let (scheme, nodes) = (scheme_for(stores)?, stores.iter().map(|store| store.nodes).sum());
-    let model = Model { layout: Layout { k: scheme.k(), n: scheme.n(), nodes }, timing, options, usage };
+    let model = Model {
+        layout: Layout { k: scheme.k(), n: scheme.n(), nodes },
+        timing,
+        options,
+        usage,
+        is_on_demand: false,
+    };
     Ok(Estimate {
         stores: stores
             .iter()
             .zip(prices)
-            .map(|(store, prices)| StoreCost::of(store, *prices, &model))
+            .map(|(store, prices)| StoreCost::of(&store.label, store.nodes, *prices, &model))
             .collect(),
         model,
     })
@@ -115,16 +121,16 @@ fn scheme_for(stores: &[Store]) -> Result<Scheme, Exit> {
 }
 
 impl StoreCost {
-    fn of(store: &Store, prices: Prices, model: &Model) -> Self {
-        let counts = model.counts(store.nodes);
+    fn of(label: &Region, nodes: usize, prices: Prices, model: &Model) -> Self {
+        let counts = model.counts(nodes);
         StoreCost {
-            label: store.label.clone(),
+            label: label.clone(),
             storage: prices.storage(&counts),
             requests: prices.requests(counts.month),
             egress: prices.egress(&counts),
             locking: 0.0,
             lock_traffic: Traffic::default(),
-            nodes: store.nodes,
+            nodes,
             counts,
             prices,
         }
@@ -147,6 +153,13 @@ impl StoreCost {
 }
 
 impl Estimate {
+    /// Makes this the bill of nodes that run only for the backups. Locks are added afterwards.
+    pub(crate) fn on_demand(self) -> Self {
+        let model = Model { is_on_demand: true, ..self.model };
+        let stores = self.stores.iter().map(|old| StoreCost::of(&old.label, old.nodes, old.prices, &model));
+        Estimate { stores: stores.collect(), model }
+    }
+
     /// Adds the cost of each store's `lock` option.
     #[must_use]
     pub fn with_locks(mut self, locks: impl IntoIterator<Item = Option<LockPeriod>>) -> Self {
@@ -258,8 +271,8 @@ mod tests {
             let egress = |timing| estimate(&three(), timing, usage).unwrap().stores[0].egress;
             egress("") - egress("[timing]\nexport_every = \"0s\"")
         };
-        // 120 MiB a day at $0.09 per GiB.
-        assert!(added(1 << 38) < 0.01 && (added(1 << 40) - 0.32).abs() < 0.02, "{}", added(1 << 40));
+        // 120 MiB a month at $0.09 per GiB.
+        assert!(added(1 << 38) < 0.001 && (added(1 << 40) - 0.0107).abs() < 0.001, "{}", added(1 << 40));
     }
 
     #[test]
@@ -274,6 +287,16 @@ mod tests {
         };
         // Each of the store's two nodes has one shard of each pack.
         assert_eq!(((writes(50_000) - writes(0)) / 30.4).round(), 100.0);
+    }
+
+    /// The simulator's `a_night_on_demand_takes_the_estimated_requests` counts them.
+    #[test]
+    fn a_night_on_demand_takes_the_counted_requests() {
+        let usage =
+            Usage { stored: 10 << 20, backup: 1 << 20, duration: Duration::from_secs(2), ..Usage::default() };
+        let month = estimate(&three(), REMOTE_TIMING, usage).unwrap().on_demand().stores[0].counts.month;
+        let requests = (month.reads + month.writes + month.deletes) * 3.0 / 30.4;
+        assert!((110.0..140.0).contains(&requests), "{requests}");
     }
 
     #[test]

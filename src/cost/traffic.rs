@@ -3,8 +3,9 @@
 
 use farshore_bucket::lock_period::LockPeriod;
 use farshore_core::limits::{
-    BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, EXPORT_BASE_AGE_MS, EXPORT_BASES_KEPT,
-    EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
+    BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, COMMAND_HEAD_START_MS, EXPORT_BASE_AGE_MS,
+    EXPORT_BASE_DAILY_BYTES, EXPORT_BASES_KEPT, EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES,
+    EXPORT_REMOTE_VERIFY_MS, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
 };
 use farshore_core::reliability::economy::{YEAR_DAYS, index_bytes};
 use farshore_node::config::{MARKER_RENEW_EVERY, Options, Timing};
@@ -23,6 +24,8 @@ pub const ROW_BYTES: f64 = 120.0;
 /// The exports of a short backup: after its session opens, at its commit, after the session closes.
 const EXPORTS_PER_BACKUP: f64 = 3.0;
 
+/// An upload checks the ownership marker first, unless the last check is this recent.
+const CHECK_LASTS_S: f64 = 2.0;
 /// The objects that one request lists.
 const LISTED_PER_REQUEST: f64 = 1_000.0;
 /// Assumed size of one object in a listing, in bytes.
@@ -68,8 +71,8 @@ const NONE: Traffic = Traffic { writes: 0.0, reads: 0.0, deletes: 0.0, uploaded:
 /// A look at the ownership marker.
 const CHECK: Traffic = Traffic { reads: 1.0, ..NONE };
 const RENEWAL: Traffic = Traffic { writes: 1.0, ..CHECK };
-/// At worst each deletion is a batch of its own, with its own ownership check.
-const DELETION: Traffic = Traffic { deletes: 1.0, ..CHECK };
+/// One ownership check lasts for some twenty deletions.
+const DELETION: Traffic = Traffic { deletes: 1.0, reads: 0.05, ..NONE };
 
 impl Add for Traffic {
     type Output = Traffic;
@@ -132,6 +135,8 @@ pub struct Model {
     pub timing: Timing,
     pub options: Options,
     pub usage: Usage,
+    /// The nodes run only for the backups.
+    pub is_on_demand: bool,
 }
 
 impl Model {
@@ -182,24 +187,36 @@ impl Model {
 
     fn month(&self) -> Traffic {
         let per_month = |every: Duration| MONTH_S / every.as_secs_f64();
-        self.idle_hour() * (MONTH_S / HOUR_S)
+        self.polling()
             + (self.backup() + self.collection()) * per_month(self.usage.every)
             + self.scrub() * per_month(self.scrub_interval())
             + self.listing() * per_month(self.scrub_interval().min(Duration::from_millis(STORE_LISTING_MS)))
             + self.daily_exports() * per_month(Duration::from_millis(EXPORT_BASE_AGE_MS))
     }
 
-    /// A small catalogue is exported whole daily. The export of a large one is read back daily, and
+    /// A month of checks and renewals of the markers. A start takes two reads, and its first upload a renewal.
+    fn polling(&self) -> Traffic {
+        if !self.is_on_demand {
+            return self.idle_hour() * (MONTH_S / HOUR_S);
+        }
+        let start = (CHECK * 2.0 + RENEWAL) * self.layout.nodes as f64;
+        (start + self.idle_hour() * (self.usage.duration.as_secs_f64() / HOUR_S))
+            * (MONTH_S / self.usage.every.as_secs_f64())
+    }
+
+    /// The full export of a small catalogue is replaced by age. That of a large one is read back, and
     /// replaced after a number of increments.
     fn daily_exports(&self) -> Traffic {
         let stored = self.usage.stored as f64;
-        let replacement = self.export(stored) + self.export_deletion(stored);
-        if index_bytes(stored, CHUNK_BYTES, ROW_BYTES) < CATALOGUE_LARGE_BYTES as f64 {
-            return replacement;
+        let (replacement, rows) =
+            (self.export(stored) + self.export_deletion(stored), index_bytes(stored, CHUNK_BYTES, ROW_BYTES));
+        if rows < CATALOGUE_LARGE_BYTES as f64 {
+            return replacement * (EXPORT_BASE_DAILY_BYTES as f64 / rows).min(1.0);
         }
         let backups = Duration::from_millis(EXPORT_BASE_AGE_MS).div_duration_f64(self.usage.every);
         let replacements = backups * self.exports_per_backup() / EXPORT_LARGE_INCREMENTS_MAX as f64;
-        self.each_export_shard(stored, download) + replacement * replacements
+        let reads = EXPORT_BASE_AGE_MS as f64 / EXPORT_REMOTE_VERIFY_MS as f64;
+        self.each_export_shard(stored, download) * reads + replacement * replacements
     }
 
     fn idle_hour(&self) -> Traffic {
@@ -213,7 +230,14 @@ impl Model {
     fn backup(&self) -> Traffic {
         let (bytes, exports) = (self.usage.backup as f64, self.exports_per_backup());
         let trees = upload(0.0) * self.layout.n as f64;
-        self.each_shard(bytes, upload) + trees + self.export(bytes / exports) * exports + self.probe()
+        let packs = (bytes / PACK_BYTES_DEFAULT as f64).floor();
+        let checks =
+            CHECK * (packs.min(self.usage.duration.as_secs_f64() / CHECK_LASTS_S) * self.layout.nodes as f64);
+        self.each_shard(bytes, upload)
+            + checks
+            + trees
+            + self.export(bytes / exports) * exports
+            + self.probe()
     }
 
     /// After a backup, each node opens its oldest shard.
@@ -223,7 +247,9 @@ impl Model {
 
     fn exports_per_backup(&self) -> f64 {
         let every = self.timing.export_every.max(self.timing.heartbeat);
-        EXPORTS_PER_BACKUP + self.usage.duration.div_duration_f64(every).floor()
+        let skips_first =
+            self.is_on_demand && self.usage.duration < Duration::from_millis(COMMAND_HEAD_START_MS);
+        EXPORTS_PER_BACKUP - f64::from(skips_first) + self.usage.duration.div_duration_f64(every).floor()
     }
 
     /// Removing one backup's worth of garbage, in the worst case: all of it is in packs that are

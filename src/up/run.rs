@@ -181,7 +181,7 @@ async fn start(
         sheet::refresh(dir, &state)?;
     }
     if has_new_stores && mode != (Mode::Prepare { is_silent: true }) {
-        describe(&state, global)?;
+        describe(&state, mode, global)?;
     }
     if matches!(mode, Mode::Serve | Mode::Setup) {
         line::describe(&state).inspect(|limits| print_info(global, limits));
@@ -353,7 +353,7 @@ async fn claim_new(dir: &Path) -> Result<(PathBuf, [std::fs::File; 2]), Exit> {
 }
 
 /// Prints the stores, and what their buckets cost.
-fn describe(state: &State, global: &Global) -> Result<(), Exit> {
+fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
     let mut table = Table::new(["STORE", "LOCATION"].map(left));
     state.staying().for_each(|member| table.row([member.label.as_str(), &member.store.address()]));
     print_info(global, &format!("{table}\n"));
@@ -367,6 +367,7 @@ fn describe(state: &State, global: &Global) -> Result<(), Exit> {
         let prices: Vec<_> = state.staying().map(|member| member.store.prices()).collect();
         match cost::estimate_at(&stores, &prices, &layout::settings(state, true)?, cost::Usage::default()) {
             Ok(estimate) => {
+                let estimate = if mode == Mode::Setup { estimate.on_demand() } else { estimate };
                 let locks = state.staying().map(|member| member.store.lock);
                 print_info(global, &format!("{}\n", estimate.with_locks(locks)))
             }

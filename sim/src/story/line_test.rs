@@ -142,3 +142,18 @@ async fn a_restore_of_small_files_downloads_each_pack_once() {
         assert!(traffic.bytes_down <= 64_000_000 * 102 / 100, "{present:?}: {traffic:?}");
     }
 }
+
+/// `src/cost/mod.rs` holds the estimate to the same range.
+#[tokio::test(start_paused = true)]
+async fn a_night_on_demand_takes_the_estimated_requests() {
+    let (home, line) = behind(50, 60).await;
+    home.retain("last=1").await;
+    let mut requests = Vec::new();
+    for _ in 0..15 {
+        home.write("new", 1 << 20);
+        home.nights(1).await;
+        requests.push(line.take_traffic().requests);
+    }
+    // By now, a snapshot leaves the trash each night.
+    assert!((110..140).contains(&(requests[11..].iter().sum::<u64>() / 4)), "{requests:?}");
+}

@@ -27,7 +27,7 @@ pub fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit
     let between_regions = (p.cost.total() - p.cost.store) / MONTHS;
     let bill = |(nodes_run, label, timing, is_outside)| {
         let (timing, options) = parse_timing(timing).map_err(Exit::failure)?;
-        let counts = Model { layout, timing, options, usage }.counts(nodes);
+        let counts = Model { layout, timing, options, usage, is_on_demand: false }.counts(nodes);
         let (storage, requests) = (counts.stored * price.store, prices::S3.requests(counts.month));
         let maintenance = counts.month.downloaded * price.egress;
         let egress = if is_outside { maintenance + restores } else { between_regions };
