@@ -4,6 +4,7 @@
 //! `farshore_core::peer::ShardIo` instead.
 
 use crate::error::{Error, Result};
+pub use crate::outage::OutageGuard;
 use async_trait::async_trait;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
@@ -525,6 +526,10 @@ pub trait CatalogueApi: Send + Sync {
     /// low.
     fn feature_level(&self) -> u32 {
         LEVEL_FIRST
+    }
+    /// Makes calls wait for the network for as long as the result lives. `None` if they use no network.
+    fn outlast_outages(&self) -> Option<OutageGuard> {
+        None
     }
     /// Returns a handle that avoids the node that currently answers, or `None` if no other node is
     /// known. See [`await_confirmation`].

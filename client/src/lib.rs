@@ -161,6 +161,8 @@ pub mod transport;
 #[doc(hidden)]
 pub mod api;
 
+mod outage;
+
 #[doc(hidden)]
 pub mod format;
 

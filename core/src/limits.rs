@@ -352,7 +352,7 @@ pub(crate) const TRANSFER_LATENCY_MS: u64 = 5_000;
 /// How long maintenance lets clients go first. Repair must not starve on a node that is always busy.
 pub(crate) const MAINTENANCE_YIELD_MS: u64 = 600_000;
 /// How long a command waits while none of its machine's remote stores answers.
-pub(crate) const LINE_OUTAGE_MS: u64 = 600_000;
+pub const LINE_OUTAGE_MS: u64 = 600_000;
 /// How often a caller asks a node for the progress of a transfer with its remote store.
 pub const TRANSFER_POLL_MS: u64 = 500;
 /// A bucket request fails after this long without progress.

@@ -65,7 +65,7 @@ use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::{Host, random};
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
-use farshore_core::limits::SNAPSHOT_TAGS_MAX;
+use farshore_core::limits::{SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
 use farshore_core::peer::ShardIo;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
@@ -108,6 +108,8 @@ const STEPS_WAITING: usize = 1_024;
 const CHUNKS_WAITING: usize = 2_048;
 /// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
 const ATTEMPTS: usize = 3;
+/// Further attempts after those that outlasted a lease. A first backup may see many outages and sleeps.
+const RESUMPTIONS: usize = 30;
 
 const _: () = assert!(DATA_BUDGET_BYTES_MIN >= farshore_core::limits::CHUNK_BYTES_MAX);
 const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
@@ -267,17 +269,23 @@ pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_
         summarize(&options.paths).map(|summary| Options { paths: vec![summary], ..options.clone() });
     let options = summarized.as_ref().unwrap_or(options);
     check(ctx, options)?;
-    // A stream can be read only once.
-    let attempts = if ctx.source.is_stream() { 1 } else { ATTEMPTS };
-    for _ in 1..attempts {
-        match attempt(ctx, options, targets, extras).await {
-            Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => {
-                tracing::warn!(%error, "restarting the backup");
-            }
+    let _outages = ctx.catalogue.outlast_outages();
+    let (mut attempts, mut resumptions) = (1..ATTEMPTS, 0..RESUMPTIONS);
+    loop {
+        let began_ms = ctx.host.clock.now_ms();
+        let error = match attempt(ctx, options, targets, extras).await {
+            Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => error,
             done => return done,
+        };
+        let has_expired = matches!(error, Error::SessionEnded(_))
+            && ctx.host.clock.now_ms().abs_diff(began_ms) >= SESSION_LEASE_MS;
+        let left = if has_expired { &mut resumptions } else { &mut attempts };
+        // A stream can be read only once.
+        if ctx.source.is_stream() || left.next().is_none() {
+            return Err(error);
         }
+        tracing::warn!(%error, "restarting the backup");
     }
-    attempt(ctx, options, targets, extras).await
 }
 
 /// Rejects options that would otherwise fail only after the upload, or silently save nothing.

@@ -11,9 +11,11 @@ use super::verify::Verifier;
 use crate::api::Topology;
 use crate::error::{Error, Result};
 use crate::format::Pool;
+use crate::outage::OutageGuard;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::erasure::Scheme;
 use farshore_core::host::compute;
+use farshore_core::id::SessionId;
 use farshore_core::limits::{NODE_SLOW_REPORTED_MS, SHARD_STALL_MS};
 use farshore_core::peer::{ShardError, ShardPut};
 use farshore_core::placement::Level;
@@ -152,8 +154,15 @@ impl Upload<'_> {
         let (sending, mut progress) =
             (Instant::now(), PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64));
         let scattered = loop {
+            let outages = self.outages();
             let scattered =
                 progress.follow(&stripe.puts, self.send(&nodes, coding.scheme, &stripe.puts, began)).await;
+            if scattered.failed.iter().any(|(_, error)| matches!(error, ShardError::Unreachable(..)))
+                && self.was_offline(outages, coding.session).await?
+            {
+                self.ctx.health.reset_backoffs();
+                continue;
+            }
             match nodes.adapt(&scattered, coding.scheme) {
                 Some(scheme) => coding.scheme = scheme,
                 None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
@@ -173,6 +182,20 @@ impl Upload<'_> {
         pack.into_memory().into_iter().for_each(|memory| self.memory.give(memory));
         drop(slot);
         Ok(uploaded)
+    }
+
+    fn outages(&self) -> Option<u64> {
+        self.ctx.catalogue.outlast_outages().as_ref().map(OutageGuard::outlasted)
+    }
+
+    /// Waits for the network, and returns whether it was down since this count of outages. The nodes that
+    /// have failed meanwhile are then not absent.
+    async fn was_offline(&self, outages: Option<u64>, session: Option<SessionId>) -> Result<bool> {
+        let Some(session) = outages.and(session) else { return Ok(false) };
+        match self.ctx.catalogue.renew_session(session).await {
+            Err(ended @ Error::SessionEnded(_)) => Err(ended),
+            renewed => Ok(renewed.is_ok() && self.outages() != outages),
+        }
     }
 
     /// Scatters the shards until the write floor is met, or a narrower scheme would keep the policy.

@@ -53,7 +53,7 @@ type Sink = mpsc::Sender<Vec<Fetched>>;
 /// Reads the chunks of one repository. Shared behind an `Arc`.
 pub struct ChunkReader {
     host: Host,
-    api: Arc<dyn CatalogueApi>,
+    pub(crate) api: Arc<dyn CatalogueApi>,
     shards: Arc<dyn ShardIo>,
     keys: RepoKeys,
     /// Fetches newer keys after a key rotation.

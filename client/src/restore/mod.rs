@@ -115,6 +115,7 @@ pub async fn run(
     target: &dyn Target,
     progress: &dyn Progress,
 ) -> Result<Summary> {
+    let _outages = context.reader.api.outlast_outages();
     let guard = &Guard::new(target);
     guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;

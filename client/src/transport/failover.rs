@@ -5,6 +5,7 @@
 
 use crate::api::Topology;
 use crate::error::Error;
+use crate::outage::OutageGuard;
 use farshore_core::host::{Entropy, Net};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
@@ -16,9 +17,12 @@ use farshore_proto::channel::{Answering, Channel, connect_tracked};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::{Expect, Tls, TlsError};
 use farshore_proto::wire::GetTransferRequest;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::error::Error as _;
 use std::future::Future;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -39,6 +43,7 @@ pub struct FailoverConnection {
     /// Whether any node has ever answered.
     answered: AtomicBool,
     began: Instant,
+    pub(super) outages: OutageGuard,
     /// The connection that excludes the given node. Cached, so that it stays with the node that
     /// works there.
     elsewhere: Mutex<Option<(NodeId, Arc<FailoverConnection>)>>,
@@ -103,6 +108,7 @@ impl FailoverConnection {
             ring: Mutex::new(Ring { own: endpoints.len(), endpoints, current: 0 }),
             answered: AtomicBool::new(false),
             began: Instant::now(),
+            outages: OutageGuard::default(),
             elsewhere: Mutex::default(),
         }
     }
@@ -210,12 +216,14 @@ impl FailoverConnection {
         let mut tried = Vec::<String>::new();
         let mut distrusted = Vec::<String>::new();
         let (mut failed_in_round, mut leaderless) = (0, None);
+        let reached = AtomicBool::new(false);
+        let note_failure = |status: &Status| _ = reached.fetch_or(was_reached(status), Ordering::Relaxed);
         let (mut asked, mut another, mut latest) = (FuturesUnordered::new(), true, 0);
         loop {
             if another {
                 let (at, addr, channel) = self.current();
                 latest = at;
-                let call = attempt(limit_ms, ask(channel));
+                let call = attempt(limit_ms, ask(channel).inspect_err(note_failure));
                 asked.push(async move { (at, addr, call.await) });
             }
             let pause_ms = self.hedge_pause_ms(hedge_ms, failed_in_round, asked.len());
@@ -258,6 +266,11 @@ impl FailoverConnection {
                 continue;
             }
             failed_in_round = 0;
+            if !reached.swap(false, Ordering::Relaxed) && distrusted.is_empty() && self.outages.waits(began) {
+                budget = Budget::new(self.retry_budget());
+                tokio::time::sleep(Duration::from_millis(CONNECT_MS)).await;
+                continue;
+            }
             // Retrying cannot fix a certificate.
             let hopeless = matches!(error, Attempt::Distrust(_)) && distrusted.len() >= round;
             let budget = if matches!(error, Attempt::Error(ApiError::TooBusy(_))) {
@@ -326,6 +339,7 @@ impl FailoverConnection {
     /// Makes an endpoint that answered the current one.
     fn stick_to(&self, at: usize) {
         self.ring().current = at;
+        self.outages.note_answer();
         self.answered.store(true, Ordering::Relaxed);
     }
 
@@ -376,6 +390,15 @@ async fn attempt<T>(
         Ok(Err(status)) => Err(distrust(&status).unwrap_or_else(|| Attempt::Error(status.into()))),
         Err(_) => Err(Attempt::Error(ApiError::Unreachable(format!("no answer in {limit_ms} ms")))),
     }
+}
+
+/// Whether a failed call shows that the network works: a node has answered, or its machine has refused.
+fn was_reached(status: &Status) -> bool {
+    let causes = std::iter::successors(status.source(), |cause| (*cause).source());
+    status.source().is_none()
+        || causes
+            .filter_map(|cause| cause.downcast_ref::<io::Error>())
+            .any(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Finds a TLS identity error in the status's source chain. A failed handshake does not count,
@@ -482,6 +505,29 @@ mod tests {
             if addr == "b:1" { Ok(8) } else { Err(Status::from(ApiError::NoQuorum("no leader".into()))) }
         };
         assert_eq!(ask(&c, &calls, only_b).await.unwrap(), 8);
+    }
+
+    /// Makes a call that fails in this way for some minutes. Returns its success, and the minutes it took.
+    async fn call_through(c: &FailoverConnection, kind: ErrorKind, minutes: u64) -> (bool, u64) {
+        let began = Instant::now();
+        let elapsed = || began.elapsed().as_secs() / 60;
+        let failure = || Status::from_error(Box::new(tonic::ConnectError(Box::new(io::Error::from(kind)))));
+        let called =
+            c.call(|_| async { (elapsed() >= minutes).then(|| Response::new(())).ok_or_else(failure) });
+        (called.await.is_ok(), elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guard_outlasts_ten_minutes_without_the_network() {
+        let c = connection(&["a:1", "b:1"]);
+        assert_eq!(call_through(&c, ErrorKind::NetworkUnreachable, 5).await, (false, 0));
+        let guard = c.outages.clone();
+        assert_eq!(call_through(&c, ErrorKind::ConnectionRefused, 5).await, (false, 0));
+        assert_eq!(call_through(&c, ErrorKind::NetworkUnreachable, 5).await, (true, 5));
+        assert_eq!(call_through(&c, ErrorKind::TimedOut, 9).await, (true, 9));
+        assert!(matches!(call_through(&c, ErrorKind::TimedOut, 20).await, (false, 10..=11)));
+        assert!(matches!(call_through(&c, ErrorKind::TimedOut, 20).await, (false, 0..=1)));
+        assert_eq!(guard.outlasted(), 2);
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use super::live_parts::{PartSizes, split};
 use super::observer;
 use crate::api::*;
 use crate::error::{Error, Result};
+use crate::outage::OutageGuard;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::command::PackCommitted;
@@ -504,6 +505,10 @@ impl CatalogueApi for GrpcCatalogue {
 
     fn feature_level(&self) -> u32 {
         self.feature_level.load(Ordering::Relaxed)
+    }
+
+    fn outlast_outages(&self) -> Option<OutageGuard> {
+        Some(self.connection.outages.clone())
     }
 
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {

@@ -7,7 +7,6 @@ use crate::catalogue::View;
 use crate::catalogue::history::Claim;
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
-use crate::maintain::export::verify::ExportVerifier;
 use crate::maintain::export::{write_export, write_unrecorded};
 use crate::plan::export::{
     Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, plan_export,
