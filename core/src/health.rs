@@ -186,6 +186,10 @@ impl NodeHealth {
         throughputs.push_back(bytes / (time.as_millis() as u64).max(1));
     }
 
+    pub(crate) fn has_measured_reads(&self) -> bool {
+        !self.throughputs().is_empty()
+    }
+
     pub(crate) fn record_speed(&self, node: NodeId, speed: ReadSpeed) {
         self.nodes().entry(node).or_default().read = Some((Instant::now(), speed));
     }

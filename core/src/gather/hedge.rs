@@ -166,7 +166,14 @@ impl<'a> Watch<'a> {
         let behind_others = self.began + self.health.hedge_delay(self.hedge_bytes + HEDGE_QUEUED_BYTES);
         let late = (heard + Duration::from_millis(HEDGE_MS)).min(behind_others).max(late);
         let silent = heard.max(self.began) + self.health.silence_limit();
-        if silent < late { (silent, Lag::Silent) } else { (late, Lag::Late) }
+        // Until one of a pack's reads has ended, nothing says that another node would be faster.
+        let has_siblings =
+            self.is_cheap && self.hedge_bytes > self.bytes && self.bytes >= THROUGHPUT_SAMPLE_BYTES_MIN;
+        if silent < late || (has_siblings && !self.health.has_measured_reads()) {
+            (silent, Lag::Silent)
+        } else {
+            (late, Lag::Late)
+        }
     }
 }
 

@@ -25,6 +25,8 @@ pub enum Fault {
     WrongReceipt,
     ShortRead,
     Slow(Duration),
+    /// Slow, while bytes keep arriving.
+    Trickle(Duration),
     /// No byte arrives any more.
     Cut,
 }
@@ -73,7 +75,7 @@ impl FakeIo {
             Some(Fault::Corrupt) => Err(ShardError::Corrupt(node, id, "rot".into())),
             Some(Fault::Full) => Err(ShardError::Full(node, "no room".into())),
             Some(Fault::Refuse) => Err(ShardError::Refused(node, "no grant".into())),
-            Some(Fault::Slow(delay)) => {
+            Some(Fault::Slow(delay) | Fault::Trickle(delay)) => {
                 tokio::time::sleep(delay).await;
                 Ok(fault)
             }
@@ -125,8 +127,11 @@ impl ShardIo for FakeIo {
         self.get(node, shard, &[]).await.map(|_| ())
     }
     fn last_heard(&self, node: NodeId) -> Option<Instant> {
-        let is_cut = self.faults.lock().unwrap().get(&node) == Some(&Fault::Cut);
-        is_cut.then(|| Instant::now() - Duration::from_secs(60))
+        match self.faults.lock().unwrap().get(&node)? {
+            Fault::Cut => Some(Instant::now() - Duration::from_secs(60)),
+            Fault::Trickle(_) => Some(Instant::now()),
+            _ => None,
+        }
     }
 }
 

@@ -415,3 +415,13 @@ async fn a_block_is_lost_only_if_it_is_bad_in_its_own_shard_and_in_m_others() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_is_hedged_but_a_slow_line_is_not() {
+    for (slow_nodes, hedges) in [(1, 1), (6, 0)] {
+        let s = setup(4 << 20);
+        (0..slow_nodes).for_each(|index| s.io.set(holder(index), Fault::Trickle(Duration::from_secs(60))));
+        s.pack().await.unwrap();
+        assert_eq!(s.io.calls(holder(4)) + s.io.calls(holder(5)), hedges);
+    }
+}
