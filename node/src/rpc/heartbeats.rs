@@ -47,13 +47,16 @@ impl HeartbeatSink for Heartbeats {
         let known = view.node(from).map_err(internal)?;
         let retired = known.is_some_and(|node| node.state == NodeState::Retired);
         let able = beat.level >= feature_level;
+        // A node votes without its store, so catalogue time needs its clock in any case.
+        if able && !retired {
+            ctx.consensus.note_clock(from, beat.clock_ms);
+        }
         if !store_error.is_empty() {
             self.health.record_store_error(from, &store_error, Instant::now());
         } else if able && !retired && (incarnation == 0 || incarnation == beat.incarnation) {
             let Heartbeat { used, free, shards, bad_found, rtt_us, disk_us, .. } = beat;
             let pace = Latency::from_micros(rtt_us, disk_us);
             let load = Load { used, free, shards, bad_found, pace };
-            ctx.consensus.note_clock(from, beat.clock_ms);
             self.health.record_heartbeat(beat.node, beat.incarnation, beat.level, load, Instant::now());
         }
         let slow = self.peer_health.slow().into_iter().map(|node| node.0).collect();

@@ -39,6 +39,18 @@ async fn a_store_that_has_lost_its_vote_stands_in_for_either_other() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_gets_the_present_date_while_most_stores_are_away() {
+    for present in 0..3 {
+        let home = Home::with_directories(3).await;
+        home.plug_only(&[present]);
+        home.nights(1).await;
+        let all = Default::default();
+        let saved = home.command(async |agent| agent.repository(0).snapshots(&all).await.unwrap()).await;
+        assert!(saved[0].committed_ms.abs_diff(saved[0].info.time_ms) < 60_000, "{:?}", saved[0]);
+    }
+}
+
 async fn stay_away_until_lost(home: &Home, store: usize) {
     home.unplug(store);
     for _ in 0..5 {
