@@ -296,7 +296,7 @@ mod tests {
             Usage { stored: 10 << 20, backup: 1 << 20, duration: Duration::from_secs(2), ..Usage::default() };
         let month = estimate(&three(), REMOTE_TIMING, usage).unwrap().on_demand().stores[0].counts.month;
         let requests = (month.reads + month.writes + month.deletes) * 3.0 / 30.4;
-        assert!((110.0..140.0).contains(&requests), "{requests}");
+        assert!((130.0..160.0).contains(&requests), "{requests}");
     }
 
     #[test]

@@ -261,7 +261,10 @@ impl Model {
         self.each_shard(live, download) * (k as f64 / n as f64)
             + self.each_shard(live, upload)
             + self.each_shard(garbage + live, |_| DELETION)
-            + self.export_deletion(0.0) * self.exports_per_backup()
+            // The tree pack goes too, and the drop waits for an export of its own.
+            + DELETION * n as f64
+            + self.export(0.0)
+            + self.export_deletion(0.0) * (self.exports_per_backup() + 1.0)
     }
 
     /// Each node checks that its store is present and its own, and lists it.
