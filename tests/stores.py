@@ -173,7 +173,7 @@ def conform(stack, name):
         copy_objects(name, url, keys)
     else:
         sockets = Path("tmp").glob("*/socket")
-        assert [stat.S_IMODE(path.parent.stat().st_mode) for path in sockets] == [0o700] * 4
+        assert [stat.S_IMODE(path.parent.stat().st_mode) for path in sockets] == [0o700] * 2
         for pid in rclone_pids():
             os.kill(pid, signal.SIGKILL)
     farshore("check", "--read-data")
@@ -183,7 +183,7 @@ def conform(stack, name):
     Path("tree/later").write_text("while a store is lost")
     farshore("backup", "--tag=files", "tree", codes=[14])
     children, nodes = rclone_pids(), node_pids()
-    assert len(children) == (0 if keys else 4)
+    assert len(children) == (0 if keys else 2)
     for pid in {*nodes, up.pid}:
         os.kill(pid, signal.SIGKILL)
     wait_for("rclone ends with its node", lambda: all(group not in children for _, _, group in processes()))
