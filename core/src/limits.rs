@@ -175,8 +175,8 @@ pub const FETCHES_IN_FLIGHT_MAX: usize = 64;
 /// Most bytes of concurrent fetch batches per reader on a short link. This dominates the memory use
 /// of a restore.
 pub const FETCHING_BYTES_MAX: u64 = 80 << 20;
-/// Stripes whose downloads a restore keeps, for a pack that continues in its next window.
-pub(crate) const RECENT_STRIPES: usize = 2;
+/// Degraded stripes whose downloads a restore keeps, for a pack that continues in its next window.
+pub(crate) const RECENT_STRIPES: usize = 3;
 /// Plaintext that a reader decrypts and hands on at a time.
 pub const FETCH_OPEN_BYTES: usize = 2 << 20;
 /// Concurrent locate calls per reader, while replies are fast.

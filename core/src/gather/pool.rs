@@ -126,6 +126,11 @@ impl<'a> Pool<'a> {
         self.sources.iter_mut().zip(other).for_each(|(source, other)| std::mem::swap(&mut source.got, other));
     }
 
+    /// Whether some shard is decoded rather than read.
+    pub fn avoids_shards(&self) -> bool {
+        self.sources.iter().any(|source| source.dead || source.slow || source.fallback)
+    }
+
     /// Makes all but the k cheapest shards fallbacks.
     pub fn prefer_cheapest_k(&mut self) {
         let mut costs: Vec<_> = self.sources.iter().map(|source| source.cost).collect();

@@ -16,10 +16,20 @@ use std::sync::{Arc, Mutex};
 /// The verified bytes of each shard. Reads of one stripe take turns at the lock.
 type Received = Arc<tokio::sync::Mutex<Vec<Extents>>>;
 
-/// The stripes whose reads began last.
+struct Stripe {
+    id: StripeId,
+    /// The bytes of its pack that have not been asked for.
+    unread: u64,
+    received: Received,
+}
+
+/// A pack's table and padding are never asked for, and are usually less than one such part of it.
+const UNUSED_PARTS: u64 = 64;
+
+/// The partly read stripes whose reads began last.
 #[derive(Default)]
 #[non_exhaustive]
-pub struct RecentStripes(Mutex<VecDeque<(StripeId, Received)>>);
+pub struct RecentStripes(Mutex<VecDeque<Stripe>>);
 
 impl RecentStripes {
     /// Like [`super::gather_ranges`], but downloads nothing that a recent read has received.
@@ -32,20 +42,26 @@ impl RecentStripes {
         health: &NodeHealth,
     ) -> Result<Gathered<Vec<Bytes>>, GatherError> {
         check_record(&pack.stripe, Some(pack.len))?;
-        let mut received = self.entry(pack.stripe.id).lock_owned().await;
+        let mut received = self.begin_read(pack, ranges).lock_owned().await;
         let mut pool = Pool::new(io, &pack.stripe, pack.repo, prefer, health);
         pool.swap_received(&mut received);
         let bytes = read_ranges(&mut pool, &pack.stripe, pack.len, ranges).await;
-        pool.swap_received(&mut received);
+        if pool.avoids_shards() {
+            pool.swap_received(&mut received);
+        }
         Ok(Gathered { bytes: bytes?, bad: pool.into_bad() })
     }
 
-    fn entry(&self, id: StripeId) -> Received {
-        let mut recent = self.0.lock().expect("lock poisoned");
-        let known = recent.iter().position(|(stripe, _)| *stripe == id).and_then(|at| recent.remove(at));
-        let received = known.map(|(_, received)| received).unwrap_or_default();
-        recent.push_front((id, received.clone()));
-        recent.truncate(RECENT_STRIPES);
+    fn begin_read(&self, pack: &PackRecord, ranges: &[PackRange]) -> Received {
+        let (mut recent, id) = (self.0.lock().expect("lock poisoned"), pack.stripe.id);
+        let known = recent.iter().position(|stripe| stripe.id == id).and_then(|at| recent.remove(at));
+        let (unread, received) =
+            known.map_or((pack.len, Received::default()), |known| (known.unread, known.received));
+        let unread = ranges.iter().fold(unread, |unread, range| unread.saturating_sub(range.len));
+        if unread > pack.len / UNUSED_PARTS {
+            recent.push_front(Stripe { id, unread, received: received.clone() });
+            recent.truncate(RECENT_STRIPES);
+        }
         received
     }
 }
