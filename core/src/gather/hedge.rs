@@ -169,11 +169,11 @@ impl<'a> Watch<'a> {
         // Until one of a pack's reads has ended, nothing says that another node would be faster.
         let has_siblings =
             self.is_cheap && self.hedge_bytes > self.bytes && self.bytes >= THROUGHPUT_SAMPLE_BYTES_MIN;
-        if silent < late || (has_siblings && !self.health.has_measured_reads()) {
-            (silent, Lag::Silent)
-        } else {
-            (late, Lag::Late)
+        if has_siblings && heard > self.began && !self.health.has_measured_reads() {
+            // On a full line, TCP pauses for seconds after a loss.
+            return (heard + Duration::from_millis(SHARD_STALL_MS), Lag::Silent);
         }
+        if silent < late { (silent, Lag::Silent) } else { (late, Lag::Late) }
     }
 }
 
