@@ -14,6 +14,7 @@ pub struct Link(Mutex<Samples>);
 #[derive(Default)]
 struct Samples {
     round_trip: Option<Duration>,
+    has_remote_stores: bool,
     /// The start, end and bytes of recent transfers, in the order of their ends.
     transfers: VecDeque<(Instant, Instant, u64)>,
 }
@@ -23,6 +24,11 @@ impl Link {
     pub fn record_round_trip(&self, time: Duration) {
         let mut samples = self.samples();
         samples.round_trip = Some(samples.round_trip.map_or(time, |least| least.min(time)));
+    }
+
+    /// Notes that the path continues from the nodes to remote stores, however near the nodes are.
+    pub(crate) fn note_remote_store(&self) {
+        self.samples().has_remote_stores = true;
     }
 
     /// Records a transfer that has just ended.
@@ -41,7 +47,7 @@ impl Link {
 
     /// Whether round trips take long enough that work must overlap to hide them.
     pub fn is_long(&self) -> bool {
-        self.round_trip() >= Duration::from_millis(LINK_LONG_MS)
+        self.round_trip() >= Duration::from_millis(LINK_LONG_MS) || self.samples().has_remote_stores
     }
 
     /// Additional batches of this size to keep in flight: none on a short link, otherwise at least

@@ -18,6 +18,7 @@ use crate::limits::PUT_RETRY_MS;
 use crate::mutant::{Mutant, mutant};
 use crate::peer::{Receipt, ShardError, ShardIo, ShardPut};
 use crate::placement::{Candidate, Level, assign, level_of};
+use crate::transfer::Tracker;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,9 @@ pub async fn scatter(
             let pause = Duration::from_millis(PUT_RETRY_MS);
             in_flight.push(Box::pin(put(io, puts[index].clone(), index, node, pause)));
         }
+    }
+    if Tracker::current().is_remote() {
+        health.link().note_remote_store();
     }
     work.finish()
 }
