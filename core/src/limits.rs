@@ -353,6 +353,11 @@ pub(crate) const TRANSFER_LATENCY_MS: u64 = 5_000;
 pub(crate) const MAINTENANCE_YIELD_MS: u64 = 600_000;
 /// How long a command waits while none of its machine's remote stores answers.
 pub const LINE_OUTAGE_MS: u64 = 600_000;
+/// Further attempts at a backup after those that outlasted a lease. A first backup may see many outages
+/// and sleeps.
+pub const BACKUP_RESUMPTIONS: usize = 30;
+/// How long a successful check of a store's ownership markers permits changes to its shards.
+pub const OWNERSHIP_LEASE_MS: u64 = 2_000;
 /// How often a caller asks a node for the progress of a transfer with its remote store.
 pub const TRANSFER_POLL_MS: u64 = 500;
 /// A bucket request fails after this long without progress.

@@ -217,7 +217,13 @@ impl FailoverConnection {
         let mut distrusted = Vec::<String>::new();
         let (mut failed_in_round, mut leaderless) = (0, None);
         let reached = AtomicBool::new(false);
-        let note_failure = |status: &Status| _ = reached.fetch_or(was_reached(status), Ordering::Relaxed);
+        let note_failure = |status: &Status| {
+            // An error from a node ends an outage too.
+            if was_reached(status) {
+                reached.store(true, Ordering::Relaxed);
+                self.outages.note_answer();
+            }
+        };
         let (mut asked, mut another, mut latest) = (FuturesUnordered::new(), true, 0);
         loop {
             if another {

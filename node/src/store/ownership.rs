@@ -8,6 +8,7 @@ use super::index::{Index, Note};
 use super::{StoreError, file_name, is_damage};
 use farshore_core::host::{Disk, DiskFull, Entropy, Host, random};
 use farshore_core::id::sum_parts;
+use farshore_core::limits::OWNERSHIP_LEASE_MS;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,9 +21,6 @@ const PLACE_FILE: &str = "place";
 pub(super) const HERE: &[u8] = b"farshore shards\n";
 /// Prefix, token, count and checksum.
 const MARKER_BYTES: usize = HERE.len() + 16 + 8 + 8;
-
-/// How long a successful check of the markers permits changes to the shards.
-const LEASE_MS: u64 = 2_000;
 
 /// How many indexed shards to look for on disk when the markers are inconclusive.
 const SAMPLED_SHARDS: usize = 16;
@@ -206,7 +204,7 @@ pub(super) async fn is_unchanged(disk: &dyn Disk, index: &Index) -> Result<bool,
 /// that node, if it still runs, can no longer add or delete a shard.
 pub async fn take_ownership(host: &Host) -> Result<(), StoreError> {
     write(host.disk.as_ref(), Marker { token: random(host.entropy.as_ref()), count: 0 }).await?;
-    tokio::time::sleep(Duration::from_millis(2 * LEASE_MS)).await;
+    tokio::time::sleep(Duration::from_millis(2 * OWNERSHIP_LEASE_MS)).await;
     Ok(())
 }
 
@@ -217,11 +215,11 @@ pub(crate) async fn fence(store: &dyn Disk, prefix: &str, entropy: &dyn Entropy)
     let mut file = store.create(&format!("{prefix}{HERE_FILE}")).await?;
     file.append(marker.encode().into()).await?;
     file.sync().await?;
-    tokio::time::sleep(Duration::from_millis(2 * LEASE_MS)).await;
+    tokio::time::sleep(Duration::from_millis(2 * OWNERSHIP_LEASE_MS)).await;
     Ok(())
 }
 
-/// The right to add and delete shards. It lasts [`LEASE_MS`] from the last check of the markers.
+/// The right to add and delete shards. It lasts [`OWNERSHIP_LEASE_MS`] from the last check of the markers.
 #[derive(Default)]
 pub(super) struct Lease {
     /// Wall-clock time, because the monotonic clock stops while the machine sleeps.
@@ -265,7 +263,7 @@ impl Lease {
     /// Fails if another node has taken over the shards.
     pub(super) async fn check(&self, host: &Host) -> Result<(), StoreError> {
         let now_ms = host.clock.now_ms();
-        if now_ms.abs_diff(self.checked_ms.load(Ordering::Relaxed)) >= LEASE_MS {
+        if now_ms.abs_diff(self.checked_ms.load(Ordering::Relaxed)) >= OWNERSHIP_LEASE_MS {
             check(host.disk.as_ref()).await?;
             self.checked_ms.store(now_ms, Ordering::Relaxed);
         }
