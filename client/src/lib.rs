@@ -185,6 +185,7 @@ pub mod local;
 #[doc(hidden)]
 pub mod error;
 
+pub use backup::incomplete::IncompletePath;
 pub use builders::{Backup, BackupReport, OpenRestore, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use client::{Client, Repository, SealedRepository};

@@ -7,10 +7,13 @@ use crate::error::{Error, Result};
 use crate::list::Snapshot;
 use farshore_core::catalogue::{Lock, LockMode, RepoSettings};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{self, Candidate, End, Group, Policy, Reason, TagHash, Verdict};
+use farshore_core::retention::{self, BackupResult, Candidate, End, Group, Policy, Reason, TagHash, Verdict};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::str::FromStr;
 
 /// The fields by which snapshots are grouped. Each group is evaluated separately.
@@ -116,8 +119,16 @@ pub struct ForgetPlan {
     /// The groups, sorted by key.
     pub groups: Vec<GroupPlan>,
     names: BTreeMap<TagHash, String>,
-    /// The snapshots that stay only because their successors would not survive this loss.
-    stronger: BTreeMap<SnapshotId, String>,
+    /// The snapshots that stay for a reason that [`Reason`] cannot name.
+    held: BTreeMap<SnapshotId, Hold>,
+}
+
+#[derive(Clone, Debug)]
+enum Hold {
+    /// Its successors would not survive the loss of this failure domain.
+    Stronger(String),
+    /// It is the last of its series to hold this path.
+    DroppedPath(String),
 }
 
 impl ForgetPlan {
@@ -132,8 +143,10 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        if let Some(domain) = self.stronger.get(&verdict.id).filter(|_| verdict.kept()) {
-            return vec![format!("last to survive the loss of {domain}")];
+        match self.held.get(&verdict.id).filter(|_| verdict.kept()) {
+            Some(Hold::Stronger(domain)) => return vec![format!("last to survive the loss of {domain}")],
+            Some(Hold::DroppedPath(path)) => return vec![format!("last to hold {path}")],
+            None => {}
         }
         let describe = |reason: &Reason| match reason {
             Reason::Suspect { .. } if verdict.suspicion.is_none() => "around a suspected encryption".into(),
@@ -143,15 +156,20 @@ impl ForgetPlan {
     }
     /// Describes until when one of a verdict's reasons applies.
     pub fn until(&self, verdict: &Verdict, reason: &Reason) -> String {
-        if self.stronger.contains_key(&verdict.id) { "a newer one does too".into() } else { reason.until() }
+        if self.held.contains_key(&verdict.id) { "a newer one does too".into() } else { reason.until() }
+    }
+    pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
+        self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
     }
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
-    pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
+    fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {
         let end = End { ends: true, by_newer: true, not_before_ms: None };
         for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {
-            verdict.reasons.extend(stronger.contains_key(&verdict.id).then_some(Reason::OwnPolicy { end }));
+            if let Some(hold) = holds.remove(&verdict.id).filter(|_| !verdict.kept()) {
+                verdict.reasons.push(Reason::OwnPolicy { end });
+                self.held.insert(verdict.id, hold);
+            }
         }
-        self.stronger = stronger;
     }
     /// A tag's name if some snapshot or the caller has it, else its hash.
     fn tag(&self, tag: TagHash) -> String {
@@ -201,21 +219,22 @@ pub fn plan(
     settings: &RepoSettings,
     now_ms: u64,
 ) -> Result<ForgetPlan> {
-    plan_dated(keys, keep, snapshots, &Dates::default(), settings, now_ms)
+    plan_dated(keys, keep, &[], snapshots, &Dates::default(), settings, now_ms)
 }
 
-/// Like [`plan`], by these dates.
+/// Like [`plan`], by these dates. The groups of `series` count as having the paths of their newest snapshot.
 pub(crate) fn plan_dated(
     keys: &RepoKeys,
     keep: &Keep,
+    series: &[Group],
     snapshots: Vec<Snapshot>,
     dates: &Dates,
     settings: &RepoSettings,
     now_ms: u64,
 ) -> Result<ForgetPlan> {
-    let policy = keep.hashed(keys);
+    let (policy, series) = (keep.hashed(keys), if keep.group_by.paths { series } else { &[] });
     // If the requested policy is the stored one, its reasons would be listed twice.
-    let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default();
+    let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
     let kept = match stored(settings)?.filter(|own| !is_own(own)) {
         Some(own) => kept_by(&own, keys, &snapshots, dates, now_ms),
         None => BTreeMap::new(),
@@ -223,8 +242,15 @@ pub(crate) fn plan_dated(
     let own_tags = snapshots.iter().flat_map(|s| &s.info.tags).chain(keep.tags.iter().flatten());
     let names = own_tags.map(|tag| (TagHash(keys.tag(tag)), tag.clone())).collect();
     let mut by_key = BTreeMap::<GroupKey, Vec<Snapshot>>::new();
+    let is_in_series = |snapshot: &Snapshot| series.contains(&snapshot.group);
+    let mut newest_first: Vec<&Snapshot> = snapshots.iter().filter(|s| is_in_series(s)).collect();
+    newest_first.sort_by_key(|s| Reverse(dates.of(s.id, s.committed_ms)));
+    let dropped = last_of_dropped_paths(&newest_first);
+    let paths = newest_first.first().and_then(|newest| GroupKey::of(newest, keep.group_by).paths);
     for snapshot in snapshots {
-        by_key.entry(GroupKey::of(&snapshot, keep.group_by)).or_default().push(snapshot);
+        let key = GroupKey::of(&snapshot, keep.group_by);
+        let key = if is_in_series(&snapshot) { GroupKey { paths: paths.clone(), ..key } } else { key };
+        by_key.entry(key).or_default().push(snapshot);
     }
     let mut groups = Vec::new();
     for (key, mut snapshots) in by_key {
@@ -239,7 +265,30 @@ pub(crate) fn plan_dated(
         snapshots.sort_by_key(|s| (Reverse(dates.of(s.id, s.committed_ms)), s.id));
         groups.push(GroupPlan { key, rows: snapshots.into_iter().zip(verdicts).collect(), emptied });
     }
-    Ok(ForgetPlan { policy, now_ms, groups, names, stronger: BTreeMap::new() })
+    let mut plan = ForgetPlan { policy, now_ms, groups, names, held: BTreeMap::new() };
+    plan.hold(dropped);
+    Ok(plan)
+}
+
+/// For each path that the newest snapshot lacks, the last one with it. If that is not good, also the last
+/// better one.
+fn last_of_dropped_paths(newest_first: &[&Snapshot]) -> BTreeMap<SnapshotId, Hold> {
+    fn paths(snapshot: &Snapshot) -> impl Iterator<Item = &Path> {
+        snapshot.info.paths.iter().map(|path| Path::new(OsStr::from_bytes(path)))
+    }
+    let mut holds = BTreeMap::new();
+    for worst in BackupResult::ALL {
+        let mut saved: BTreeSet<&Path> =
+            newest_first.iter().take(1).flat_map(|newest| paths(newest)).collect();
+        for snapshot in newest_first.iter().filter(|snapshot| snapshot.info.result() <= worst) {
+            if let Some(path) = paths(snapshot).find(|path| !path.ancestors().any(|dir| saved.contains(dir)))
+            {
+                holds.insert(snapshot.id, Hold::DroppedPath(path.display().to_string()));
+                saved.extend(paths(snapshot));
+            }
+        }
+    }
+    holds
 }
 
 /// Returns the snapshots that the stored policy keeps, and when each expires. Evaluating a filtered
@@ -269,7 +318,7 @@ fn candidate(keys: &RepoKeys, snapshot: &Snapshot, dates: &Dates, locked_until_m
         utc_offset_min: info.utc_offset_min,
         label_ms: info.time_ms,
         bytes: info.stats.total_bytes,
-        tags: info.tags.iter().map(|tag| TagHash(keys.tag(tag))).collect(),
+        tags: info.retention_tags().iter().map(|tag| TagHash(keys.tag(tag))).collect(),
         partial: false,
         verified: snapshot.marks.verified_ms.is_some(),
         locked_until_ms,
@@ -354,6 +403,34 @@ mod tests {
         assert_eq!(plan.groups[0].key.to_string(), "host [a], tags [x], paths [/a, /b]");
         assert!("host,user".parse::<GroupBy>().is_err());
         assert_eq!("host,paths".parse(), Ok(GroupBy::default()));
+    }
+
+    #[test]
+    fn unreadable_paths_make_a_snapshot_incomplete_unless_they_were_accepted() {
+        let mut all = [snapshot(1, "a", &[]), snapshot(2, "a", &[]), snapshot(3, "a", &[])];
+        (all[1].info.stats.unreadable, all[2].info.stats.inconsistent) = (1, 1);
+        assert_eq!(removed(&keep("last=1", "tags", &[]), &all), [2]);
+        all[2].info.tags.push(crate::format::snapshot::ACCEPTED_TAG.into());
+        assert_eq!(removed(&keep("last=1", "tags", &[]), &all), [2, 1]);
+        assert_eq!(removed(&keep("", "", &[""]), &all), [0; 0], "all are untagged");
+    }
+
+    #[test]
+    fn a_series_keeps_the_last_snapshot_of_a_dropped_path_and_leaves_other_groups_alone() {
+        let paths = ["/old", "/old", "/a/x", "/a /b", "/a /b", "/a /b", "/a", "/a"];
+        let made = |(n, (paths, group)): (u8, (&str, u8))| {
+            let mut made = snapshot(n, "a", &[]);
+            (made.info.paths, made.group) = (paths.split(' ').map(Into::into).collect(), [group; 16]);
+            made.info.stats.unreadable = u64::from(n == 5);
+            made
+        };
+        let all = (0..).zip(paths.into_iter().zip([0, 0, 1, 2, 2, 2, 3, 3])).map(made).collect();
+        let (keys, keep) =
+            (MasterKey::new(&OsEntropy).keys(RepoId([1; 16])), keep("last=2", "host,paths", &[]));
+        let (series, settings) = ([[1; 16], [2; 16], [3; 16]], RepoSettings::default());
+        let plan = plan_dated(&keys, &keep, &series, all, &Dates::default(), &settings, 1_100 * DAY).unwrap();
+        assert_eq!(plan.removed(), [SnapshotId([3; 32]), SnapshotId([2; 32])]);
+        assert_eq!(plan.reasons(&plan.groups[0].rows[3].1), ["last to hold /b"]);
     }
 
     /// The fixture holds restic's results. tests/restic_forget.py generates it and documents its

@@ -1,6 +1,6 @@
 //! Changes a snapshot's tags. Its id, time and lock stay the same.
 
-use crate::backup::tag_hashes;
+use crate::backup::label_tags;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::format::SnapshotInfo;
@@ -66,7 +66,7 @@ impl Repository {
             snapshot: record.id,
             expected: record.sealed_hash(),
             sealed: info.seal_over(&record.sealed, &keys, &record.id, self.host().entropy.as_ref())?,
-            tags: tag_hashes(&keys, &info.tags),
+            tags: label_tags(&keys, &info, self.catalogue().feature_level()),
         };
         self.catalogue().change_repository(self.id(), change).await?;
         Ok(true)

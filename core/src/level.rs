@@ -34,7 +34,8 @@ pub const LEVEL_LIVE_PARTS: u32 = 9;
 pub const LEVEL_OPERATIONS: u32 = 10;
 /// Administrators can commit snapshots with a past date, and rewrite snapshots.
 pub const LEVEL_REWRITE: u32 = 11;
-/// A chunk that is uploaded again while its pack is unreadable stays in both packs.
+/// A chunk that is uploaded again while its pack is unreadable stays in both packs. A snapshot's label
+/// says whether its backup was incomplete.
 pub const LEVEL_DUPLICATES: u32 = 12;
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL: u32 = LEVEL_DUPLICATES;

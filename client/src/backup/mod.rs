@@ -19,7 +19,9 @@ mod cutter;
 pub mod dedup;
 pub(crate) mod disks;
 mod encryption;
+mod growth;
 pub mod hardlinks;
+pub(crate) mod incomplete;
 pub mod lease;
 pub mod live;
 mod lookups;
@@ -52,6 +54,7 @@ use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::{Meta, Source};
 use crate::format::path_list::{summarize, summary_root};
+use crate::format::snapshot::ACCEPTED_TAG;
 use crate::format::tree::{are_equal, lookup};
 use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, UnreadablePath};
 use crate::progress::{Event, Progress};
@@ -65,11 +68,13 @@ use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::{Host, random};
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
-use farshore_core::limits::{SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
+use farshore_core::level::LEVEL_DUPLICATES;
+use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
 use farshore_core::peer::ShardIo;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
 use hardlinks::HardLinks;
+use incomplete::IncompletePaths;
 use lease::Lease;
 use parent::{ParentChoice, ParentSnapshot, Trust};
 use prefetch::Opener;
@@ -108,8 +113,6 @@ const STEPS_WAITING: usize = 1_024;
 const CHUNKS_WAITING: usize = 2_048;
 /// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
 const ATTEMPTS: usize = 3;
-/// Further attempts after those that outlasted a lease. A first backup may see many outages and sleeps.
-const RESUMPTIONS: usize = 30;
 
 const _: () = assert!(DATA_BUDGET_BYTES_MIN >= farshore_core::limits::CHUNK_BYTES_MAX);
 const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
@@ -260,6 +263,8 @@ pub(crate) struct Extras<'a> {
     pub force: bool,
     /// See [`Backup::expect_absent`](crate::Backup::expect_absent).
     pub expected_absent: &'a [String],
+    /// Collects what makes the snapshot incomplete.
+    pub incomplete: Option<&'a Arc<IncompletePaths>>,
 }
 
 pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_>) -> Result<Summary> {
@@ -270,7 +275,7 @@ pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_
     let options = summarized.as_ref().unwrap_or(options);
     check(ctx, options)?;
     let _outages = ctx.catalogue.outlast_outages();
-    let (mut attempts, mut resumptions) = (1..ATTEMPTS, 0..RESUMPTIONS);
+    let (mut attempts, mut resumptions) = (1..ATTEMPTS, 0..BACKUP_RESUMPTIONS);
     loop {
         let began_ms = ctx.host.clock.now_ms();
         let error = match attempt(ctx, options, targets, extras).await {
@@ -319,7 +324,8 @@ async fn attempt(
         timed_topology,
         parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX))
     )?;
-    let (run, lease) = Run::open(ctx, options, targets, topology).await?;
+    let (mut run, lease) = Run::open(ctx, options, targets, topology).await?;
+    extras.incomplete.into_iter().for_each(|paths| run.report.collect_into(paths));
     let done = run.snapshot(group, parent, extras).await;
     lease.close().await;
     let mut summary = done?;
@@ -407,9 +413,11 @@ impl<'a> Run<'a> {
             }
             _ => false,
         };
+        let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
+        // The parent cannot stand for a backup with another result.
+        let unchanged = unchanged && base.as_ref().is_some_and(|base| base.info.result() == info.result());
         if self.options.dry_run || unchanged {
             checkpoints.give_up().await;
-            let (info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
             return Ok(Summary {
                 snapshot: None,
                 info,
@@ -420,7 +428,6 @@ impl<'a> Run<'a> {
             });
         }
         let id = SnapshotId(random(&*self.ctx.host.entropy));
-        let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
         if self.looks_encrypted(group, base, root).await {
             info.tags.push(ENCRYPTED_TAG.into());
         }
@@ -600,7 +607,7 @@ impl<'a> Run<'a> {
         let (stats, unreadable, degraded) = self.report.close();
         let options = self.options;
         let scanned_ms = options.scanned_ms.unwrap_or((scan_start_ms, self.ctx.host.clock.now_ms()));
-        let info = SnapshotInfo {
+        let mut info = SnapshotInfo {
             time_ms: options.time_ms.unwrap_or(scan_start_ms),
             root,
             // Without a parent every byte was read, so the snapshot is full.
@@ -613,6 +620,7 @@ impl<'a> Run<'a> {
             unreadable,
             ..checkpoint::describe(options, scan_start_ms)
         };
+        info.tags.extend(self.report.accepts_all(&stats).then(|| ACCEPTED_TAG.into()));
         (info, degraded)
     }
 
@@ -660,7 +668,7 @@ pub(crate) fn record(ctx: &Context, id: SnapshotId, info: &SnapshotInfo) -> Resu
             time_ms: info.time_ms,
             utc_offset_min: info.utc_offset_min,
             bytes: info.stats.total_bytes,
-            tags: tag_hashes(&ctx.keys, &info.tags),
+            tags: label_tags(&ctx.keys, info, ctx.catalogue.feature_level()),
             partial: false,
         },
         sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,
@@ -691,8 +699,17 @@ async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) 
     Ok(Some(Entry { name: Vec::new(), node: Node::Dir { root }, meta: Meta::default(), inconsistent: false }))
 }
 
+/// The tags of a snapshot's label. To the nodes of earlier releases, a result would be a user's tag.
+pub(crate) fn label_tags(keys: &RepoKeys, info: &SnapshotInfo, level: u32) -> Vec<[u8; 8]> {
+    if level >= LEVEL_DUPLICATES {
+        tag_hashes(keys, &info.retention_tags())
+    } else {
+        tag_hashes(keys, &info.tags)
+    }
+}
+
 /// Keyed hashes of the tags. Nodes can compare them but not read them.
-pub(crate) fn tag_hashes(keys: &RepoKeys, tags: &[String]) -> Vec<[u8; 8]> {
+fn tag_hashes(keys: &RepoKeys, tags: &[String]) -> Vec<[u8; 8]> {
     let hashes: BTreeSet<[u8; 8]> = tags.iter().map(|tag| keys.tag(tag)).collect();
     hashes.into_iter().take(SNAPSHOT_TAGS_MAX).collect()
 }

@@ -5,6 +5,7 @@
 use super::blocks::{Block, Blocks};
 use super::chunker::Chunker;
 use super::cutter::{Cut, Cutter};
+use super::growth::Growth;
 use super::hardlinks::{CHUNKS_MAX, HardLinks};
 use super::prefetch::{FileHead, Opener, Prefetch, PrefetchQueue, Queued};
 use super::report::Report;
@@ -201,23 +202,24 @@ impl Read<'_> {
                 first = None;
             }
         }
-        let began = Instant::now();
+        let (began, mut growth) = (Instant::now(), Growth::default());
         for attempt in 1..=ATTEMPTS {
             let first = match first.take() {
                 Some(first) => first,
                 None => self.reopen(&path, &mut file).await,
             };
+            let before = file.stat.fingerprint();
             self.opener.source.complete_stat(&path, &mut file.stat);
             self.chunks = (file.stat.meta.nlink > 1).then(Vec::new);
             let after = match first {
                 Ok(first) => {
                     self.report.encryption.file_opened(&path, &first.opened.head);
-                    self.contents(first).await
+                    self.contents(first, &mut growth).await
                 }
                 Err(error) => Err(error),
             };
             let inconsistent = match after {
-                Ok(after) if is_stream || is_object || Some(after) == file.stat.fingerprint() => {
+                Ok(after) if is_stream || is_object || Some(after) == before => {
                     let read = self.chunks.take().map(|chunks| (after, chunks));
                     self.twins.note(&file.stat.meta, read);
                     if is_stream && after.size == 0 {
@@ -229,7 +231,18 @@ impl Read<'_> {
                 Err(error) if is_stream => {
                     return Err(Error::local(format!("read {}", String::from_utf8_lossy(&path)), error));
                 }
-                Ok(_) if attempt < ATTEMPTS && began.elapsed() < RETRY_WITHIN => continue,
+                Ok(_) if attempt < ATTEMPTS && began.elapsed() < RETRY_WITHIN => {
+                    growth.begin_second_read();
+                    continue;
+                }
+                Ok(after)
+                    if growth.has_same_start()
+                        && before
+                            .is_some_and(|before| before.ino == after.ino && before.size < after.size) =>
+                {
+                    self.twins.note(&file.stat.meta, None);
+                    false
+                }
                 Ok(after) => {
                     self.twins.note(&file.stat.meta, None);
                     if after.ino != file.stat.meta.ino {
@@ -278,21 +291,27 @@ impl Read<'_> {
     }
 
     /// Sends the chunks of an opened file. Returns its fingerprint after the last byte was read.
-    async fn contents(&mut self, first: FileHead) -> io::Result<Fingerprint> {
+    async fn contents(&mut self, first: FileHead, growth: &mut Growth) -> io::Result<Fingerprint> {
         self.send(Piece::Begin).await;
         let Opened { head, seen, rest } = first.opened;
         if let Some(rest) = rest {
-            return self.stream(head, rest, seen.size).await;
+            return self.stream(head, rest, seen.size, growth).await;
         }
         if let Some(id) = first.only {
-            self.chunk(id, head).await;
+            self.chunk(id, head, growth).await;
         }
         Ok(seen)
     }
 
     /// Reads a file to its end, which may lie beyond the length that `stat` gives. One that grows
     /// is read only up to that length, because it may grow faster than it is sent.
-    async fn stream(&mut self, head: Bytes, rest: Box<dyn SourceFile>, len: u64) -> io::Result<Fingerprint> {
+    async fn stream(
+        &mut self,
+        head: Bytes,
+        rest: Box<dyn SourceFile>,
+        len: u64,
+        growth: &mut Growth,
+    ) -> io::Result<Fingerprint> {
         let stated = (len > 0 && !self.opener.source.is_stream()).then_some(len);
         let reader = Blocks::new(rest, head.len() as u64, stated)?;
         let mut cutter = Cutter::new(self.chunker.clone(), self.opener.keys.clone(), head);
@@ -301,15 +320,15 @@ impl Read<'_> {
             let (mut reader, block) = next.value().await?;
             let block = block?;
             if reader.has_ended() {
-                self.cut(cutter, block, true).await;
+                self.cut(cutter, block, true, growth).await;
                 return reader.fingerprint().await;
             }
             next = read_ahead(reader);
-            cutter = self.cut(cutter, block, false).await;
+            cutter = self.cut(cutter, block, false, growth).await;
         }
     }
 
-    async fn cut(&mut self, mut cutter: Cutter, block: Block, is_last: bool) -> Cutter {
+    async fn cut(&mut self, mut cutter: Cutter, block: Block, is_last: bool, growth: &mut Growth) -> Cutter {
         let job = move || {
             let cuts = cutter.cut(block, is_last);
             (cutter, cuts)
@@ -317,8 +336,11 @@ impl Read<'_> {
         let (cutter, cuts) = compute(&*self.opener.compute, job).await;
         for cut in cuts {
             match cut {
-                Cut::Chunk(id, plain) => self.chunk(id, plain).await,
-                Cut::Repeat(chunk, count) => self.repeat(chunk, count).await,
+                Cut::Chunk(id, plain) => self.chunk(id, plain, growth).await,
+                Cut::Repeat(chunk, count) => {
+                    growth.give_up();
+                    self.repeat(chunk, count).await
+                }
             }
         }
         cutter
@@ -337,7 +359,8 @@ impl Read<'_> {
         }
     }
 
-    async fn chunk(&mut self, id: ChunkId, plain: Bytes) {
+    async fn chunk(&mut self, id: ChunkId, plain: Bytes, growth: &mut Growth) {
+        growth.chunk(&self.opener.keys, id, &plain);
         let bytes = plain.len() as u64;
         self.chunks = self.chunks.take().filter(|chunks| chunks.len() < CHUNKS_MAX);
         self.chunks.iter_mut().for_each(|chunks| chunks.push(ContentChunk { id, len: plain.len() as u32 }));

@@ -3,6 +3,7 @@
 
 use super::Options;
 use super::encryption::Observer;
+use super::incomplete::{Found, IncompletePaths};
 use crate::files::Stat;
 use crate::files::source::join;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
@@ -18,6 +19,7 @@ pub struct Report {
     requested: BTreeSet<Vec<u8>>,
     inner: Mutex<Inner>,
     pub(super) encryption: Observer,
+    incomplete: Option<Arc<IncompletePaths>>,
 }
 
 #[derive(Default)]
@@ -57,6 +59,7 @@ impl Report {
             requested: options.paths.iter().cloned().collect(),
             inner: Mutex::new(inner),
             encryption: Observer::default(),
+            incomplete: None,
         }
     }
     /// Sets the scanned paths, which the snapshot may record only as a summary. A copy never
@@ -66,6 +69,21 @@ impl Report {
             self.lock().known.clear();
         }
         Report { requested: targets.iter().cloned().collect(), ..self }
+    }
+    /// Lists the unreadable and changing paths there, in place of those of an earlier attempt.
+    pub(super) fn collect_into(&mut self, paths: &Arc<IncompletePaths>) {
+        *paths.found() = Found::default();
+        self.incomplete = Some(paths.clone());
+    }
+    /// Whether there are unreadable or changing paths, and the user has accepted them all.
+    pub(super) fn accepts_all(&self, stats: &SnapshotStats) -> bool {
+        let accepted = self.incomplete.as_ref().map_or(0, |paths| paths.found().accepted);
+        accepted > 0 && accepted == stats.unreadable.saturating_add(stats.inconsistent)
+    }
+    /// Records a file that changed while it was read.
+    pub(super) fn inconsistent(&self, path: &[u8]) {
+        self.count(|stats| stats.inconsistent += 1);
+        self.incomplete.iter().for_each(|paths| paths.note(path, None));
     }
     /// Whether a path was requested, or is an ancestor of a requested one.
     fn is_needed(&self, path: &[u8]) -> bool {
@@ -103,6 +121,7 @@ impl Report {
         stats.unreadable = stats.unreadable.saturating_add(1);
         SnapshotInfo::note_unreadable(unreadable, used_bytes, path, &why);
         drop(inner);
+        self.incomplete.iter().for_each(|paths| paths.note(path, Some(&why)));
         self.progress.event(Event::Problem { path, why: &why });
     }
     /// Takes the requested paths below which an entry vanished during the backup.

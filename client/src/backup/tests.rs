@@ -166,7 +166,13 @@ impl Source for MemoryTree {
             *times -= 1;
             stat.meta.mtime.secs += 1;
             stat.meta.ino += u64::from(path.ends_with(b"replaced"));
-            state.nodes.get_mut(path).unwrap().stat = stat.clone();
+            let node = state.nodes.get_mut(path).unwrap();
+            if path.ends_with(b".log") || path.ends_with(b".db") {
+                let mut bytes = [&node.bytes[..], b"more"].concat();
+                bytes[0] += u8::from(path.ends_with(b".db"));
+                (stat.kind, node.bytes) = (FileKind::File { size: bytes.len() as u64 }, bytes.into());
+            }
+            node.stat = stat.clone();
         }
         let (mut bytes, seen) = (held.bytes, stat.fingerprint().unwrap());
         let head = bytes.split_to(want.min(bytes.len()));
@@ -512,6 +518,20 @@ async fn a_changed_file_is_reread_and_one_that_keeps_changing_is_marked() {
     bench.tree.0.lock().unwrap().changing.clear();
     bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/ever"], "an inconsistent file is read again");
+}
+
+#[tokio::test]
+async fn a_log_that_only_grows_is_consistent_and_a_database_that_grows_is_not() {
+    let bench = bench();
+    bench.tree.dir("/src");
+    let paths = ["/src/a.db", "/src/a.log"];
+    for path in paths {
+        bench.tree.file(path, "first");
+        bench.tree.0.lock().unwrap().changing.insert(path.into(), 99);
+    }
+    let found = bench.contents(&bench.backup().await).await;
+    assert_eq!(paths.map(|path| found[path].0.inconsistent), [true, false]);
+    assert_eq!(found["/src/a.log"].1, b"firstmore"[..]);
 }
 
 /// A user who swaps a link to a privileged program with their own file must not gain its

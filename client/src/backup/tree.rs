@@ -110,7 +110,9 @@ impl Tree<'_> {
     fn file(&self, path: &[u8], file: Box<Reread>, size: u64, content: Content, inconsistent: bool) -> Entry {
         let node = Node::File { size, content };
         let entry = Entry { name: file.name, node, meta: file.stat.meta, inconsistent };
-        self.report.count(|stats| stats.inconsistent += u64::from(inconsistent));
+        if inconsistent {
+            self.report.inconsistent(path);
+        }
         self.report.file_done(path, size, change(file.was.as_ref(), &entry));
         entry
     }

@@ -192,10 +192,8 @@ impl Upload<'_> {
     /// have failed meanwhile are then not absent.
     async fn was_offline(&self, outages: Option<u64>, session: Option<SessionId>) -> Result<bool> {
         let Some(session) = outages.and(session) else { return Ok(false) };
-        match self.ctx.catalogue.renew_session(session).await {
-            Err(ended @ Error::SessionEnded(_)) => Err(ended),
-            renewed => Ok(renewed.is_ok() && self.outages() != outages),
-        }
+        self.ctx.catalogue.renew_session(session).await?;
+        Ok(self.outages() != outages)
     }
 
     /// Scatters the shards until the write floor is met, or a narrower scheme would keep the policy.

@@ -1,6 +1,7 @@
 //! The [`Backup`] builder.
 
 use super::rename::Rename;
+use crate::backup::incomplete::{IncompletePath, IncompletePaths};
 use crate::backup::rules::Exclude;
 use crate::backup::{Extras, Options, Summary};
 use crate::bucket::{BucketSource, Environment, ObjectUrl};
@@ -11,7 +12,7 @@ use crate::events::{Events, events};
 use crate::files::real_source::absolute;
 use crate::files::{FileKind, RealSource, Source};
 use crate::local;
-use crate::pattern::Case;
+use crate::pattern::{Case, Pattern};
 use crate::progress::{Progress, Silent};
 use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
@@ -46,6 +47,7 @@ pub struct Backup {
     access: Access,
     paths: Vec<PathBuf>,
     exclude: Vec<String>,
+    accepted: Vec<Pattern>,
     options: Options,
     source: Option<Arc<dyn Source>>,
     disks: Option<DiskSource>,
@@ -71,6 +73,10 @@ pub struct BackupReport {
     pub disks: Vec<DiskReport>,
     /// Why the guest's file systems were not frozen or thawed.
     pub freeze_error: Option<String>,
+    /// The first thousand of the paths that make the snapshot incomplete.
+    pub incomplete: Vec<IncompletePath>,
+    /// The [group](crate::Snapshot::group) of the snapshot; `None` with a put-only key.
+    pub group: Option<[u8; 16]>,
 }
 
 impl Backup {
@@ -94,6 +100,7 @@ impl Backup {
             access: access.clone(),
             paths: paths.into_iter().map(Into::into).collect(),
             exclude: Vec::new(),
+            accepted: Vec::new(),
             options,
             source: None,
             disks: None,
@@ -144,6 +151,13 @@ impl Backup {
     /// never excluded.
     pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
         self.exclude.push(pattern.into());
+        self
+    }
+
+    /// Names paths that may be unreadable, or change while they are read. They are saved as far as possible,
+    /// and the snapshot's [result](crate::SnapshotInfo::result) is good all the same.
+    pub fn accept(mut self, patterns: impl IntoIterator<Item = Pattern>) -> Self {
+        self.accepted.extend(patterns);
         self
     }
 
@@ -203,18 +217,30 @@ impl Backup {
     /// Like [`Backup::run`], and also returns what was found out about the sources.
     pub async fn run_with_report(self) -> Result<BackupReport> {
         let (cache, progress) = (self.access.client().cache().map(Cache::dir), self.progress.clone());
-        let extras =
-            Extras { force: self.force, expected_absent: &self.expected_absent, ..Extras::default() };
+        let incomplete = Arc::new(IncompletePaths::accepting(&self.accepted));
+        let extras = Extras {
+            force: self.force,
+            expected_absent: &self.expected_absent,
+            incomplete: Some(&incomplete),
+            ..Extras::default()
+        };
+        let report = |summary: Summary| BackupReport {
+            group: self
+                .access
+                .whole()
+                .ok()
+                .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
+            summary,
+            missing_sources: 0,
+            unsaved: BTreeMap::new(),
+            disks: Vec::new(),
+            freeze_error: None,
+            incomplete: std::mem::take(&mut incomplete.found().listed),
+        };
         if let Some(disks) = &self.disks {
             let DiskBackup { summary, disks, freeze_error } =
                 disks.back_up_with(extras, &self.access, &self.options, cache, progress).await?;
-            return Ok(BackupReport {
-                summary,
-                missing_sources: 0,
-                unsaved: BTreeMap::new(),
-                disks,
-                freeze_error,
-            });
+            return Ok(BackupReport { disks, freeze_error, ..report(summary) });
         }
         let urls = if self.source.is_some() { Vec::new() } else { ObjectUrl::parse_all(&self.paths)? };
         let mut options = self.resolve(&urls)?;
@@ -237,13 +263,7 @@ impl Backup {
             }
         };
         let missing_sources = count_missing(&options, &summary, &*source).await;
-        Ok(BackupReport {
-            summary,
-            missing_sources,
-            unsaved: buckets.unsaved(),
-            disks: Vec::new(),
-            freeze_error: None,
-        })
+        Ok(BackupReport { missing_sources, unsaved: buckets.unsaved(), ..report(summary) })
     }
 
     /// The options with the distinct absolute paths, and with the parsed patterns.

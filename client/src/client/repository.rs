@@ -145,7 +145,7 @@ impl Repository {
         self.0.ring.reload().await?;
         Ok(self.repo_keys())
     }
-    pub(super) fn keys_of(&self) -> &RepoKeys {
+    pub(crate) fn keys_of(&self) -> &RepoKeys {
         self.0.ring.keys()
     }
     /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
@@ -253,10 +253,27 @@ impl Repository {
 
     /// Plans what a retention policy would forget among the snapshots that match the filter.
     pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
+        self.plan_forget_series(keep, filter, &[]).await
+    }
+    /// Like [`Self::plan_forget`], but these [groups](Snapshot::group) form one series, as those of a job whose
+    /// paths have changed. The last snapshot with a path that was dropped stays.
+    pub async fn plan_forget_series(
+        &self,
+        keep: &Keep,
+        filter: &Filter,
+        series: &[[u8; 16]],
+    ) -> Result<ForgetPlan> {
         let snapshots = self.snapshots(filter).await?;
         let (settings, now_ms) = self.expiry_settings().await?;
-        let mut plan =
-            retention::plan_dated(self.keys_of(), keep, snapshots, &self.dates().await?, &settings, now_ms)?;
+        let mut plan = retention::plan_dated(
+            self.keys_of(),
+            keep,
+            series,
+            snapshots,
+            &self.dates().await?,
+            &settings,
+            now_ms,
+        )?;
         plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
         Ok(plan)
     }

@@ -9,7 +9,7 @@ pub use super::master::MasterKey;
 use super::ring::Epochs;
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, RepoId};
-use farshore_core::retention::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH};
+use farshore_core::retention::TagHash;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
@@ -205,8 +205,8 @@ impl RepoKeys {
     }
     /// Hashes a tag into the form that nodes see.
     pub fn tag(&self, tag: &str) -> [u8; 8] {
-        if tag == ENCRYPTED_TAG {
-            return ENCRYPTED_TAG_HASH.0;
+        if let Some(reserved) = TagHash::reserved(tag) {
+            return reserved.0;
         }
         let mut hasher = blake3::Hasher::new_keyed(&self.group);
         // Domain separation from `group`: no host name has this length.

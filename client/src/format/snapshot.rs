@@ -7,8 +7,11 @@ use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Entropy;
 use farshore_core::id::{ChunkId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_SEALED_BYTES_MAX;
-use farshore_core::retention::ENCRYPTED_TAG;
+use farshore_core::retention::{BackupResult, ENCRYPTED_TAG, TagHash};
 use serde::{Deserialize, Serialize};
+
+/// The tag of a snapshot whose unreadable and changing paths were all accepted by the user.
+pub(crate) const ACCEPTED_TAG: &str = "farshore:accepted";
 
 const SNAPSHOT_VERSION: u8 = 1;
 /// Space for the list of unreadable paths: half of a description.
@@ -119,9 +122,24 @@ impl SnapshotInfo {
         self.tags.iter().any(|tag| tag == ENCRYPTED_TAG)
     }
 
-    /// The tags by which it is grouped. A snapshot that looks encrypted stays in its group.
+    /// Whether its backup was good, incomplete or failed.
+    pub fn result(&self) -> BackupResult {
+        let has = |tag: &str| self.tags.iter().any(|own| own == tag);
+        let has_gaps = (self.stats.unreadable > 0 || self.stats.inconsistent > 0) && !has(ACCEPTED_TAG);
+        let tagged = BackupResult::ALL.into_iter().rfind(|result| result.tag().is_some_and(has));
+        tagged.unwrap_or(if has_gaps { BackupResult::Incomplete } else { BackupResult::Good })
+    }
+
+    /// The tags by which it is grouped. Farshore's own leave a snapshot in its group.
     pub(crate) fn group_tags(&self) -> Vec<String> {
-        self.tags.iter().filter(|tag| *tag != ENCRYPTED_TAG).cloned().collect()
+        let is_users = |tag: &&String| *tag != ACCEPTED_TAG && TagHash::reserved(tag).is_none();
+        self.tags.iter().filter(is_users).cloned().collect()
+    }
+
+    /// The tags that retention goes by, among them that of its result.
+    pub(crate) fn retention_tags(&self) -> Vec<String> {
+        let own = self.tags.iter().map(String::as_str).filter(|tag| *tag != ACCEPTED_TAG);
+        self.result().tag().into_iter().chain(own).map(String::from).collect()
     }
 
     /// Whether some paths that could not be read are not listed.

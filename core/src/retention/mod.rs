@@ -1,8 +1,9 @@
 //! Decides which snapshots a retention policy keeps, and why. Pure, so `forget` on the client and
 //! automatic retention on a node agree.
 //!
-//! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. Four
+//! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. Five
 //! additions only ever keep more:
+//! - Incomplete and failed backups displace no better one (`result.rs`).
 //! - Suspect snapshots use up no counts (`suspect.rs`).
 //! - The last verified snapshot of a group is kept.
 //! - Locked snapshots are kept.
@@ -12,6 +13,7 @@ mod calendar;
 mod history;
 mod policy;
 mod reason;
+mod result;
 mod rules;
 mod suspect;
 #[cfg(test)]
@@ -22,6 +24,7 @@ pub use crate::aliases::retention::*;
 pub use history::evaluate_history;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
+pub use result::BackupResult;
 pub use suspect::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH, Suspicion};
 
 use crate::id::SnapshotId;
@@ -135,22 +138,24 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
     judged.into_iter().map(verdict).collect()
 }
 
-/// Applies the policy's rules twice. The first pass sees only trusted snapshots, so suspects
-/// neither use up counts nor move the start of spans. The second sees all, so suspicion never
-/// removes a snapshot.
+/// Applies the policy's rules to several views of a group, and keeps what any of them keeps. The first
+/// has only good, trusted snapshots, so others neither use up counts nor move the start of spans. The
+/// last has all, so a bad result or a suspicion never removes a snapshot.
 fn by_rules(policy: &Policy, now_ms: u64, complete: &[&Candidate], trusted: &[bool]) -> Vec<Vec<Reason>> {
-    let mut all = rules::apply(policy, now_ms, complete);
-    if !trusted.contains(&false) {
-        return all;
-    }
-    let trusted: Vec<usize> = (0..complete.len()).filter(|at| trusted[*at]).collect();
-    let list: Vec<&Candidate> = trusted.iter().map(|at| complete[*at]).collect();
-    for (at, mut reasons) in trusted.into_iter().zip(rules::apply(policy, now_ms, &list)) {
-        let more = std::mem::take(&mut all[at]);
-        reasons.extend(
-            more.into_iter().filter(|r| !reasons.iter().any(|own| own.same_rule(r))).collect::<Vec<_>>(),
-        );
-        all[at] = reasons;
+    let (mut all, mut seen) = (vec![Vec::<Reason>::new(); complete.len()], BTreeSet::new());
+    for (worst, needs_trust) in
+        BackupResult::ALL.into_iter().flat_map(|worst| [(worst, true), (worst, false)])
+    {
+        let is_in = |at: &usize| complete[*at].result() <= worst && (trusted[*at] || !needs_trust);
+        let view: Vec<usize> = (0..complete.len()).filter(is_in).collect();
+        if !seen.insert(view.clone()) {
+            continue;
+        }
+        let list: Vec<&Candidate> = view.iter().map(|at| complete[*at]).collect();
+        for (at, mut reasons) in view.into_iter().zip(rules::apply(policy, now_ms, &list)) {
+            reasons.retain(|reason| !all[at].iter().any(|earlier| earlier.same_rule(reason)));
+            all[at].extend(reasons);
+        }
     }
     all
 }

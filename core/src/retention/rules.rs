@@ -16,7 +16,7 @@ impl Candidate {
     }
     fn has_tags(&self, list: &[TagHash]) -> bool {
         if list.is_empty() {
-            self.tags.len() == usize::from(self.looks_encrypted())
+            self.tags.iter().all(TagHash::is_reserved)
         } else {
             list.iter().all(|tag| self.tags.contains(tag))
         }
