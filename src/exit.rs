@@ -18,6 +18,8 @@ pub const UNAVAILABLE: u8 = 13;
 pub const UNDER_TARGET: u8 = 14;
 /// A check, verification or drill failed.
 pub const CHECK_FAILED: u8 = 15;
+/// The key or the client may not do this.
+pub(crate) const REFUSED: u8 = 16;
 /// Interrupted by a signal.
 pub const INTERRUPTED: u8 = 130;
 

@@ -92,11 +92,16 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     if let Some(code) = element(&text, "Code") {
         text = format!("the server answered {code}: {}", element(&text, "Message").unwrap_or_default());
     }
-    if causes(error).any(is_bad_certificate) {
+    if has_bad_certificate(error) {
         text += ". Name a private CA in AWS_CA_BUNDLE; a self-signed certificate also needs \
                  basicConstraints=CA:FALSE";
     }
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(ERROR_CHARS_MAX).collect()
+}
+
+/// Whether the server's certificate was refused.
+pub fn has_bad_certificate(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(is_bad_certificate)
 }
 
 /// An I/O error does not list the error that it wraps among its causes.

@@ -226,6 +226,14 @@ groups:
         annotations:
           summary: "LOCK_TOO_FEW in the Farshore cluster"
           description: "Some stores use Object Lock, but those that answer hold too few shards of some packs or exports. An attacker who empties the other stores would destroy backups. Bring back any locked store that is down, and wait for repair. Run: farshore cluster status"
+      - alert: FarshoreJobIncomplete
+        expr: "max by (job) (farshore_health{code=\"JOB_INCOMPLETE\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "JOB_INCOMPLETE in the Farshore cluster"
+          description: "The last run of a job saved a snapshot, but some paths could not be read or changed while they were read. On the job's machine, `farshore status` names the paths. Run: farshore agent status"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

@@ -1,9 +1,10 @@
 //! Finds what is valid in a configuration but cannot work on this machine.
 
-use super::config::{ConfigFile, Job, backup_args};
+use super::config::{ConfigFile, Job};
+use super::runner::saved_environment;
 use super::schedule::{Schedule, local_offset_minutes as offset};
 use super::sources;
-use crate::args::{Global, backup_input_files};
+use crate::args::Global;
 use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::output::text::span;
@@ -24,6 +25,7 @@ pub fn warnings(config: &ConfigFile, global: &Global, now_ms: u64) -> BTreeSet<S
         let own = source_warnings(job)
             .into_iter()
             .chain(sources::check_kinds(job).err())
+            .chain(saved_environment(job).err().map(|exit| exit.message))
             .chain(schedule_warnings(job, now_ms));
         found.extend(own.map(|warning| format!("job {}: {warning}", job.name)));
     }
@@ -86,7 +88,7 @@ fn source_warnings(job: &Job) -> Vec<String> {
         .iter()
         .filter(|path| !ObjectUrl::is_url(path) && !NbdUrl::is_url(path))
         .filter_map(|path| unreadable("path", path));
-    let lists = backup_input_files(backup_args(job, &[]));
+    let lists = job.backup().map(|backup| backup.input_files()).unwrap_or_default();
     let all = paths.chain(lists.iter().filter_map(|list| unreadable("list", list)));
     let hook = if job.hooks.before.is_some() { "; that is fine if the before hook creates it" } else { "" };
     all.map(|warning| warning + hook).collect()

@@ -3,7 +3,8 @@
 //! The doc comments of the fields become `docs/reference/agent-config.md`.
 
 use super::due::Plan;
-use crate::args::{Global, backup_host, is_dry_run, validate};
+use super::schedule::Schedule;
+use crate::args::{BackupArgs, Global, has_drill_target, parse_backup, validate};
 use crate::context::files;
 use crate::exit::Exit;
 use crate::notify::{DEFAULT_HOLD, Target, parse_toml};
@@ -39,7 +40,8 @@ pub struct ConfigFile {
     pub password_command: Option<String>,
     /// Directory in which the agent records its runs, so that it can catch up after downtime.
     pub state: PathBuf,
-    /// How many jobs may run at the same time. With 1, a long job delays all others.
+    /// How many jobs may run at the same time. With 1, a long job delays all others. One that makes no
+    /// progress stops counting after 30 seconds, or after an hour if it and the next job both have hooks.
     #[serde(default = "one")]
     pub at_once: usize,
     /// Who is told of failed backups and drills, missed promises and the cluster's health, each as
@@ -51,6 +53,9 @@ pub struct ConfigFile {
     #[serde(default = "notify_after", deserialize_with = "duration")]
     #[cfg_attr(test, schemars(with = "String", extend("default" = "1m")))]
     pub notify_after: Duration,
+    /// When to send `notify` a summary, in the syntax of a job's `schedule`. Each job without a drill then
+    /// gets a small restore test.
+    pub summary: Option<String>,
     /// A recurring backup. It needs a `schedule`, a `watch` or both.
     #[serde(rename = "job", default)]
     pub jobs: Vec<Job>,
@@ -105,6 +110,18 @@ pub struct Job {
     /// including a stolen one.
     #[cfg_attr(test, schemars(with = "String"))]
     pub name: Name,
+    /// Whether the job belongs to this machine alone. The cluster then knows it as `CLIENT.HOST.NAME`, or as
+    /// `CLIENT.NAME` if the client is named after its host. A `--host` among the `flags` replaces the host name.
+    #[serde(default)]
+    pub(crate) per_machine: bool,
+    /// Whether the job runs only on request. `promised` still applies.
+    #[serde(default)]
+    pub(crate) paused: bool,
+    /// The working directory of its hooks and commands. Default: `/` with an `environment_file`, and
+    /// otherwise the agent's own.
+    pub(crate) directory: Option<PathBuf>,
+    /// A file of `NAME=VALUE` lines. Its hooks and commands get these variables in place of the agent's own.
+    pub(crate) environment_file: Option<PathBuf>,
     /// The repository of this job. Default: the top-level `repository`.
     pub repository: Option<String>,
     /// Absolute paths to back up, or buckets such as `s3://bucket/prefix`. May be empty if `flags` name the source.
@@ -146,7 +163,7 @@ pub struct Job {
     #[serde(default, deserialize_with = "some_duration")]
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub promised: Option<Duration>,
-    /// Flags for `farshore forget`, applied after each good backup to this host's snapshots of the
+    /// Flags for `farshore forget`, applied after each backup to this host's snapshots of the
     /// job. Without them every snapshot stays, unless the repository has a retention policy.
     /// Snapshots that the policy keeps stay in any case.
     #[serde(default)]
@@ -192,15 +209,21 @@ pub struct Hooks {
     /// A due backup or drill waits until this succeeds. A command that cannot be run, with exit code 126
     /// or 127, fails the backup instead.
     pub condition: Option<String>,
-    /// Runs before the backup. If it fails, no backup is made.
+    /// Runs first, before any store is needed. If it fails, no backup is made.
     pub before: Option<String>,
-    /// Runs after a good backup. `FARSHORE_SNAPSHOT` holds the snapshot id.
+    /// Runs right after a good or incomplete backup. `FARSHORE_SNAPSHOT` holds the snapshot id.
     pub after: Option<String>,
     /// Runs after a failed backup or a failed `before`. `FARSHORE_EXIT_CODE` holds the exit code.
     pub failed: Option<String>,
     /// Runs last in every case, with `FARSHORE_EXIT_CODE`, even if the agent is stopped meanwhile.
-    /// After a crash it runs when the agent restarts. If it fails, the run has failed.
+    /// After a crash it runs when the agent restarts. If it fails, the run has failed. A cluster that runs
+    /// on demand has released its stores by then.
     pub finally: Option<String>,
+    /// The hooks in which any failing command fails the run, also within a pipe. `bash` runs them. In other
+    /// hooks only the last command counts, and a failed `after` is only a warning.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "Vec<String>", extend("default" = [])))]
+    pub(crate) strict: BTreeSet<Hook>,
     /// Time limit for each hook.
     #[serde(default = "at_most", deserialize_with = "duration")]
     #[cfg_attr(test, schemars(with = "String", extend("default" = "10m")))]
@@ -209,7 +232,50 @@ pub struct Hooks {
 
 impl Default for Hooks {
     fn default() -> Self {
-        Hooks { condition: None, before: None, after: None, failed: None, finally: None, timeout: at_most() }
+        Hooks {
+            condition: None,
+            before: None,
+            after: None,
+            failed: None,
+            finally: None,
+            strict: BTreeSet::new(),
+            timeout: at_most(),
+        }
+    }
+}
+
+/// One of a job's hooks.
+#[derive(serde::Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Hook {
+    Condition,
+    Before,
+    After,
+    Failed,
+    Finally,
+}
+
+impl Hook {
+    pub const ALL: [Hook; 5] = [Hook::Condition, Hook::Before, Hook::After, Hook::Failed, Hook::Finally];
+
+    pub fn key(self) -> &'static str {
+        ["condition", "before", "after", "failed", "finally"][self as usize]
+    }
+
+    /// Whether it runs to its end in any case.
+    pub fn is_cleanup(self) -> bool {
+        matches!(self, Hook::Failed | Hook::Finally)
+    }
+}
+
+impl Hooks {
+    pub(crate) fn get(&self, hook: Hook) -> Option<&str> {
+        [&self.condition, &self.before, &self.after, &self.failed, &self.finally][hook as usize].as_deref()
+    }
+
+    /// Whether they may take something for the time of a run, such as a mount.
+    pub(crate) fn surround_runs(&self) -> bool {
+        self.before.is_some() || self.finally.is_some()
     }
 }
 
@@ -223,6 +289,9 @@ pub struct Drill {
     /// then restores into `DIR/farshore-drill-JOB`, replacing the previous drill's files.
     #[serde(default)]
     pub flags: Vec<String>,
+    /// Whether it is the restore test of the summary.
+    #[serde(skip)]
+    pub(crate) is_small: bool,
 }
 
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
@@ -269,6 +338,10 @@ impl ConfigFile {
         global
     }
 
+    pub(crate) fn summary_schedule(&self) -> Result<Option<Schedule>, String> {
+        self.summary.as_deref().map(str::parse).transpose().map_err(|why| format!("summary: {why}"))
+    }
+
     pub(crate) fn has_secret(&self) -> bool {
         self.password_file.is_some() || self.key_file.is_some() || self.password_command.is_some()
     }
@@ -288,10 +361,14 @@ impl ConfigFile {
 
     /// Also accepts a file whose last job was removed.
     pub(crate) fn parse_any(text: &str) -> Result<Self, String> {
-        let config: ConfigFile = parse_toml(text)?;
+        let mut config: ConfigFile = parse_toml(text)?;
+        config.summary_schedule()?;
+        let test =
+            config.summary.clone().map(|schedule| Drill { schedule, flags: Vec::new(), is_small: true });
         let mut names = BTreeSet::new();
-        for job in &config.jobs {
-            if !names.insert(&job.name) {
+        for job in &mut config.jobs {
+            job.drill = job.drill.take().or(test.clone());
+            if !names.insert(job.name.clone()) {
                 return Err(format!("two jobs are named {}", job.name));
             }
             job.validate()?;
@@ -328,17 +405,31 @@ impl Job {
         for further in [&["--kind", "full"][..], &["--skip-if-unchanged"]] {
             validate(backup_args(self, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
         }
-        if is_dry_run(backup_args(self, &[])) {
+        if self.backup().is_some_and(|backup| backup.dry_run) {
             return Err(format!("job {name} has --dry-run, so it would never save anything"));
         }
         if !self.keep.is_empty() {
-            validate(forget_args(self)).map_err(|e| format!("keep of job {name}: {e}"))?;
+            validate(forget_args(self, &tag(name), "host", &[]))
+                .map_err(|e| format!("keep of job {name}: {e}"))?;
         }
         if let Some(drill) = &self.drill {
-            validate(drill_args(self, &drill.flags)).map_err(|e| format!("drill of job {name}: {e}"))?;
+            validate(drill_args(self, name, &drill.flags))
+                .map_err(|e| format!("drill of job {name}: {e}"))?;
         }
         Ok(())
     }
+
+    /// The parsed arguments of its backup.
+    pub(crate) fn backup(&self) -> Option<BackupArgs> {
+        parse_backup(backup_args(self, &[]))
+    }
+
+    /// The command whose output it backs up; empty for other sources.
+    pub(crate) fn dump_command(&self) -> Vec<String> {
+        let words = self.backup().filter(|backup| backup.input.stdin_from_command).map(|backup| backup.paths);
+        words.iter().flatten().map(|word| word.to_string_lossy().into()).collect()
+    }
+
     pub fn promised_ms(&self) -> Option<u64> {
         self.promised.map(|promised| promised.as_millis() as u64)
     }
@@ -384,7 +475,7 @@ pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
     // After `--` comes a command whose output is backed up.
     let end = job.flags.iter().position(|flag| flag == "--").unwrap_or(job.flags.len());
     let (flags, command) = job.flags.split_at(end);
-    let mut args = args(job, "backup", &["--json"], flags);
+    let mut args = args(&tag(&job.name), "backup", &["--json"], flags);
     args.extend(further.iter().map(OsString::from));
     args.extend(command.iter().map(OsString::from));
     if !job.paths.is_empty() {
@@ -394,28 +485,32 @@ pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
     args
 }
 
-/// The arguments that apply a job's retention. They select this host only: other hosts with the
-/// same job apply their own.
-pub fn forget_args(job: &Job) -> Vec<OsString> {
-    let host = backup_host(backup_args(job, &[])).unwrap_or_else(farshore_client::local::host_name);
-    args(job, "forget", &["--quiet", "--host", &host], &job.keep)
+/// The arguments that apply a job's retention. They select one host only: other hosts with the same job
+/// apply their own. The `groups` of its snapshots are one series.
+pub(super) fn forget_args(job: &Job, tags: &str, host: &str, groups: &[String]) -> Vec<OsString> {
+    let mut args = args(tags, "forget", &["--quiet", &format!("--host={host}")], &job.keep);
+    args.extend(groups.iter().map(|group| format!("--series={group}").into()));
+    args
 }
 
 /// The arguments of a job's restore drill. `--name` makes a drill replace the previous one's files,
 /// because a drill refuses a target that is not empty.
-pub fn drill_args(job: &Job, flags: &[String]) -> Vec<OsString> {
-    args(job, "drill", &["--quiet", "--json", &format!("--name={}", job.name)], flags)
+pub(super) fn drill_args(job: &Job, cluster_name: &Name, flags: &[String]) -> Vec<OsString> {
+    let mut args = args(&tag(cluster_name), "drill", &["--json"], flags);
+    if has_drill_target(args.clone()) {
+        args.insert(1, format!("--name={}", job.name).into());
+    }
+    args
 }
 
-fn args(job: &Job, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString> {
-    let label = label(job);
-    let ours = [&[verb, "--tag", &label], ours].concat();
+fn args(tags: &str, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString> {
+    let ours = [&[verb, "--tag", tags], ours].concat();
     ours.into_iter().map(OsString::from).chain(flags.iter().map(OsString::from)).collect()
 }
 
 /// The tag that marks the snapshots of a job.
-fn label(job: &Job) -> String {
-    format!("job-{}", job.name)
+pub(super) fn tag(job: &Name) -> String {
+    format!("job-{job}")
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub(super) const DIR: &str = "runs";
+pub(super) const KILLED: &str = "it was killed, or the machine stopped";
 const RUNS_KEPT: usize = 200;
 /// Further output is left out of a log. The cause of a failure is still added.
 const LOG_BYTES_MAX: usize = 256 << 10;
@@ -24,6 +25,16 @@ pub(crate) enum Kind {
     #[default]
     Backup,
     Drill,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, PartialEq, Eq, Default)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RunResult {
+    #[default]
+    Running,
+    Good,
+    Incomplete,
+    Failed,
 }
 
 /// A run of a job.
@@ -40,9 +51,11 @@ pub(crate) struct Run {
     pub started_ms: u64,
     /// Milliseconds that it took, or has taken so far.
     pub duration_ms: u64,
-    /// 0 for a good run; null while it runs.
+    /// How it ended. An incomplete run saved a snapshot, but some paths were unreadable or changing.
+    pub result: RunResult,
+    /// 0 unless it failed; null while it runs.
     pub exit_code: Option<u8>,
-    /// Why it failed, or what a good run left out; otherwise null.
+    /// Why it failed or is incomplete, or a warning; otherwise null.
     pub cause: Option<String>,
     /// The snapshot that it saved, in hexadecimal; null if there is none.
     pub snapshot_id: Option<String>,
@@ -63,13 +76,13 @@ impl Run {
 
     /// Its result in a word or two.
     pub fn result(&self) -> &'static str {
-        match (self.kind, self.exit_code) {
-            (_, None) => "running",
-            (Kind::Backup, Some(exit::OK)) if self.cause.is_some() => "warning",
-            (Kind::Backup, Some(exit::OK)) => "ok",
-            (Kind::Backup, _) => "failed",
-            (Kind::Drill, Some(exit::OK)) => "drill ok",
-            (Kind::Drill, _) => "drill failed",
+        match (self.kind, self.result) {
+            (_, RunResult::Running) => "running",
+            (_, RunResult::Incomplete) => "incomplete",
+            (Kind::Backup, RunResult::Good) => "good",
+            (Kind::Backup, RunResult::Failed) => "failed",
+            (Kind::Drill, RunResult::Good) => "drill passed",
+            (Kind::Drill, RunResult::Failed) => "drill failed",
         }
     }
 }
@@ -103,15 +116,26 @@ impl History {
         self.numbers().into_iter().filter_map(|number| self.read(number))
     }
 
+    /// The newest run of a kind, which may still be in progress.
+    pub fn last(&self, kind: Kind) -> Option<Run> {
+        self.runs().find(|run| run.kind == kind)
+    }
+
     fn read(&self, number: u64) -> Option<Run> {
         let is_alive = files::is_locked(&self.path(number, "log"));
         let mut run: Run = serde_json::from_slice(&fs::read(self.path(number, "json")).ok()?).ok()?;
         if run.exit_code.is_none() && is_alive {
             run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
         } else if run.exit_code.is_none() {
-            (run.exit_code, run.cause) =
-                (Some(exit::INTERRUPTED), Some("it was killed, or the machine stopped".into()));
+            (run.exit_code, run.cause) = (Some(exit::INTERRUPTED), Some(KILLED.into()));
         }
+        // Releases recorded no result, and gave an incomplete run a cause.
+        run.result = match run.result {
+            _ if run.has_failed() => RunResult::Failed,
+            RunResult::Running if run.exit_code.is_some() && run.cause.is_some() => RunResult::Incomplete,
+            RunResult::Running if run.exit_code.is_some() => RunResult::Good,
+            result => result,
+        };
         Some(run)
     }
 
@@ -188,15 +212,26 @@ impl Recorder {
         let _ = self.log.as_ref().map(|mut log| writeln!(log, "{line}"));
     }
 
-    pub fn finish(&self, failure: Option<&Exit>) {
-        self.note(
-            &failure.map_or("done".into(), |exit| {
-                format!("failed with exit code {}: {}", exit.code, exit.message)
-            }),
-        );
+    pub fn number(&self) -> u64 {
+        self.run.borrow().number
+    }
+
+    /// Takes the failure, or why the run is incomplete if it is.
+    pub fn finish(&self, ended: Result<Option<&str>, &Exit>) {
+        let (result, code, cause, note) = match ended {
+            Ok(None) => (RunResult::Good, exit::OK, None, "done".into()),
+            Ok(Some(why)) => (RunResult::Incomplete, exit::OK, Some(why), format!("incomplete: {why}")),
+            Err(Exit { code, message }) => (
+                RunResult::Failed,
+                *code,
+                Some(&**message),
+                format!("failed with exit code {code}: {message}"),
+            ),
+        };
+        self.note(&note);
         self.update(|run| {
-            run.exit_code = Some(failure.map_or(exit::OK, |exit| exit.code));
-            run.cause = failure.map(|exit| exit.message.clone()).or(run.cause.take());
+            (run.result, run.exit_code) = (result, Some(code));
+            run.cause = cause.map(String::from).or(run.cause.take());
         });
     }
 }
@@ -209,13 +244,13 @@ mod tests {
     fn the_history_is_bounded_and_shows_a_killed_run() {
         let (state, job) = (tempfile::tempdir().unwrap(), "a".parse().unwrap());
         let history = || History::of(state.path(), &job);
-        (0..RUNS_KEPT).for_each(|_| history().begin(Kind::Backup, false).finish(None));
+        (0..RUNS_KEPT).for_each(|_| history().begin(Kind::Backup, false).finish(Ok(None)));
         let last = history().begin(Kind::Backup, false);
         (0..1_000).for_each(|_| last.output(&"x".repeat(1_000)));
         assert_eq!(history().runs().next().unwrap().result(), "running");
         last.log.as_ref().unwrap().unlock().unwrap();
         let runs: Vec<Run> = history().runs().collect();
-        assert_eq!((runs.len(), runs[0].result(), runs[1].result()), (RUNS_KEPT, "failed", "ok"));
+        assert_eq!((runs.len(), runs[0].result(), runs[1].result()), (RUNS_KEPT, "failed", "good"));
         assert!(history().log(runs[0].number).unwrap().len() < LOG_BYTES_MAX + 1_000);
     }
 }

@@ -5,37 +5,56 @@ mod oversight;
 mod scheduler;
 
 pub(crate) mod check;
-pub(crate) mod run;
+mod drill;
+mod run;
+mod summary;
+mod upkeep;
+
+pub(crate) mod lease;
+pub(crate) mod runner;
+pub(crate) mod shared;
 
 #[doc(hidden)]
 pub mod config;
+pub(crate) mod config_source;
 pub mod due;
+mod gaps;
+pub(crate) mod heartbeat;
 pub(crate) mod history;
 mod power;
 mod process;
 pub(crate) mod requests;
+pub(crate) mod results;
 pub(crate) mod schedule;
+pub(crate) mod shell;
 pub(crate) mod sources;
 pub mod state;
+mod turns;
 mod watch;
 
-pub(crate) use scheduler::Scope;
+pub(crate) use shared::Scope;
 
 use crate::args::Global;
 use crate::context::signals::stop_signal;
 use crate::context::{files, spawn};
 use crate::exit::Exit;
-use crate::notify::Notifier;
+use crate::health::codes::Code;
+use crate::health::finding::{Finding, Subject};
+use crate::notify::{Notifier, STATE_FILE};
 use config::ConfigFile;
+use config_source::{Loaded, keep_copy};
 use farshore_core::host::{WallClock, real::SystemClock};
-use futures_util::future::join_all;
+use farshore_core::id::{hash_parts, hex};
+use heartbeat::Heartbeat;
 use requests::Request;
-use run::Runner;
 use scheduler::{REQUEST_POLL, Scheduler};
+use shared::{Agent, hold};
 use state::Store;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch::Sender;
 use tokio::time::sleep;
 
 /// How an agent has ended.
@@ -49,51 +68,40 @@ pub(crate) enum Ended {
 
 /// Runs the jobs of a configuration file.
 pub(crate) async fn serve(path: &Path, scope: Scope, global: &Global) -> Result<Ended, Exit> {
-    let (mut stop, mut has_run) = (pin!(stop_signal()), false);
-    loop {
-        let text = files::read(path)?;
-        let config = ConfigFile::parse_any(&text).map_err(|why| config::invalid(path, &why))?;
-        let Some(store) = open_state(&config)? else {
-            if !has_run || scope != Scope::Service {
-                return Ok(Ended::Busy);
-            }
-            // A command has taken the directory during the reload.
-            tokio::select! {
-                stopped = &mut stop => return stopped.map(|()| Ended::Stopped),
-                () = sleep(REQUEST_POLL) => continue,
-            }
-        };
-        let (end, stopping) = tokio::sync::watch::channel(false);
-        // A short run cannot wait to see whether a problem lasts.
-        let hold = if scope == Scope::Service { config.notify_after } else { Duration::ZERO };
-        let notifier = Notifier::open(config.notify.clone(), config.state.join(state::NOTIFY_FILE), hold);
-        let echoes = scope == Scope::Service || !global.quiet && !global.json;
-        let runner = Runner {
-            config,
-            store,
-            notifier,
-            echoes,
-            global: global.clone(),
-            program: spawn::program()?,
-            stop: stopping,
-        };
-        let scheduler = Scheduler::new(runner, scope);
-        let mut jobs = pin!(join_all(scheduler.runner.config.jobs.iter().map(|job| scheduler.run_job(job))));
-        let ended = tokio::select! {
-            biased;
-            stopped = &mut stop => stopped.map(|()| Some(Ended::Stopped)),
-            () = changed(path, &text, &scheduler) => Ok(None),
-            _ = &mut jobs, if !scheduler.runner.config.jobs.is_empty() => return Err(Exit::failure("all jobs have ended")),
-            failure = oversight::run(&scheduler) => Ok(Some(Ended::Finished(failure))),
-        };
-        // Wait for the cleanup hooks, which may have to unfreeze a service or a file system.
-        end.send_replace(true);
-        jobs.await;
-        match ended? {
-            Some(ended) => return Ok(ended),
-            None => has_run = true,
-        }
+    let Loaded { config, text, error } = Loaded::read(path)?;
+    keep_copy(path, &text, scope == Scope::Due);
+    let (store, state) = (open_state(&config), config.state.clone());
+    let beat = || _ = (scope != Scope::Requested).then(|| Heartbeat::beat(&state));
+    beat();
+    if scope != Scope::Requested {
+        report_state(&config, store.as_ref().err()).await;
     }
+    let Some(store) = store? else { return Ok(Ended::Busy) };
+    let agent = Agent {
+        scope,
+        notifier: Notifier::open(config.notify.clone(), state.join(STATE_FILE), hold(scope, &config, global)),
+        config: Sender::new(Arc::new(config)),
+        config_error: error.into(),
+        store,
+        turns: Default::default(),
+        global: global.clone(),
+        program: spawn::program()?,
+        stop: Sender::new(false),
+    };
+    let scheduler = Scheduler { agent, activity: Sender::default() };
+    let mut jobs = pin!(scheduler.run());
+    let ended = tokio::select! {
+        biased;
+        stopped = stop_signal() => stopped.map(|()| Ended::Stopped),
+        () = reload(path, text, &scheduler.agent) => unreachable!("reloading never ends"),
+        () = &mut jobs => unreachable!("the jobs end only when they are told to"),
+        failure = oversight::run(&scheduler) => Ok(Ended::Finished(failure)),
+    };
+    scheduler.agent.stop.send_replace(true);
+    jobs.await;
+    // No timer could call during a long run.
+    beat();
+    ended
 }
 
 /// Locks the state directory, and starts the clocks of new jobs. `None` if an agent has it.
@@ -101,18 +109,56 @@ pub(crate) fn open_state(config: &ConfigFile) -> Result<Option<Store>, Exit> {
     Store::open(&config.state, config.jobs.iter().map(|job| job.name.clone()), SystemClock.now_ms())
 }
 
-/// Resolves when no job runs, a reload is asked for, and the file has another valid text than `loaded`.
-async fn changed(path: &Path, loaded: &str, scheduler: &Scheduler) {
-    let request = Request::reload(&scheduler.runner.config.state);
-    let is_new =
-        || files::read(path).is_ok_and(|text| text != loaded && ConfigFile::parse_any(&text).is_ok());
+/// Tells the targets that the state directory cannot be used, or can be again. What they were told is
+/// kept in the directory for temporary files.
+async fn report_state(config: &ConfigFile, error: Option<&Exit>) {
+    let name = hex(&hash_parts(&[config.state.as_os_str().as_encoded_bytes()])[..8]);
+    let dir = std::env::temp_dir().join(format!("farshore-{}-{name}", rustix::process::geteuid().as_raw()));
+    if config.notify.is_empty() || error.is_none() && !dir.exists() || files::own_dir(&dir).is_err() {
+        return;
+    }
+    let finding = |exit: &Exit| {
+        let finding = Finding::new(
+            Code::ConfigInvalid,
+            format!("no job can run: {}", exit.message),
+            "make that directory writable",
+        );
+        finding.about(Subject::Local("the state of the jobs".into()))
+    };
+    let notifier = Notifier::open(config.notify.clone(), dir.join(STATE_FILE), Duration::ZERO);
+    notifier.observe(Vec::from_iter(error.map(finding)), |_| true);
+    if notifier.flush().await.is_empty() && error.is_none() {
+        let _ = std::fs::remove_dir_all(dir);
+    }
+}
+
+/// Takes up changes to the file: a service on request, and a timer's call by itself, since it may last days.
+async fn reload(path: &Path, text: String, agent: &Agent) {
+    let (state, mut seen) =
+        (agent.config().state.clone(), Some(text).filter(|_| agent.config_error.borrow().is_none()));
     loop {
-        if request.is_pending() && is_new() {
-            scheduler.idle().await;
+        let is_requested = Request::reload(&state).take();
+        if is_requested && agent.scope != Scope::Requested {
+            Heartbeat::beat(&state);
         }
-        if request.take() && is_new() {
-            return scheduler.idle().await;
+        if (is_requested || agent.scope == Scope::Due)
+            && let now = files::read(path).ok()
+            && now != seen
+        {
+            seen = now;
+            agent.config_error.replace(Loaded::parse(path).map(|new| take_up(path, new, agent)).err());
         }
         sleep(REQUEST_POLL).await;
     }
+}
+
+fn take_up(path: &Path, Loaded { mut config, text, .. }: Loaded, agent: &Agent) {
+    if config.state != agent.config().state {
+        tracing::warn!("the new state directory is used from the next start on");
+        config.state = agent.config().state.clone();
+    }
+    keep_copy(path, &text, false);
+    agent.store.set_jobs(config.jobs.iter().map(|job| job.name.clone()), SystemClock.now_ms());
+    agent.notifier.configure(config.notify.clone(), hold(agent.scope, &config, &agent.global));
+    agent.config.send_replace(Arc::new(config));
 }

@@ -1,94 +1,151 @@
-//! What an agent does beside its jobs: it registers them, watches the cluster, and sends notifications.
+//! What an agent does beside its jobs: it watches them and the cluster, and sends notifications. Nothing here
+//! waits for a job, so one that hangs is reported too.
 
-use super::run::{Runner, send_report};
-use super::scheduler::{Scheduler, Scope};
-use super::state::CHECKED_FILE;
-use crate::context::{local_cluster, on_demand};
+use super::config::Job;
+use super::lease::{RENEW_INTERVAL, send_report};
+use super::runner::Runner;
+use super::scheduler::{Activity, Scheduler};
+use super::shared::{Agent, Scope, is_resident, is_shared};
+use super::summary;
+use super::upkeep::{self, MAINTENANCE_MAX};
 use crate::exit::Exit;
-use crate::notify::{Cluster, Jobs};
 use farshore_core::catalogue::JobReport;
-use futures_util::future::{join, join_all};
-use std::collections::{BTreeMap, BTreeSet};
+use futures_util::future::{join_all, join3};
+use std::cell::Cell;
 use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 
-/// A timer checks the cluster this often even if no job is due. It is a little more than a day, so that
-/// a daily job does the check.
-const CHECK_EVERY: Duration = Duration::from_secs(26 * 3_600);
-/// How long a timer keeps a cluster running for its maintenance. Large stores need more than the seconds
-/// that follow any command.
-const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 60);
+/// How often the jobs are looked at.
+const TICK: Duration = Duration::from_secs(5);
+/// How long running jobs get to meet a missed promise, as after a holiday, and to delay a summary.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3_600);
+/// How long a service waits for the restore tests to start before it sends a summary.
+const SUMMARY_DELAY: Duration = Duration::from_secs(60);
+/// How long the news of a run waits for that of the cluster, so that one cause gives one message.
+const CHECK_HOLDS_NEWS_MAX: Duration = Duration::from_secs(120);
+/// The interval between attempts at a delivery that fails, and between polls during a long run.
+const RETRY: Duration = Duration::from_secs(300);
+
+struct Oversight<'a> {
+    scheduler: &'a Scheduler,
+    agent: &'a Agent,
+    idle_at: Cell<Instant>,
+    /// When a delivery may be tried again.
+    retry_at: Cell<Instant>,
+}
 
 /// Returns the last failure once nothing is due. A service never returns.
 pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
-    let runner = &scheduler.runner;
-    let jobs = &runner.config.jobs;
-    runner.notifier.end_job_problems(|problem| {
-        let job = jobs.iter().find(|job| runner.subject(job) == problem.subject);
-        job.is_none_or(|job| problem.is_drill() && job.drill.is_none())
-    });
-    if scheduler.scope == Scope::Service {
-        let (cluster, own) = watched(runner);
-        join(join_all(jobs.iter().map(|job| runner.register(job))), runner.notifier.run(cluster, own)).await;
+    let (agent, now) = (&scheduler.agent, Instant::now());
+    let oversight = Oversight { scheduler, agent, idle_at: now.into(), retry_at: now.into() };
+    let mut config = agent.config.subscribe();
+    while agent.scope == Scope::Service {
+        let is_resident = is_resident(agent.scope, &config.borrow_and_update(), &agent.global);
+        tokio::select! {
+            _ = config.changed() => {}
+            () = oversight.stay_connected(), if is_resident => {}
+            () = oversight.check_now_and_then(), if !is_resident => {}
+        }
     }
-    let (mut activity, mut checked_after) = (scheduler.activity.subscribe(), 0);
-    let mut is_check_due = scheduler.scope == Scope::Due && is_check_due(runner).await;
-    loop {
-        let runs = activity.borrow().runs;
-        let undelivered = runner.notifier.flush().await.pop().map(Exit::failure);
-        let now = activity.wait_for(|now| now.runs > runs || now.waiting == jobs.len()).await.ok()?.clone();
-        if now.runs > runs {
-            continue;
-        }
-        if runs == checked_after && !is_check_due {
-            return undelivered.or(now.last_failure.filter(|_| scheduler.scope == Scope::Due));
-        }
-        if scheduler.scope == Scope::Due {
-            look_after_cluster(runner, runs > 0).await;
-        }
-        let (mut cluster, own) = watched(runner);
-        runner.notifier.poll_once(&mut cluster, &own).await;
-        (checked_after, is_check_due) = (runs, false);
-    }
+    let undelivered = oversight.check_when_idle().await;
+    let failure = scheduler.activity.borrow().last_failure.clone().or(agent.config_error.borrow().clone());
+    undelivered.or(failure.filter(|_| agent.scope == Scope::Due))
 }
 
-/// The cluster, which all jobs share, and the jobs by repository.
-fn watched(runner: &Runner) -> (Cluster, Jobs) {
-    let (jobs, mut own) = (&runner.config.jobs, BTreeMap::<String, BTreeSet<String>>::new());
-    for job in jobs {
-        own.entry(runner.global(job).repo.unwrap_or_default()).or_default().insert(job.name.to_string());
+impl Oversight<'_> {
+    async fn stay_connected(&self) {
+        let (config, (cluster, shared)) = (self.agent.config(), upkeep::watched(self.agent));
+        let registered =
+            join_all(config.jobs.iter().map(|job| register(Runner::new(self.agent, &config, job))));
+        let watched = async {
+            loop {
+                self.observe();
+                sleep(TICK).await;
+            }
+        };
+        join3(registered, self.agent.notifier.run(cluster, shared), watched).await;
     }
-    (
-        Cluster::of_profile(jobs.first().map_or_else(|| runner.global.clone(), |job| runner.global(job))),
-        Jobs::Own(own),
-    )
-}
 
-async fn is_check_due(runner: &Runner) -> bool {
-    let Some(job) = runner.config.jobs.first() else { return false };
-    let checked = runner.config.state.join(CHECKED_FILE).metadata().and_then(|file| file.modified());
-    checked.ok().and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= CHECK_EVERY)
-        || local_cluster::has_returned_store(&runner.global(job)).await
-}
+    async fn check_now_and_then(&self) {
+        loop {
+            self.check_when_idle().await;
+            let _ = timeout(RETRY, self.scheduler.activity.subscribe().wait_for(|now| now.has_news)).await;
+        }
+    }
 
-/// Registers the jobs, which starts a cluster that runs on demand, and gives that its maintenance. A run
-/// shows that the jobs' conditions hold. Without one they are tested.
-async fn look_after_cluster(runner: &Runner, has_run: bool) {
-    let _ = std::fs::write(runner.config.state.join(CHECKED_FILE), "\n");
-    let (mut dir, mut may_maintain) = (None, has_run);
-    for job in &runner.config.jobs {
-        let global = runner.global(job);
-        match send_report(&global, job, JobReport::Planned { promised_ms: job.promised_ms() }).await {
-            Ok(()) => dir = local_cluster::up(&global).filter(|dir| on_demand::maintained_ms(dir).is_some()),
-            Err(exit) => {
-                tracing::warn!(job = %job.name, error = %exit.message, "cannot register the job with the cluster")
+    /// Waits until no job runs, checks the cluster if that is due, and delivers the news. Returns a failed delivery.
+    async fn check_when_idle(&self) -> Option<Exit> {
+        let (mut activity, mut has_checked) = (self.scheduler.activity.subscribe(), false);
+        loop {
+            tokio::select! {
+                biased;
+                _ = activity.wait_for(Activity::is_idle) => {}
+                () = self.watch(TICK) => {}
+            }
+            let needs_check = self.scheduler.take_news();
+            if needs_check || !has_checked && upkeep::is_due(self.agent).await {
+                tokio::select! {
+                    () = upkeep::check(self.agent, needs_check, MAINTENANCE_MAX) => has_checked = true,
+                    () = self.watch(CHECK_HOLDS_NEWS_MAX) => {}
+                }
+            }
+            if activity.borrow().has_ended() {
+                self.observe();
+                let undelivered = self.agent.notifier.flush().await.pop();
+                if activity.borrow().has_ended() {
+                    return undelivered.map(Exit::failure);
+                }
             }
         }
-        may_maintain = may_maintain || dir.is_some() && matches!(runner.waits_for(job).await, Ok(None));
     }
-    if let Some(dir) = dir.filter(|_| may_maintain)
-        && let Ok(done) = tokio::time::timeout(MAINTENANCE_MAX, on_demand::maintain(&dir, |_| {})).await
+
+    /// Reports on running jobs, from this delay on. Never returns.
+    async fn watch(&self, delay: Duration) {
+        sleep(delay).await;
+        let (config, mut poll_at) = (self.agent.config(), Instant::now());
+        let is_shared = |job: &Job| is_shared(job, &config.global(&self.agent.global, job));
+        loop {
+            self.observe();
+            if poll_at <= Instant::now() && config.jobs.iter().any(|job| self.is_late(job) && is_shared(job))
+            {
+                upkeep::poll(self.agent).await;
+                poll_at = Instant::now() + self.agent.config().notify_after.clamp(TICK, RETRY);
+            }
+            if self.retry_at.get() <= Instant::now() && !self.agent.notifier.flush().await.is_empty() {
+                self.retry_at.set(Instant::now() + RETRY);
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    fn observe(&self) {
+        let is_idle = self.scheduler.activity.borrow().is_idle();
+        if is_idle {
+            self.idle_at.set(Instant::now());
+        }
+        self.agent.observe_jobs(|job| is_idle || self.is_late(job));
+        match self.agent.scope {
+            Scope::Requested => {}
+            _ if !is_idle && self.idle_at.get().elapsed() < CATCH_UP_MAX => {}
+            Scope::Service => summary::prepare(self.agent, SUMMARY_DELAY),
+            Scope::Due => summary::prepare(self.agent, Duration::ZERO),
+        }
+    }
+
+    /// Whether the running jobs have had their time to meet this job's promise.
+    fn is_late(&self, job: &Job) -> bool {
+        job.promised.is_some_and(|promised| self.idle_at.get().elapsed() >= promised.min(CATCH_UP_MAX))
+    }
+}
+
+/// Registers a job and its promised interval, so that the cluster notices one that never runs. Retries until
+/// it succeeds.
+async fn register(runner: Runner<'_>) {
+    let Runner { job, global, .. } = &runner;
+    while let Err(exit) =
+        send_report(global, job, JobReport::Planned { promised_ms: job.promised_ms() }).await
     {
-        let errors = done.map_or_else(|exit| vec![exit.message], |done| done.errors);
-        errors.iter().for_each(|error| tracing::warn!(error, "maintenance is incomplete"));
+        tracing::warn!(job = %job.name, error = %exit.message, "cannot register the job with the cluster");
+        sleep(RENEW_INTERVAL).await;
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Ended {
     pub was_stopped: bool,
     /// The last lines of its output, as one.
     pub tail: String,
+    /// The number of paths for which a `farshore` command has reported an error.
+    pub path_errors: u64,
 }
 
 impl Ended {
@@ -67,7 +69,7 @@ pub(super) async fn run(
         () = output.follow() => unreachable!("following never ends"),
     };
     output.read(true);
-    Ok(Ended { code: code_of(status), was_stopped, tail: output.tail })
+    Ok(Ended { code: code_of(status), was_stopped, tail: output.tail, path_errors: output.path_errors })
 }
 
 /// Output in an unnamed file. With a pipe, a service that a hook starts would die of SIGPIPE once the
@@ -76,6 +78,7 @@ struct Capture<'a> {
     file: Option<File>,
     offset: u64,
     tail: String,
+    path_errors: u64,
     on_line: &'a dyn Fn(&str),
 }
 
@@ -86,7 +89,13 @@ impl<'a> Capture<'a> {
                 && file.set_len(0).is_ok()
                 && rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::APPEND).is_ok()
         };
-        Capture { file: tempfile::tempfile().ok().filter(is_usable), offset: 0, tail: String::new(), on_line }
+        Capture {
+            file: tempfile::tempfile().ok().filter(is_usable),
+            offset: 0,
+            tail: String::new(),
+            path_errors: 0,
+            on_line,
+        }
     }
 
     fn stdio(&self) -> Stdio {
@@ -118,7 +127,12 @@ impl<'a> Capture<'a> {
             .split(['\n', '\r'])
             .filter(|line| !line.trim().is_empty())
         {
-            let line = readable(line).replace(char::is_control, " ");
+            let json = serde_json::from_str::<Value>(line)
+                .ok()
+                .filter(|json| json["message_type"].is_string())
+                .unwrap_or_default();
+            self.path_errors += u64::from(json["message_type"] == "error");
+            let line = readable(line, &json).replace(char::is_control, " ");
             (self.on_line)(&line);
             self.keep(line.trim());
         }
@@ -136,11 +150,7 @@ impl<'a> Capture<'a> {
 }
 
 /// The text of a line that `--json` writes to standard error. Other lines stay as they are.
-fn readable(line: &str) -> String {
-    let json = serde_json::from_str::<Value>(line)
-        .ok()
-        .filter(|json| json["message_type"].is_string())
-        .unwrap_or_default();
+fn readable(line: &str, json: &Value) -> String {
     match (json["item"].as_str(), json["message"].as_str().or(json["error"]["message"].as_str())) {
         (Some(item), Some(message)) => format!("{item}: {message}"),
         (_, message) => message.unwrap_or(line.trim_start_matches("farshore: ")).into(),
@@ -164,8 +174,9 @@ async fn end(child: &mut Child) -> Option<ExitStatus> {
         Ok(status) => status.ok(),
         Err(_) => {
             let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
-            let _ = child.kill().await;
-            child.wait().await.ok()
+            let _ = child.start_kill();
+            // A process that waits for a hung mount may never end.
+            tokio::time::timeout(KILL_GRACE, child.wait()).await.ok()?.ok()
         }
     }
 }

@@ -11,12 +11,17 @@ pub(super) const DIR: &str = "requests";
 pub(crate) struct Request(PathBuf);
 
 impl Request {
-    /// To back up now, whatever the job's schedule and conditions say.
+    /// A request to back up now, whatever the job's schedule and conditions say.
     pub fn run(state: &Path, job: &Name) -> Self {
         Request(state.join(DIR).join(format!("run-{job}")))
     }
 
-    /// To read the configuration again if it has changed, once no job runs.
+    /// A request to end the job's present run.
+    pub fn cancel(state: &Path, job: &Name) -> Self {
+        Request(state.join(DIR).join(format!("cancel-{job}")))
+    }
+
+    /// A request to read the configuration again.
     pub fn reload(state: &Path) -> Self {
         Request(state.join(DIR).join("reload"))
     }

@@ -1,20 +1,28 @@
 //! Runs each job when it is due, has changed or is asked for, and retries what fails.
 
-use super::config::Job;
+use super::config::{ConfigFile, Job};
+use super::drill;
 use super::due::{Due, Plan};
 use super::requests::Request;
-use super::run::{Outcome, Runner};
+use super::run::{self, Outcome};
+use super::runner::Runner;
 use super::schedule::local_offset_minutes as offset;
+use super::shared::{Agent, Scope};
 use super::state::{self, Memory};
+use super::turns::Turn;
 use super::watch::Changes;
 use crate::context::paths::cache_dir;
 use crate::exit::{self, Exit};
-use crate::notify::Notifier;
 use farshore_client::cache::Cache;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::topology::Name;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// How often a waiting job looks for a request.
@@ -28,32 +36,33 @@ const LEASE_RETRY_MS: u64 = 5 * RETRY_MS;
 /// Retries before the agent waits for the next scheduled time.
 const RETRIES: u32 = 5;
 
-/// What an agent runs, and for how long.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    /// Everything, until it is stopped.
-    Service,
-    /// What is due or asked for.
-    Due,
-    /// Only what is asked for.
-    Requested,
-}
-
 /// What the jobs are doing.
 #[derive(Clone, Default)]
 pub(super) struct Activity {
+    /// The number of jobs, once they are started.
+    jobs: Option<usize>,
     /// The number of jobs that have nothing to do.
-    pub waiting: usize,
-    /// The number of runs that have ended.
-    pub runs: u64,
+    waiting: usize,
+    /// Whether a run has ended since the last look.
+    pub has_news: bool,
+    /// Whether one of those runs has left the cluster unchecked.
+    needs_check: bool,
     pub last_failure: Option<Exit>,
 }
 
+impl Activity {
+    pub fn is_idle(&self) -> bool {
+        self.jobs == Some(self.waiting)
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.is_idle() && !self.has_news
+    }
+}
+
 pub(super) struct Scheduler {
-    pub runner: Runner,
-    pub scope: Scope,
+    pub agent: Agent,
     pub activity: watch::Sender<Activity>,
-    permits: Semaphore,
 }
 
 /// The next action of a job.
@@ -68,86 +77,116 @@ enum Action {
 }
 
 impl Scheduler {
-    pub fn new(runner: Runner, scope: Scope) -> Self {
-        Scheduler {
-            permits: Semaphore::new(runner.config.at_once.min(runner.config.jobs.len())),
-            runner,
-            scope,
-            activity: watch::Sender::default(),
+    /// Runs the jobs until the agent stops. Each takes up a new configuration between its own runs.
+    pub async fn run(&self) {
+        let (mut names, mut jobs, mut config) =
+            (BTreeSet::new(), FuturesUnordered::new(), self.agent.config.subscribe());
+        while !self.agent.is_stopping() {
+            let current = config.borrow_and_update().clone();
+            let new = current.jobs.iter().enumerate().filter(|(_, job)| names.insert(job.name.clone()));
+            jobs.extend(new.map(|(at, _)| self.run_job(current.clone(), at)));
+            self.activity.send_modify(|activity| activity.jobs = Some(names.len()));
+            tokio::select! {
+                biased;
+                Some(name) = jobs.next() => drop(names.take(&name)),
+                _ = config.changed() => {}
+                () = self.agent.stopped() => {}
+            }
+        }
+        // Wait for the cleanup hooks, which may have to unfreeze a service or a file system.
+        jobs.count().await;
+    }
+
+    /// Returns whether the cluster needs a check because of the runs that have ended since the last call.
+    pub fn take_news(&self) -> bool {
+        let needs_check = self.activity.borrow().needs_check;
+        self.activity.send_modify(|activity| (activity.has_news, activity.needs_check) = (false, false));
+        needs_check
+    }
+
+    /// Resolves when the agent stops or has another configuration.
+    async fn outdated(&self, config: &Arc<ConfigFile>) {
+        let mut current = self.agent.config.subscribe();
+        tokio::select! {
+            _ = current.wait_for(|current| !Arc::ptr_eq(current, config)) => {}
+            () = self.agent.stopped() => {}
         }
     }
 
-    /// Runs one job until the agent stops.
-    pub async fn run_job(&self, job: &Job) {
+    /// Runs one job until its configuration is outdated, and returns its name.
+    async fn run_job(&self, config: Arc<ConfigFile>, at: usize) -> Name {
+        let (job, store) = (&config.jobs[at], &self.agent.store);
         // Both schedules were validated when the file was read.
         let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
         let watched = |watch| Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval());
-        let mut changes = job.watch.as_ref().filter(|_| self.scope == Scope::Service).map(watched);
-        let found = self.runner.store.get(&job.name);
-        if found.running {
-            // The agent was killed during a run, so the `finally` hook has not run yet.
-            self.runner.run_pending_finally(job).await;
-            self.runner.store.put(&job.name, Memory { running: false, ..found });
-        }
-        while !*self.runner.stop.borrow() {
-            let (mut memory, now) = (self.runner.store.get(&job.name), SystemClock.now_ms());
-            let due = next_action(
-                &mut memory,
-                (plan.as_ref(), drill.as_ref()),
-                changes.as_ref().map(Changes::due),
-                now,
-            );
-            match self.decide(job, due).await {
+        let mut changes = job.watch.as_ref().filter(|_| self.agent.scope == Scope::Service).map(watched);
+        self.clean_up_after_kill(&Runner::new(&self.agent, &config, job)).await;
+        while !self.agent.is_stopping() && Arc::ptr_eq(&config, &self.agent.config()) {
+            let (runner, mut memory) = (Runner::new(&self.agent, &config, job), store.get(&job.name));
+            let plans = (plan.as_ref(), drill.as_ref());
+            let due =
+                next_action(&mut memory, plans, changes.as_ref().map(Changes::due), SystemClock.now_ms());
+            match self.decide(&runner, due).await {
                 (Action::Backup { changed }, condition) => {
-                    let Some(_permit) = self.acquire_permit(job).await else { return };
+                    let Some(turn) = self.take_turn(&config, job).await else { break };
                     if let Some(changes) = &mut changes {
                         changes.start_backup().await;
                     }
-                    let saved = self.back_up(job, memory, changed, condition).await;
+                    let saved = self.back_up(&runner, turn, memory, changed, condition).await;
                     if let (false, Some(changes)) = (saved, &mut changes) {
                         changes.mark_pending();
                     }
                 }
                 (Action::Drill, _) => {
-                    let Some(_permit) = self.acquire_permit(job).await else { return };
-                    self.drill(job, memory).await;
+                    let Some(turn) = self.take_turn(&config, job).await else { break };
+                    self.drill(&runner, turn, memory).await;
                 }
                 (Action::Wait(time), _) => {
-                    self.runner.store.put(&job.name, memory);
-                    self.wait(job, time, changes.as_mut()).await;
+                    store.put(&job.name, memory);
+                    self.wait(&config, job, time, changes.as_mut()).await;
                 }
                 // Changes must not have the condition tested again and again.
-                (Action::Postpone, _) => self.wait(job, SLEEP_MAX, None).await,
+                (Action::Postpone, _) => self.wait(&config, job, SLEEP_MAX, None).await,
             }
         }
+        job.name.clone()
+    }
+
+    /// Reports a run that was killed with its agent, and runs its `finally` hook.
+    async fn clean_up_after_kill(&self, runner: &Runner<'_>) {
+        let (name, store) = (&runner.job.name, &self.agent.store);
+        let found = store.get(name);
+        if !found.running {
+            return;
+        }
+        tracing::warn!(job = %name, "the last run was killed");
+        store.update_results(name, |results| results.note_killed());
+        if let Err(exit) = run::finish(runner, None, exit::INTERRUPTED).await {
+            tracing::error!(job = %name, "{}", exit.message);
+        }
+        store.put(name, Memory { running: false, ..found });
     }
 
     /// Applies requests and conditions to what is `due`. The error is that of a broken condition.
-    async fn decide(&self, job: &Job, due: Action) -> (Action, Result<(), Exit>) {
+    async fn decide(&self, runner: &Runner<'_>, due: Action) -> (Action, Result<(), Exit>) {
         let (action, waits_for) = match due {
-            _ if self.is_requested(job) => (Action::Backup { changed: false }, Ok(None)),
-            _ if self.scope == Scope::Requested => return (Action::Wait(SLEEP_MAX), Ok(())),
+            _ if is_requested(runner.config, runner.job) => (Action::Backup { changed: false }, Ok(None)),
+            _ if self.agent.scope == Scope::Requested => return (Action::Wait(SLEEP_MAX), Ok(())),
+            _ if runner.job.paused => (Action::Postpone, Ok(None)),
             Action::Wait(_) => (due, Ok(None)),
-            _ => (due, self.runner.waits_for(job).await),
+            _ => (due, runner.waits_for().await),
         };
-        self.runner.store.set_waits_for(&job.name, waits_for.clone().ok().flatten().map(String::from));
+        self.agent.store.set_waits_for(&runner.job.name, waits_for.clone().ok().flatten().map(String::from));
         (if matches!(waits_for, Ok(Some(_))) { Action::Postpone } else { action }, waits_for.map(drop))
     }
 
-    /// A request is for the newest configuration, so it waits for a reload.
-    fn is_requested(&self, job: &Job) -> bool {
-        let state = &self.runner.config.state;
-        Request::run(state, &job.name).is_pending() && !Request::reload(state).is_pending()
-    }
-
-    async fn wait(&self, job: &Job, time: Duration, changes: Option<&mut Changes>) {
-        let mut stop = self.runner.stop.clone();
+    async fn wait(&self, config: &Arc<ConfigFile>, job: &Job, time: Duration, changes: Option<&mut Changes>) {
         let changed = async {
             changes?.next().await;
             Some(())
         };
         let requested = async {
-            while !self.is_requested(job) {
+            while !is_requested(config, job) {
                 sleep(REQUEST_POLL).await;
             }
         };
@@ -156,85 +195,82 @@ impl Scheduler {
             () = sleep(time) => {}
             Some(()) = changed => {}
             () = requested => {}
-            _ = stop.wait_for(|stop| *stop) => {}
+            () = self.outdated(config) => {}
         }
         self.activity.send_modify(|activity| activity.waiting -= 1);
     }
 
-    /// Resolves when no job runs.
-    pub async fn idle(&self) {
-        let _ = self
-            .activity
-            .subscribe()
-            .wait_for(|activity| activity.waiting == self.runner.config.jobs.len())
-            .await;
-    }
-
-    /// Passes an outcome to the notifier. A run that the agent's stop interrupted has not failed.
-    fn record(&self, job: &Job, outcome: &Outcome, ended: fn(&Notifier, &str, Option<&Exit>)) {
-        if matches!(outcome, Outcome::Elsewhere) || outcome.failure().is_some() && *self.runner.stop.borrow()
-        {
+    /// Passes on the end of a run. One that the agent's stop interrupted has not failed.
+    fn announce(&self, job: &Job, outcome: &Outcome, needs_check: bool) {
+        if matches!(outcome, Outcome::Elsewhere) || !outcome.is_saved() && self.agent.is_stopping() {
             return;
         }
-        ended(&self.runner.notifier, &self.runner.subject(job), outcome.failure());
+        self.agent.observe_jobs(|_| false);
         let failure =
             outcome.failure().map(|exit| Exit::failure(format!("job {}: {}", job.name, exit.message)));
         self.activity.send_modify(|activity| {
-            activity.runs += 1;
+            (activity.has_news, activity.needs_check) = (true, activity.needs_check || needs_check);
             activity.last_failure = failure.or(activity.last_failure.take());
         });
     }
 
     /// The files that every backup writes itself. They must not trigger another backup.
     fn own_files(&self) -> Vec<PathBuf> {
-        let state = std::path::absolute(&self.runner.config.state).into_iter();
+        let state = std::path::absolute(&self.agent.config().state).into_iter();
         let notes = state.flat_map(|dir| state::FILES.map(|name| dir.join(name)));
-        let cache = cache_dir(self.runner.global.cache_dir.as_deref()).ok().flatten();
+        let cache = cache_dir(self.agent.global.cache_dir.as_deref()).ok().flatten();
         notes.chain(cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs())).collect()
     }
 
-    /// Waits for a permit under the `at_once` limit. `None` if the agent is stopping.
-    async fn acquire_permit(&self, job: &Job) -> Option<SemaphorePermit<'_>> {
-        let permit = match self.permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => {
-                tracing::info!(job = %job.name, "waiting for another job to finish");
-                self.permits.acquire().await.ok()?
-            }
-        };
-        (!*self.runner.stop.borrow()).then_some(permit)
+    /// `None` if the configuration is outdated first.
+    async fn take_turn(&self, config: &Arc<ConfigFile>, job: &Job) -> Option<Turn<'_>> {
+        tokio::select! {
+            biased;
+            () = self.outdated(config) => None,
+            turn = self.agent.turns.take(&job.name, job.hooks.surround_runs(), config.at_once) => Some(turn),
+        }
     }
 
-    async fn drill(&self, job: &Job, memory: Memory) {
-        let drilled_ms = SystemClock.now_ms();
+    async fn drill<'a>(&self, runner: &Runner<'a>, turn: Turn<'a>, memory: Memory) {
+        let (Some(settings), name, drilled_ms) = (&runner.job.drill, &runner.job.name, SystemClock.now_ms())
+        else {
+            return;
+        };
         // Record a failure first, so that a crash neither loses the drill nor repeats it without
-        // backoff.
-        self.runner.store.put(&job.name, after_missed_drill(&memory, drilled_ms));
-        let flags = job.drill.as_ref().map(|drill| drill.flags.clone()).unwrap_or_default();
-        let outcome = self.runner.drill(job, &flags).await;
-        self.record(job, &outcome, Notifier::drill_ended);
+        // backoff. After a crash, `running` has the `finally` hook run.
+        let begun = Memory { running: runner.attaches_stores(), ..after_missed_drill(&memory, drilled_ms) };
+        self.agent.store.put(name, begun);
+        let outcome = Box::pin(drill::run(runner, turn, settings)).await;
+        outcome.iter().for_each(|outcome| self.announce(runner.job, outcome, !runner.attaches_stores()));
         let after = match outcome {
             // The drill was interrupted, so it is still due.
-            _ if *self.runner.stop.borrow() => memory,
-            // A drill that found the backup bad is complete too.
-            Outcome::Saved | Outcome::Failed(Exit { code: exit::CHECK_FAILED, .. }) => {
-                Memory { drilled_ms, drill_failures: 0, drill_retry_ms: None, ..memory }
+            _ if self.agent.is_stopping() => memory,
+            Some(Outcome::Failed(Exit { code, .. })) if code != exit::CHECK_FAILED => {
+                after_missed_drill(&memory, SystemClock.now_ms())
             }
-            _ => after_missed_drill(&memory, SystemClock.now_ms()),
+            // A drill that found the backup bad is complete too.
+            _ => Memory { drilled_ms, drill_failures: 0, drill_retry_ms: None, ..memory },
         };
-        self.runner.store.put(&job.name, after);
+        self.agent.store.put(name, after);
     }
 
-    /// Runs a backup and records the outcome. Returns whether it was good.
-    async fn back_up(&self, job: &Job, memory: Memory, changed: bool, condition: Result<(), Exit>) -> bool {
-        let now = SystemClock.now_ms();
+    /// Runs a backup and records the outcome. Returns whether it was saved.
+    async fn back_up<'a>(
+        &self,
+        runner: &Runner<'a>,
+        turn: Turn<'a>,
+        memory: Memory,
+        changed: bool,
+        condition: Result<(), Exit>,
+    ) -> bool {
+        let (job, now) = (runner.job, SystemClock.now_ms());
         // The failure count starts over with each scheduled run.
         let failures = if memory.retry_ms.is_some() { memory.failures } else { 0 };
         let memory = Memory { served_ms: now, failures, ..memory };
         // Record a failure first, so that a crash neither loses the run nor repeats it without
         // backoff.
         let begun = after_failed_backup(job, &memory, exit::INTERRUPTED, now);
-        self.runner.store.put(&job.name, Memory { running: true, ..begun });
+        self.agent.store.put(&job.name, Memory { running: true, ..begun });
         let full = job.full_every.is_some_and(|every| is_past(every, memory.full_ms, now));
         let mut flags = Vec::new();
         if full {
@@ -243,13 +279,18 @@ impl Scheduler {
         if changed && !full {
             flags.push("--skip-if-unchanged");
         }
-        let outcome = self.runner.back_up(job, &flags, condition).await;
-        self.record(job, &outcome, Notifier::backup_ended);
+        let outcome = Box::pin(run::back_up(runner, turn, &flags, condition)).await;
+        self.announce(job, &outcome, !run::includes_upkeep(runner));
+        if matches!(outcome, Outcome::Saved) {
+            self.agent.notifier.count_backup();
+        }
         let after = match outcome {
             Outcome::Saved | Outcome::RetentionFailed(_) => {
                 let full_ms = if full { now } else { memory.full_ms };
                 Memory { failures: 0, retry_ms: None, full_ms, ..memory }
             }
+            // The times that passed during the run are cancelled with it.
+            Outcome::Cancelled => Memory { served_ms: SystemClock.now_ms(), retry_ms: None, ..memory },
             // Retry once the other machine has finished.
             Outcome::Elsewhere => {
                 let retry_ms = job.watch.is_none().then(|| SystemClock.now_ms() + LEASE_RETRY_MS);
@@ -259,9 +300,14 @@ impl Scheduler {
                 after_failed_backup(job, &memory, code, SystemClock.now_ms())
             }
         };
-        self.runner.store.put(&job.name, after);
-        matches!(outcome, Outcome::Saved | Outcome::RetentionFailed(_))
+        self.agent.store.put(&job.name, after);
+        outcome.is_saved()
     }
+}
+
+/// A request is for the newest configuration, so it waits for a reload.
+fn is_requested(config: &ConfigFile, job: &Job) -> bool {
+    Request::run(&config.state, &job.name).is_pending() && !Request::reload(&config.state).is_pending()
 }
 
 /// Whether `last_ms` is at least `every` in the past, or in the future because the clock was wrong.

@@ -1,10 +1,10 @@
-//! Decides whether a run that saved a snapshot was a good backup. It was not if a path is missing or
+//! Decides whether a run that saved a snapshot has failed all the same. It has if a path is missing or
 //! only points to the data, if nothing was saved, or if a path that had data is empty, as a mount point
 //! is without its file system.
 
-use super::config::{Job, backup_args};
+use super::config::Job;
+use super::gaps::Gap;
 use super::state::Store;
-use crate::args::parse_backup;
 use farshore_client::files::real_source::list_names;
 use farshore_core::id::SnapshotId;
 use serde::Deserialize;
@@ -18,11 +18,18 @@ use std::path::{Path, PathBuf};
 /// Names the job's input as a whole, which also covers sources that are not paths.
 const WHOLE_JOB: &str = "the job's source";
 
+const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or may_be_empty = true";
+
 /// The part of a backup's JSON summary that the agent needs.
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, Clone)]
 #[serde(default)]
 pub struct BackupSummary {
-    snapshot_id: Option<String>,
+    pub snapshot_id: Option<String>,
+    pub hostname: String,
+    pub group: Option<String>,
+    pub(super) incomplete_paths: Vec<Gap>,
+    pub result: String,
+    pub files_inconsistent: u64,
     parent: Option<String>,
     sources_missing: u64,
     pub total_files_processed: u64,
@@ -40,42 +47,71 @@ impl BackupSummary {
     }
 }
 
-/// Checks a run by its backup summary. For a good run, records which sources had data.
+/// Checks the sources before a backup, so that its snapshot can be marked as failed from the start.
+pub(super) async fn check_before(job: &Job, store: &Store) -> Result<(), String> {
+    let (job, had_data) = (job.clone(), store.sources_with_data(&job.name));
+    let scan = move || match missing_path(&job) {
+        Some(why) if job.dump_command().is_empty() => Err(why),
+        _ => check_paths(&job, false, &had_data).map(drop),
+    };
+    // A hung mount must not stop the agent.
+    tokio::task::spawn_blocking(scan).await.map_err(|error| error.to_string())?
+}
+
+/// Checks a run by its backup summary. Unless it has failed, records which sources had data.
 pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<(), String> {
+    let all = (job.clone(), summary.clone(), store.sources_with_data(&job.name));
+    let scan = tokio::task::spawn_blocking(move || check_saved(&all.0, &all.1, &all.2));
+    store.set_sources_with_data(&job.name, scan.await.map_err(|error| error.to_string())??);
+    Ok(())
+}
+
+fn check_saved(
+    job: &Job,
+    summary: &BackupSummary,
+    had_data: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, String> {
     if summary.sources_missing > 0 {
-        let missing =
-            job.paths.iter().find(|path| path.is_absolute() && matches!(path.try_exists(), Ok(false)));
         let counted = format!("{} of its sources are missing or gave no data", summary.sources_missing);
-        return Err(missing.map_or(counted, |path| format!("{} does not exist", path.display())));
+        return Err(missing_path(job).unwrap_or(counted));
     }
-    check_kinds(job)?;
     if summary.total_files_processed == 0 && summary.files_unreadable > 0 {
         return Err("no file could be read".into());
     }
-    let (paths, had_errors) = (job.paths.clone(), summary.files_unreadable > 0);
-    let scan = tokio::task::spawn_blocking(move || paths_with_data(&paths, had_errors, list_names));
-    let mut with_data = scan.await.map_err(|error| error.to_string())??;
-    with_data.extend((summary.total_bytes_processed > 0).then(|| WHOLE_JOB.to_owned()));
-    let is_current =
-        |source: &&String| *source == WHOLE_JOB || job.paths.iter().any(|path| path == Path::new(source));
-    let had_data = store.sources_with_data(&job.name);
-    if let Some(source) = had_data.difference(&with_data).find(is_current).filter(|_| !job.may_be_empty) {
-        return Err(format!(
-            "{source} had data and is empty now; if that is expected, set may_be_empty = true in agent.toml"
-        ));
+    let mut with_data = check_paths(job, summary.files_unreadable > 0, had_data)?;
+    match (summary.total_bytes_processed, summary.total_files_processed) {
+        (1.., _) => _ = with_data.insert(WHOLE_JOB.into()),
+        _ if job.may_be_empty => {}
+        _ if had_data.contains(WHOLE_JOB) => return Err(emptied(WHOLE_JOB)),
+        (_, 0) => return Err(format!("its paths hold no file; {MAY_BE_EMPTY}")),
+        _ => {}
     }
-    if summary.total_files_processed == 0 && !job.may_be_empty {
-        return Err(
-            "its paths hold no file; if that is expected, set may_be_empty = true in agent.toml".into()
-        );
+    Ok(with_data)
+}
+
+fn missing_path(job: &Job) -> Option<String> {
+    let missing = job.paths.iter().find(|path| path.is_absolute() && matches!(path.try_exists(), Ok(false)));
+    missing.map(|path| format!("{} does not exist", path.display()))
+}
+
+fn emptied(source: &str) -> String {
+    format!("{source} had data and is empty now; {MAY_BE_EMPTY}")
+}
+
+/// Returns the paths that have data.
+fn check_paths(job: &Job, had_errors: bool, had_data: &BTreeSet<String>) -> Result<BTreeSet<String>, String> {
+    check_kinds(job)?;
+    let with_data = paths_with_data(&job.paths, had_errors, list_names)?;
+    let is_current = |source: &&String| job.paths.iter().any(|path| path == Path::new(source));
+    match had_data.difference(&with_data).find(is_current) {
+        Some(source) if !job.may_be_empty => Err(emptied(source)),
+        _ => Ok(with_data),
     }
-    store.set_sources_with_data(&job.name, with_data);
-    Ok(())
 }
 
 /// Refuses a path of which a backup saves only the name.
 pub(crate) fn check_kinds(job: &Job) -> Result<(), String> {
-    let Some(args) = parse_backup(backup_args(job, &[])).filter(|args| !args.input.stdin_from_command) else {
+    let Some(args) = job.backup().filter(|args| !args.input.stdin_from_command) else {
         return Ok(());
     };
     for path in &job.paths {

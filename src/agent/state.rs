@@ -1,5 +1,7 @@
 //! The agent's persistent state: one small file that is replaced atomically.
 
+use super::history::History;
+use super::results::Results;
 use crate::context::files::make_dir;
 use crate::exit::Exit;
 use farshore_core::topology::Name;
@@ -11,17 +13,15 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// The state of notifications.
-pub const NOTIFY_FILE: &str = "notify.json";
-
 /// Its mtime is when `agent run --once` last checked the cluster.
 pub(crate) const CHECKED_FILE: &str = "checked";
 /// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 8] = [
+pub const FILES: [&str; 9] = [
     "agent.json",
     "agent.new",
     "lock",
-    NOTIFY_FILE,
+    crate::notify::STATE_FILE,
+    super::heartbeat::FILE,
     "notify.new",
     CHECKED_FILE,
     super::history::DIR,
@@ -67,6 +67,25 @@ pub(crate) struct Record {
     /// What a due run is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
+    /// `None` in the state of a release.
+    #[serde(default)]
+    results: Option<Results>,
+}
+
+impl Record {
+    pub fn new(now_ms: u64) -> Self {
+        let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
+        Record { memory, results: Some(Results::new(now_ms)), ..Record::default() }
+    }
+
+    pub fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
+        self.results.clone().unwrap_or_else(|| Results::from_history(&History::of(dir, job), now_ms))
+    }
+}
+
+/// Whether an agent has the state directory.
+pub(crate) fn is_claimed(dir: &Path) -> bool {
+    crate::context::files::is_locked(&dir.join("lock"))
 }
 
 /// Reads the records without the lock.
@@ -113,16 +132,35 @@ impl Store {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
         };
-        let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
-        let new = || Record { memory: memory.clone(), ..Record::default() };
-        let jobs: BTreeMap<_, _> =
-            names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
+        let store = Store { file, jobs: Mutex::new(known), _lock: lock };
+        store.set_jobs(names, now_ms);
+        Ok(Some(store))
+    }
+
+    /// Drops the state of other jobs, and starts the clocks of new ones.
+    pub(super) fn set_jobs(&self, names: impl Iterator<Item = Name>, now_ms: u64) {
+        let (mut known, dir) = (self.jobs.lock().expect("lock poisoned"), self.file.with_file_name(""));
+        let record = |name: Name| {
+            let record = known.get(&name).cloned().unwrap_or_else(|| Record::new(now_ms));
+            (name.clone(), Record { results: Some(record.results(&dir, &name, now_ms)), ..record })
+        };
+        let jobs: BTreeMap<_, _> = names.map(record).collect();
         // Save now. Otherwise a job on a machine that is off at every scheduled time would stay new
         // forever.
-        if jobs != known {
-            save(&file, &jobs);
+        if jobs != *known {
+            save(&self.file, &jobs);
+            *known = jobs;
         }
-        Ok(Some(Store { file, jobs: Mutex::new(jobs), _lock: lock }))
+    }
+
+    pub(super) fn results(&self, job: &Name) -> Results {
+        self.record(job).results.unwrap_or_default()
+    }
+
+    pub(super) fn update_results(&self, job: &Name, change: impl FnOnce(&mut Results)) {
+        let mut results = self.results(job);
+        change(&mut results);
+        self.replace(job, Record { results: Some(results), ..self.record(job) });
     }
 
     /// Returns the state of a job.
@@ -155,7 +193,9 @@ impl Store {
 
     fn replace(&self, job: &Name, record: Record) {
         let mut jobs = self.jobs.lock().expect("lock poisoned");
-        if jobs.insert(job.clone(), record.clone()) != Some(record) {
+        // A job may have been removed during its run.
+        if let Some(old) = jobs.get_mut(job).filter(|old| **old != record) {
+            *old = record;
             save(&self.file, &jobs);
         }
     }

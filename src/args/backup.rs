@@ -62,6 +62,10 @@ pub struct BackupArgs {
     /// 19
     #[arg(long, env = "FARSHORE_COMPRESSION", value_name = "MODE")]
     pub compression: Option<String>,
+    /// Count the snapshot as good even if matching paths are unreadable or change while they are read; may be
+    /// repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub accept: Vec<OsString>,
     /// Store access times
     #[arg(long)]
     pub with_atime: bool,
@@ -162,6 +166,19 @@ pub struct DiskArgs {
 }
 
 impl BackupArgs {
+    /// The files of paths and patterns that the backup reads.
+    pub(crate) fn input_files(&self) -> Vec<PathBuf> {
+        let (input, excludes) = (&self.input, &self.exclusions.excludes);
+        let lists = [
+            &input.files_from,
+            &input.files_from_verbatim,
+            &input.files_from_raw,
+            &excludes.exclude_file,
+            &excludes.iexclude_file,
+        ];
+        lists.into_iter().flatten().cloned().collect()
+    }
+
     /// The machine or export that the flags name, without its bitmap.
     pub(crate) fn disk_source(&self) -> Result<Option<DiskSource>, farshore_client::Error> {
         let DiskArgs { qmp, disk, guest_agent, scratch_dir, nbd_socket, .. } = &self.disks;

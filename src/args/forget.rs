@@ -14,6 +14,10 @@ pub struct ForgetArgs {
     /// group)
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,
+    /// Treat the snapshots with these values of `group` in their JSON as one series, though their paths
+    /// differ. The last with a path that was dropped stays. Jobs use this; may be repeated
+    #[arg(long, value_name = "ID", conflicts_with_all = ["snapshots", "set_policy", "show_policy", "unset_policy"])]
+    pub series: Vec<String>,
     /// Print one line for each snapshot
     #[arg(short, long)]
     pub compact: bool,

@@ -1,10 +1,13 @@
 //! Flags that every command takes.
 
 use clap::builder::FalseyValueParser;
-use clap::{Arg, ArgAction, Args, Command};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command};
+use farshore_bucket::environment::Environment;
 use farshore_client::fetch::rate_limit::Limits;
 use farshore_core::units::Bytes;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Flags that every command takes. The first paragraph of each is shown in every command's help.
 #[derive(Args, Debug, Clone)]
@@ -25,6 +28,12 @@ pub struct Global {
     /// Whether connecting must neither start a cluster nor keep it running.
     #[arg(skip)]
     pub(crate) is_passive: bool,
+    /// The global flags that were typed or come from a variable, apart from the passphrase.
+    #[arg(skip)]
+    pub(crate) given: Vec<Given>,
+    /// The variables with which a job starts a cluster that runs on demand.
+    #[arg(skip)]
+    pub(crate) job_environment: Option<Arc<Environment>>,
     /// Cluster profile to connect with
     ///
     /// A profile holds the cluster's endpoints, its CA certificate, and this client's certificate
@@ -125,6 +134,56 @@ pub struct Global {
     /// With -vv, a backup or a restore also lists every file.
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub verbose: u8,
+}
+
+/// A flag as it was written.
+#[derive(Debug, Clone)]
+pub(crate) struct Given {
+    pub long: String,
+    pub value: String,
+    pub is_typed: bool,
+}
+
+/// The global flags that say how data is moved. A job saves them.
+pub(crate) const TRANSFER_FLAGS: [&str; 7] =
+    ["cache-dir", "cache-size", "no-cache", "cleanup-cache", "near", "limit-upload", "limit-download"];
+
+pub(crate) const SECRET_FLAGS: [&str; 4] =
+    ["password-file", "password-command", "key-file", "recovery-key-file"];
+
+impl Global {
+    /// The first of these flags that was typed.
+    pub(crate) fn typed(&self, longs: &[&str]) -> Option<&str> {
+        self.given
+            .iter()
+            .find(|given| given.is_typed && longs.contains(&&*given.long))
+            .map(|given| &*given.long)
+    }
+
+    /// Drops those of the [`TRANSFER_FLAGS`] that come from variables.
+    pub(crate) fn ignore_variables(&mut self) {
+        for given in self.given.iter().filter(|given| !given.is_typed) {
+            match given.long.as_str() {
+                "cache-dir" => self.cache_dir = None,
+                "cache-size" => self.cache_size = None,
+                "no-cache" => self.no_cache = false,
+                "near" => self.near = None,
+                "limit-upload" => self.limit_upload = None,
+                "limit-download" => self.limit_download = None,
+                _ => {}
+            }
+        }
+    }
+}
+
+pub(super) fn given(matches: &ArgMatches) -> Vec<Given> {
+    let given = |arg: &Arg| {
+        let id = Some(arg.get_id().as_str()).filter(|_| arg.is_global_set())?;
+        let source = matches.value_source(id).filter(|source| *source != ValueSource::DefaultValue)?;
+        let value = matches.get_raw(id)?.next_back()?.to_string_lossy().into();
+        Some(Given { long: arg.get_long()?.into(), value, is_typed: source == ValueSource::CommandLine })
+    };
+    Global::augment_args(Command::new("")).get_arguments().filter_map(given).collect()
 }
 
 /// Replaces the global flags in the help of every subcommand with a short list at its end.

@@ -4,6 +4,7 @@
 
 mod agent;
 mod backup;
+mod backup_flags;
 mod bench;
 mod cache;
 mod cat;
@@ -45,6 +46,7 @@ mod stats;
 mod tag;
 mod ui;
 mod undelete;
+mod unused;
 mod up;
 mod versions;
 
@@ -54,6 +56,7 @@ mod tests;
 pub use self::notify::{NotifyCommand, NotifyTestArgs};
 pub use agent::AgentCommand;
 pub use backup::*;
+pub(crate) use backup_flags::{BackupFlags, Setting, SettingKind};
 pub use bench::BenchArgs;
 pub use cache::*;
 pub use cat::*;
@@ -99,7 +102,6 @@ pub use versions::*;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 /// Backups erasure-coded across clouds by a self-repairing cluster
 #[derive(Parser, Debug)]
@@ -116,6 +118,9 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
+    /// A warning for each typed flag that has no effect.
+    #[arg(skip)]
+    pub(crate) unused: Vec<String>,
 }
 
 /// Parses the arguments of this process.
@@ -124,6 +129,8 @@ pub fn parse() -> Result<Cli, clap::Error> {
     let mut cli = Cli::from_arg_matches(&matches)?;
     let typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let global = &mut cli.global;
+    global.given = global::given(&matches);
+    cli.unused = unused::warnings(&matches, &global.given);
     global.repo_typed = typed("repo") || typed("repository_file");
     if !global.stores.is_empty() {
         global.stores = all_stores(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()));
@@ -198,40 +205,24 @@ pub fn validate(args: impl IntoIterator<Item = OsString>) -> Result<(), String> 
     parse_from(args).map(drop).map_err(why)
 }
 
-/// The host name that the arguments or the environment set for a backup.
-pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
-    match parse_from(args).ok()?.command {
-        Command::Backup(args) => args
-            .host
-            .clone()
-            .filter(|name| !name.is_empty())
-            .or_else(|| Some(args.disk_source().ok()??.host_name())),
-        _ => None,
-    }
-}
-
-/// The files of paths and patterns that a backup with these arguments reads.
-pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathBuf> {
-    let Ok(Cli { command: Command::Backup(args), .. }) = parse_from(args) else { return Vec::new() };
-    let (input, excludes) = (args.input, args.exclusions.excludes);
-    [
-        input.files_from,
-        input.files_from_verbatim,
-        input.files_from_raw,
-        excludes.exclude_file,
-        excludes.iexclude_file,
-    ]
-    .concat()
-}
-
 /// The flags of a backup with these arguments.
 pub(crate) fn parse_backup(args: impl IntoIterator<Item = OsString>) -> Option<BackupArgs> {
     if let Command::Backup(args) = parse_from(args).ok()?.command { Some(args) } else { None }
 }
 
-/// Whether these are the arguments of a backup with `--dry-run`.
-pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
-    matches!(parse_from(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
+/// A warning for each flag of a backup that has no effect beside the others.
+pub(crate) fn unused_backup_flags(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
+    let matches = matches(std::iter::once("farshore".into()).chain(args)).ok();
+    matches
+        .iter()
+        .flat_map(ArgMatches::subcommand)
+        .flat_map(|(name, own)| unused::of_command(name, own))
+        .collect()
+}
+
+/// Whether these are the arguments of a drill with `--target`.
+pub(crate) fn has_drill_target(args: impl IntoIterator<Item = OsString>) -> bool {
+    matches!(parse_from(args), Ok(Cli { command: Command::Drill(args), .. }) if args.target.is_some())
 }
 
 fn parse_from(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
@@ -256,9 +247,13 @@ pub enum Command {
     /// With paths, it creates the job for them or changes it, and starts a systemd timer. Without
     /// systemd it prints a line for your crontab. A change leaves alone what it does not name.
     /// Without arguments it lists the jobs.
+    ///
+    /// It takes the flags of `backup` too, and saves limits and the cache's flags with the job. An
+    /// empty value or `=false` removes a flag, and a repeatable one replaces its whole list.
     #[command(after_help = "Examples:
   farshore schedule /home /etc --at daily --keep-daily 7 --notify mailto:me@example.org
   farshore schedule --name home-etc --at 'Mon..Fri 02:30' --on-ac-power
+  farshore schedule --name shop --stdin-from-command --stdin-filename shop.sql -- pg_dump shop
   farshore schedule run home-etc")]
     Schedule(ScheduleArgs),
     /// Show whether your data is safe, and when it was last backed up

@@ -1,7 +1,8 @@
-//! restic flags that have no meaning in Farshore. They are accepted and ignored, so that existing
+//! restic flags that have no meaning in Farshore. They are accepted with a warning, so that existing
 //! scripts keep working. A trailing `=` means that the flag takes a value.
 
-use clap::{Arg, ArgAction, Command};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
 const GLOBAL: &[&str] = &[
     "cacert=",
@@ -58,6 +59,16 @@ pub fn accept(command: Command) -> Command {
         command.args(flags)
     };
     command.args(global.map(|flag| flag.global(true))).mut_subcommands(add)
+}
+
+/// Those that were typed for this command.
+pub(super) fn typed(name: &str, matches: &ArgMatches) -> Vec<&'static str> {
+    let own = BY_COMMAND.iter().filter(|(command, _)| *command == name).flat_map(|(_, flags)| *flags);
+    let longs = GLOBAL.iter().chain(&["option="]).chain(own).map(|spec| spec.trim_end_matches('='));
+    let is_used = |long: &str| long == "compression" && matches!(name, "backup" | "schedule");
+    longs
+        .filter(|long| !is_used(long) && matches.value_source(long) == Some(ValueSource::CommandLine))
+        .collect()
 }
 
 fn flag(spec: &'static str) -> Arg {

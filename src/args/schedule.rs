@@ -1,5 +1,6 @@
 //! Flags of `farshore schedule`.
 
+use super::backup_flags::BackupFlags;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -17,7 +18,7 @@ pub struct ScheduleArgs {
 /// A new job, or a change to one. What is absent stays as it is, and an empty value removes a setting.
 #[derive(Args, Debug, Default, PartialEq, Clone)]
 pub struct JobArgs {
-    /// Files, directories or buckets to back up
+    /// Files, directories, buckets or an NBD address to back up; with --stdin-from-command, the command
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Name of the job to create or change [default: from the paths]
@@ -26,30 +27,48 @@ pub struct JobArgs {
     /// When to run: hourly, daily, weekly, 02:30, 'Mon..Fri 02:30' or a crontab time [default: daily]
     #[arg(long, value_name = "WHEN")]
     pub at: Option<String>,
-    /// Leave out what matches this pattern; repeatable, and replaces the job's patterns
-    #[arg(short, long, value_name = "PATTERN")]
-    pub exclude: Vec<String>,
     /// Tell mailto:ADDRESS or a webhook when any job or store fails; repeatable, or `none`
     ///
     /// Mail goes through the server in FARSHORE_SMTP, such as smtps://USER:PASSWORD@HOST, or else through
     /// localhost. A new target gets a test message.
     #[arg(long, value_name = "TARGET")]
     pub notify: Vec<String>,
+    /// Send a summary with the result of a small restore test: weekly, another time, or `none`
+    #[arg(long, value_name = "WHEN", num_args = 0..=1, default_missing_value = "weekly")]
+    pub summary: Option<String>,
     /// Raise an alert after this long without a good backup [default: after two missed runs]
     #[arg(long, value_name = "DURATION")]
     pub promised: Option<String>,
     /// Wait while this machine runs on its battery
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub on_ac_power: Option<bool>,
+    /// Do not fail if the source, or a path that had data, is empty
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub may_be_empty: Option<bool>,
     /// Wait until this shell command succeeds; '' removes it
     #[arg(long, value_name = "COMMAND")]
     pub only_if: Option<String>,
-    /// Run this shell command first. If it fails, the run has failed
+    /// Run this shell command first. In it and the next three, any failing command fails the run
     #[arg(long, value_name = "COMMAND")]
     pub before: Option<String>,
-    /// Run this shell command last, whatever has happened
+    /// Run this shell command right after a backup is saved
+    #[arg(long, value_name = "COMMAND")]
+    pub after: Option<String>,
+    /// Run this shell command right after a failure
+    #[arg(long, value_name = "COMMAND")]
+    pub on_failure: Option<String>,
+    /// Run this shell command last, whatever has happened, once the stores are released
     #[arg(long, value_name = "COMMAND")]
     pub finally: Option<String>,
+    /// Time limit for each of those commands [default: 10m]
+    #[arg(long, value_name = "DURATION")]
+    pub hook_timeout: Option<String>,
+    /// Working directory of the job's commands [default: the current one]
+    #[arg(long, value_name = "DIR")]
+    pub directory: Option<PathBuf>,
+    /// Save this variable for the job's commands, with its present value or VALUE; repeatable
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    pub env: Vec<String>,
     /// Only write the job, for an agent that you run yourself
     #[arg(long)]
     pub no_timer: bool,
@@ -74,6 +93,8 @@ pub struct JobArgs {
     /// Retain every snapshot that is at most this much older than the newest
     #[arg(long, value_name = "DURATION", help_heading = "Retention rules")]
     pub keep_within: Option<String>,
+    #[command(flatten)]
+    pub backup: BackupFlags,
 }
 
 #[derive(Subcommand, Debug)]
@@ -100,6 +121,35 @@ pub enum ScheduleCommand {
         job: Option<String>,
         /// Number of the run [default: the last]
         run: Option<u64>,
+    },
+    /// Stop running a job until it is resumed. A missed promise is still reported
+    #[command(after_help = "Examples:\n  farshore schedule pause home")]
+    Pause {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+    },
+    /// Run a paused job again, starting with the backup that it has missed
+    #[command(after_help = "Examples:\n  farshore schedule resume home")]
+    Resume {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+    },
+    /// End a job's present run, and wait for its last hook. It runs again at its next time
+    #[command(after_help = "Examples:\n  farshore schedule cancel home")]
+    Cancel {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+    },
+    /// Count a job's backups as good although certain paths are unreadable or changing
+    #[command(
+        after_help = "Examples:\n  farshore schedule accept home\n  farshore schedule accept home /home/me/.mozilla"
+    )]
+    Accept {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+        /// Add these to the job's --accept [default: those of its last backup]
+        #[arg(value_name = "PATH")]
+        paths: Vec<PathBuf>,
     },
     /// Remove a job. Its snapshots stay
     #[command(after_help = "Examples:\n  farshore schedule remove home")]

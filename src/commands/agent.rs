@@ -2,11 +2,12 @@
 
 use crate::admin::grants::scope;
 use crate::agent::config::ConfigFile;
+use crate::agent::config_source::Loaded;
 use crate::agent::{self, Ended, Scope};
 use crate::args::{AgentCommand, Global};
 use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
-use crate::health::jobs::row;
+use crate::health::jobs::{INCOMPLETE, row};
 use crate::http::json::Drill;
 use crate::output::json;
 use crate::output::table::{Table, left};
@@ -54,7 +55,13 @@ async fn run_due(path: &Path, global: &Global) -> Result<u8, Exit> {
 }
 
 async fn serve(path: &Path, global: &Global) -> Result<u8, Exit> {
-    let config = ConfigFile::read(path)?;
+    let config = match Loaded::read(path)? {
+        Loaded { config, error: Some(exit), .. } => {
+            tracing::error!("{}; running the jobs as they last were", exit.message);
+            config
+        }
+        _ => ConfigFile::read(path)?,
+    };
     agent::check::warnings(&config, global, SystemClock.now_ms())
         .iter()
         .for_each(|warning| tracing::warn!("{warning}"));
@@ -120,10 +127,12 @@ struct Job {
     late_seconds: u64,
     /// Whether an agent is running the job now.
     running: bool,
-    /// The last good backup; null if there was none.
+    /// The last good or incomplete backup; null if there was none.
     saved: Option<Saved>,
     /// The last run, if it failed; otherwise null.
     failed: Option<Failed>,
+    /// Whether the last run saved an incomplete snapshot.
+    incomplete: bool,
     /// The last restore drill; null if there was none.
     drill: Option<Drill>,
 }
@@ -156,7 +165,11 @@ impl Job {
             saved: job
                 .saved
                 .map(|saved| Saved { time: rfc3339(saved.at_ms), snapshot_id: saved.snapshot.to_string() }),
-            failed: job.failed.map(|failed| Failed { time: rfc3339(failed.at_ms), exit_code: failed.code }),
+            incomplete: job.failed.is_some_and(|failed| failed.code == INCOMPLETE),
+            failed: job
+                .failed
+                .filter(|failed| failed.code != INCOMPLETE)
+                .map(|failed| Failed { time: rfc3339(failed.at_ms), exit_code: failed.code }),
             drill: job.drill.map(|drill| Drill::new(drill.at_ms, drill.passed, drill.took_ms)),
         }
     }

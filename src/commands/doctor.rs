@@ -5,13 +5,16 @@ use crate::args::{DoctorArgs, Global};
 use crate::context::profile::{DAYS_FEW, connect, read_profile};
 use crate::context::{files, local_cluster};
 use crate::exit::{self, Exit};
+use crate::health::checks::SKEW_MS;
 use crate::health::codes::{Code, Severity};
+use crate::health::finding::{Finding, Subject};
+use crate::health::jobs::is_failure;
 use crate::health::json::{Status, severities};
 use crate::health::report;
+use crate::jobs::assessment::Assessment;
 use crate::output::json;
 use crate::output::text::period;
 use crate::provision::local_node;
-use crate::up::local;
 use farshore_bucket::environment::Environment;
 use farshore_client::local::read_text;
 use farshore_core::host::{Disk, Net, WallClock, real};
@@ -29,9 +32,6 @@ use tokio::time::Instant;
 /// Timeout for opening a TCP connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Clock skew that is reported, because it distorts retention and locks.
-const SKEW_MS: u64 = 60_000;
-
 /// The output of `farshore doctor --json`: one line for each check.
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "message_type", rename_all = "snake_case")]
@@ -40,6 +40,8 @@ enum Output {
         /// The result of the check.
         #[schemars(extend("enum" = severities()))]
         severity: &'static str,
+        /// The health code; null for a check that passed, and for the verdict.
+        code: Option<&'static str>,
         /// What was checked.
         what: String,
         /// What was found.
@@ -80,40 +82,73 @@ struct BundleJob {
 }
 
 /// The result of one check.
-struct Finding {
-    severity: Severity,
-    what: String,
-    found: String,
-    next: String,
+enum Check {
+    Passed {
+        what: String,
+        found: String,
+    },
+    /// A problem of this machine, which only `doctor` looks for.
+    Failed(Finding),
+    /// A problem that `status` reports too.
+    Reported(Finding),
+    Verdict(Severity, String),
+}
+
+impl Check {
+    fn output(&self) -> Output {
+        let (severity, finding, what, found) = match self {
+            Check::Passed { what, found } => (Severity::Ok, None, what.clone(), found),
+            Check::Verdict(severity, verdict) => (*severity, None, "verdict".into(), verdict),
+            Check::Failed(finding) => {
+                (finding.severity(), Some(finding), finding.subject.to_string(), &finding.text)
+            }
+            Check::Reported(finding) => {
+                let what = match finding.code {
+                    Code::StoresShared => "stores",
+                    _ if finding.is_of_job() || matches!(finding.subject, Subject::Local(_)) => "backup job",
+                    _ => "cluster",
+                };
+                (finding.severity(), Some(finding), what.into(), &finding.text)
+            }
+        };
+        let (code, next) = finding.map(|finding| (finding.code.about().name, finding.next.clone())).unzip();
+        Output::Finding {
+            severity: severity.word(),
+            code,
+            what,
+            found: found.clone(),
+            next: next.unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Default)]
-struct Findings(Vec<Finding>);
+struct Checks(Vec<Check>);
 
-impl Findings {
-    fn add(&mut self, severity: Severity, what: impl Into<String>, found: impl Into<String>, next: &str) {
-        self.0.push(Finding { severity, what: what.into(), found: found.into(), next: next.into() });
+impl Checks {
+    fn pass(&mut self, what: impl Into<String>, found: impl Into<String>) {
+        self.0.push(Check::Passed { what: what.into(), found: found.into() });
+    }
+
+    fn fail(&mut self, code: Code, what: impl Into<String>, found: impl Into<String>, next: &str) {
+        self.0.push(Check::Failed(Finding::new(code, found, next).about(Subject::Local(what.into()))));
     }
 }
 
 /// `farshore doctor`.
 pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
-    let mut findings = Findings::default();
+    let mut checks = Checks::default();
     if let Some(path) = &args.config {
-        node(path, &mut findings).await;
+        node(path, &mut checks).await;
     }
     match read_profile(global) {
         Ok(profile) => {
-            certificate("certificate of the profile", &profile.credentials(), &mut findings);
-            cluster(&profile, global, &mut findings).await;
-            for shared in local::warnings(global) {
-                let next = "move a store to a disk or bucket of its own, and name the new place to `farshore setup` or `up`";
-                findings.add(Severity::Warn, "stores", shared, next);
-            }
+            certificate("certificate of the profile", &profile.credentials(), &mut checks);
+            cluster(&profile, global, &mut checks).await;
         }
         Err(error) if args.config.is_none() => {
-            findings.add(
-                Severity::Error,
+            checks.fail(
+                Code::ConfigInvalid,
                 "profile",
                 error.message,
                 "`farshore setup`, `farshore join CODE`, or set FARSHORE_PROFILE",
@@ -121,37 +156,40 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
         }
         Err(_) => {}
     }
+    let lines: Vec<Output> = checks.0.iter().map(Check::output).collect();
     if let Some(file) = &args.bundle {
-        bundle(file, &args, &findings, global).await?;
+        bundle(file, &args, &lines, global).await?;
     }
-    let worst = findings.0.iter().map(|finding| finding.severity).max().unwrap_or(Severity::Ok);
-    for Finding { severity, what, found, next } in &findings.0 {
+    for line @ Output::Finding { severity, code, what, found, next } in &lines {
         if global.json {
-            json::print(&Output::Finding {
-                severity: severity.word(),
-                what: what.clone(),
-                found: found.clone(),
-                next: next.clone(),
-            });
+            json::print(line);
             continue;
         }
-        println!("{:<6} {what}: {found}", severity.word());
-        if *severity != Severity::Ok && !next.is_empty() {
+        println!(
+            "{severity:<6} {what}: {found}{}",
+            code.map(|code| format!(" ({code})")).unwrap_or_default()
+        );
+        if !next.is_empty() {
             println!("       next: {next}");
         }
     }
-    match worst {
-        Severity::Error => Err(Exit::failure("some checks failed; see the advice for each")),
-        _ => Ok(exit::OK),
+    // As with `status`, the state of the data does not decide the exit code.
+    match checks
+        .0
+        .iter()
+        .any(|check| matches!(check, Check::Failed(finding) if finding.severity() == Severity::Error))
+    {
+        true => Err(Exit::failure("some checks failed; see the advice for each")),
+        false => Ok(exit::OK),
     }
 }
 
 /// Writes a support bundle. It contains only the parts listed here, none of which is secret.
-async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Global) -> Result<(), Exit> {
-    let found = findings.0.iter().map(|f| BundleFinding {
-        severity: f.severity.word(),
-        what: &f.what,
-        found: &f.found,
+async fn bundle(file: &Path, args: &DoctorArgs, lines: &[Output], global: &Global) -> Result<(), Exit> {
+    let found = lines.iter().map(|Output::Finding { severity, what, found, .. }| BundleFinding {
+        severity,
+        what,
+        found,
     });
     let mut bundle = Bundle {
         farshore: env!("CARGO_PKG_VERSION"),
@@ -170,7 +208,7 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
             let jobs = operator.jobs(None).await.unwrap_or_default().into_iter().map(|known| BundleJob {
                 job: known.job.name.to_string(),
                 late_seconds: known.late_ms / 1_000,
-                failed: known.job.failed.map(|failed| failed.code),
+                failed: known.job.failed.map(|failed| failed.code).filter(|code| is_failure((*code).into())),
             });
             bundle.jobs = Some(jobs.collect());
         }
@@ -194,20 +232,20 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
     Ok(())
 }
 
-fn certificate(what: &str, credentials: &Credentials, findings: &mut Findings) {
+fn certificate(what: &str, credentials: &Credentials, checks: &mut Checks) {
     let next = "`farshore cluster renew`, or a new code from `farshore cluster invite`";
     match days_left(credentials, real::SystemClock.now_ms()) {
-        Ok(Some(days)) if days >= DAYS_FEW => {
-            findings.add(Severity::Ok, what, format!("valid for {days} days"), next)
+        Ok(Some(days)) if days >= DAYS_FEW => checks.pass(what, format!("valid for {days} days")),
+        Ok(Some(days)) => {
+            checks.fail(Code::CertificateExpiring, what, format!("expires in {days} days"), next)
         }
-        Ok(Some(days)) => findings.add(Severity::Warn, what, format!("expires in {days} days"), next),
-        Ok(None) => findings.add(
-            Severity::Error,
+        Ok(None) => checks.fail(
+            Code::ConfigInvalid,
             what,
             "not valid now: it has expired, or this machine's clock is wrong",
             next,
         ),
-        Err(error) => findings.add(Severity::Error, what, error.to_string(), next),
+        Err(error) => checks.fail(Code::ConfigInvalid, what, error.to_string(), next),
     }
 }
 
@@ -221,132 +259,98 @@ async fn dial(addr: &str) -> Result<Duration, String> {
     }
 }
 
-async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
-    let advice = "check that the node is running and that no firewall blocks its port";
+async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
+    let advice = Code::NodeUnreachable.advice();
     let client = match connect(global).await {
         Ok(client) => client,
         // The message names the stores or the command, and the ports are the cluster's own business.
         Err(error) if local_cluster::is_off(global) => {
-            return findings.add(Severity::Error, "cluster", error.message, "");
+            return checks.fail(Code::ClusterUnreachable, "cluster", error.message, "");
         }
         Err(error) => {
             for addr in &profile.endpoints {
                 match dial(addr).await {
-                    Ok(took) => findings.add(
-                        Severity::Ok,
-                        format!("port {addr}"),
-                        format!("open, {} ms", took.as_millis()),
-                        advice,
-                    ),
-                    Err(why) => findings.add(Severity::Error, format!("port {addr}"), why, advice),
+                    Ok(took) => checks.pass(format!("port {addr}"), format!("open, {} ms", took.as_millis())),
+                    Err(why) => checks.fail(Code::ClusterUnreachable, format!("port {addr}"), why, advice),
                 }
             }
-            return findings.add(
-                Severity::Error,
+            return checks.fail(
+                Code::ClusterUnreachable,
                 "cluster",
                 error.message,
                 "start the nodes with `farshore node run`",
             );
         }
     };
-    let report = match local_cluster::report(&client, global).await {
-        Ok(report) => report,
+    let Assessment { report, severity, verdict, findings, .. } = match Assessment::load(&client, global).await
+    {
+        Ok(all) => all,
         Err(error) => {
-            return findings.add(
-                Severity::Error,
+            return checks.fail(
+                Code::ClusterUnreachable,
                 "cluster",
                 error.message,
                 "ask an administrator for a role: `farshore cluster grant`",
             );
         }
     };
-    let (status, stores, problems) = (report.status(), report.stores(), report.problems());
-    for store in stores
-        .iter()
-        .filter(|store| problems.iter().all(|problem| problem.store.as_ref() != Some(&store.info.label)))
-    {
-        findings.add(
-            Severity::Ok,
-            format!("store {} at {}", store.info.label, store.info.address),
-            store.state(),
-            "",
-        );
+    let stores = report.stores();
+    for store in &stores {
+        if findings.iter().all(|finding| finding.subject != Subject::Store(store.info.label.clone())) {
+            checks.pass(format!("store {} at {}", store.info.label, store.info.address), store.state());
+        }
     }
     for node in report.members().filter(|_| stores.is_empty()) {
         let what = format!("connection to {} in {}", node.node.name, node.node.region);
         match dial(&node.node.addr).await {
-            Ok(took) => {
-                findings.add(Severity::Ok, what, format!("{:.1} ms", took.as_secs_f64() * 1e3), advice)
-            }
-            Err(why) => findings.add(Severity::Warn, what, why, advice),
+            Ok(took) => checks.pass(what, format!("{:.1} ms", took.as_secs_f64() * 1e3)),
+            Err(why) => checks.fail(Code::NodeUnreachable, what, why, advice),
         }
     }
     // Catalogue time stands still between commits, so only a clock that is behind can be detected.
-    let behind = status.catalogue_ms.saturating_sub(real::SystemClock.now_ms());
-    let next = "correct the clock: `timedatectl set-ntp true`";
-    if behind > SKEW_MS {
-        findings.add(Severity::Warn, "clock", format!("{} behind the cluster's", period(behind)), next);
-    } else {
-        findings.add(Severity::Ok, "clock", "not behind the cluster's", next);
+    match report.status().catalogue_ms.saturating_sub(real::SystemClock.now_ms()) {
+        ..=SKEW_MS => checks.pass("clock", "not behind the cluster's"),
+        behind => {
+            let next = "correct the clock: `timedatectl set-ntp true`";
+            checks.fail(Code::ClockSkew, "clock", format!("{} behind the cluster's", period(behind)), next)
+        }
     }
-    if !stores.is_empty() && !problems.is_empty() {
-        return problems
-            .iter()
-            .for_each(|problem| findings.add(Severity::Warn, "cluster", &problem.text, &problem.next));
+    if report.problems().is_empty() {
+        checks.pass("cluster", "healthy");
     }
-    let codes: Vec<&str> = Code::ALL
-        .into_iter()
-        .filter(|code| report.found(*code).next().is_some())
-        .map(|code| code.about().name)
-        .collect();
-    for finding in report.found(Code::JobFailed).chain(report.found(Code::RpoMissed)) {
-        findings.add(Severity::Warn, "backup job", &finding.text, &finding.next);
-    }
-    if codes.is_empty() {
-        findings.add(Severity::Ok, "cluster", "healthy", "");
-    } else {
-        findings.add(Severity::Warn, "cluster", codes.join(", "), "farshore cluster status");
-    }
+    checks.0.extend(findings.into_iter().map(Check::Reported).chain([Check::Verdict(severity, verdict)]));
 }
 
 /// Checks the machine of a node.
-async fn node(path: &Path, findings: &mut Findings) {
-    let text = read_text(path).map_err(|e| e.to_string());
+async fn node(path: &Path, checks: &mut Checks) {
+    let (text, name) = (read_text(path).map_err(|e| e.to_string()), path.display().to_string());
     let config = match text.and_then(|text| Config::parse(&text).map_err(|e| e.to_string())) {
         Ok(config) => config,
-        Err(why) => {
-            return findings.add(
-                Severity::Error,
-                format!("{}", path.display()),
-                why,
-                "see docs/reference/node-config.md",
-            );
-        }
+        Err(why) => return checks.fail(Code::ConfigInvalid, name, why, "see docs/reference/node-config.md"),
     };
-    findings.add(Severity::Ok, format!("{}", path.display()), "valid", "");
+    checks.pass(name, "valid");
     match local_node::credentials(path, &config) {
-        Ok(credentials) => certificate("certificate of the node", &credentials, findings),
-        Err(error) => findings.add(
-            Severity::Error,
+        Ok(credentials) => certificate("certificate of the node", &credentials, checks),
+        Err(error) => checks.fail(
+            Code::ConfigInvalid,
             "certificate of the node",
             error.message,
             "`farshore node join CODE`",
         ),
     }
     let remote = local_node::read_store(path).ok().flatten();
-    let (dir, offered) = (&config.data_dir, Bytes(config.capacity));
+    let (disk, offered) = (format!("disk of {}", config.data_dir.display()), Bytes(config.capacity));
     let next = "mount the right disk, or set `data_dir` and `capacity` in node.toml";
-    match rustix::fs::statvfs(dir) {
+    match rustix::fs::statvfs(&config.data_dir) {
         Ok(space) => {
             let (free, all) = (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize);
             let found = format!("{} of {} free, capacity {offered}", Bytes(free), Bytes(all));
-            let severity =
-                if config.capacity > all && remote.is_none() { Severity::Warn } else { Severity::Ok };
-            findings.add(severity, format!("disk of {}", dir.display()), found, next);
+            match config.capacity > all && remote.is_none() {
+                true => checks.fail(Code::NodeFull, disk, found, next),
+                false => checks.pass(disk, found),
+            }
         }
-        Err(error) => {
-            findings.add(Severity::Warn, format!("disk of {}", dir.display()), error.to_string(), next)
-        }
+        Err(error) => checks.fail(Code::StoreDown, disk, error.to_string(), next),
     }
     if let Some(remote) = &remote {
         // Only a warning: the service may have credentials that this shell lacks.
@@ -355,15 +359,15 @@ async fn node(path: &Path, findings: &mut Findings) {
         let list = async { BucketDisk::connect(remote, &Environment::of_process()).await?.list("").await };
         let kind = if config.bucket.is_some() { "bucket" } else { "store" };
         match list.await {
-            Ok(_) => findings.add(Severity::Ok, "storage", format!("{kind} {remote} answers"), ""),
-            Err(error) => findings.add(Severity::Warn, "storage", error.to_string(), next),
+            Ok(_) => checks.pass("storage", format!("{kind} {remote} answers")),
+            Err(error) => checks.fail(Code::StoreDown, "storage", error.to_string(), next),
         }
     }
     let advertised = config.advertise.as_deref().unwrap_or(&config.listen);
     match dial(advertised).await {
-        Ok(_) => findings.add(Severity::Ok, format!("address {advertised}"), "answers", ""),
-        Err(why) => findings.add(
-            Severity::Warn,
+        Ok(_) => checks.pass(format!("address {advertised}"), "answers"),
+        Err(why) => checks.fail(
+            Code::NodeUnreachable,
             format!("address {advertised}"),
             why,
             "start the node, or correct `advertise` in node.toml",

@@ -61,6 +61,7 @@ use crate::output::terminal::warn;
 /// Runs the command that the arguments name.
 pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let mut global = cli.global;
+    cli.unused.iter().for_each(|warning| warn(&global, warning));
     if let Some(file) = global.repository_file.take() {
         global.repo = Some(profile::repo_name_in(&file)?);
     }

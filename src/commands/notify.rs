@@ -45,7 +45,7 @@ fn targets(args: &NotifyTestArgs) -> Result<Vec<Target>, Exit> {
             .map_err(|why| Exit::failure(format!("{}: {}", file.display(), why.trim())))?;
         targets.extend(at_least_one(up.notify, &file)?);
     }
-    Ok(Target::distinct(targets))
+    Ok(Target::recipients(targets))
 }
 
 fn at_least_one(targets: Vec<Target>, file: &Path) -> Result<Vec<Target>, Exit> {

@@ -13,6 +13,7 @@ use farshore_client::list::{Listing, Snapshot, Unreadable};
 use farshore_client::retention::{GroupBy, GroupKey, lock_of};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
+use farshore_core::retention::BackupResult;
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -74,11 +75,12 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
 
 fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) {
     let paths_heading = if compact { "" } else { "Paths" };
+    let has_bad = rows.iter().any(|row| row.info.result() != BackupResult::Good);
     let mut table = Table::new([
         left("ID"),
         left("Time"),
         left("Host"),
-        left("Kind"),
+        left(if has_bad { "Kind  Result" } else { "Kind" }),
         left("Tags"),
         right("Size"),
         left(paths_heading),
@@ -89,8 +91,15 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
             id.short(),
             zone::time(info.time_ms),
             info.host.clone(),
-            short_kind(info.kind).into(),
-            info.tags.join(","),
+            if has_bad {
+                format!("{}  {}", short_kind(info.kind), info.result().as_str())
+            } else {
+                short_kind(info.kind).into()
+            },
+            Vec::from_iter(
+                info.tags.iter().map(String::as_str).filter(|tag| Some(*tag) != info.result().tag()),
+            )
+            .join(","),
             Bytes(info.stats.total_bytes).to_string(),
             paths,
         ]);

@@ -3,17 +3,16 @@
 use crate::args::Global;
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::health::codes::Severity;
+use crate::health::finding::Finding;
 use crate::health::jobs::row;
 use crate::health::json::severities;
 use crate::health::text::problem_lines;
-use crate::jobs::assessment::{Assessment, Problem};
+use crate::jobs::assessment::Assessment;
 use crate::jobs::view::{self, JobView};
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left};
 use crate::output::text::{ago, count};
 use crate::output::zone;
-use farshore_client::Client;
 use farshore_core::host::{WallClock, real::SystemClock};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -24,40 +23,30 @@ const OTHER_JOBS_MAX: usize = 8;
 /// Runs `farshore status`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
-    let mut all = Assessment::load(&client, global).await?;
-    let last = last_backup(&client, global).await;
-    // Other repositories may have data.
-    if matches!(last, Ok(None)) && all.severity < Severity::Error {
-        (all.severity, all.verdict) = (Severity::Warn, "Nothing is backed up yet.".into());
-    }
-    if let Err(exit @ Exit { code: exit::NO_REPOSITORY, .. }) = last {
+    let all = Assessment::load(&client, global).await?;
+    if let Err(exit @ Exit { code: exit::NO_REPOSITORY, .. }) = all.last_backup_ms {
         return Err(exit);
     }
     if global.json {
-        json::print(&Output::new(all, last.ok().flatten()));
+        json::print(&Output::new(all));
     } else {
-        print!("{}", text(&all, last));
+        print!("{}", text(&all));
     }
     Ok(exit::OK)
 }
 
-async fn last_backup(client: &Client, global: &Global) -> Result<Option<u64>, Exit> {
-    let repo = client.find_repository(profile::repo_name(global)?).await?.id();
-    Ok(client.last_commit_ms(repo).await?)
-}
-
-fn text(all: &Assessment, last: Result<Option<u64>, Exit>) -> String {
+fn text(all: &Assessment) -> String {
     let (report, now) = (&all.report, SystemClock.now_ms());
-    let last = match last {
+    let last = match all.last_backup_ms.clone() {
         Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
         Ok(None) => "never; make the first with `farshore backup PATH`".into(),
         Err(exit) => format!("unknown ({})", exit.message),
     };
     let mut out = format!("{}\nLast backup: {last}\n", all.verdict);
     out.extend(report.protection().describe().map(|[verdict, _]| format!("Object Lock: {verdict}\n")));
-    if !all.problems.is_empty() {
+    if !all.findings.is_empty() {
         out += "\nNeeds attention\n";
-        out.extend(all.problems.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next)));
+        out.extend(all.findings.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next)));
     }
     if !report.stores().is_empty() {
         out += &format!("\nStores\n{}", report.store_table(false));
@@ -65,6 +54,10 @@ fn text(all: &Assessment, last: Result<Option<u64>, Exit>) -> String {
     let others = all.other_jobs();
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
+        out += &match all.timer_called_ms {
+            Some(at) => format!("  The timer last called {}.\n", ago(now.saturating_sub(at))),
+            None => "  No timer has ever called.\n".into(),
+        };
     } else {
         out += "\nNo backup is scheduled here; `farshore schedule PATH` sets up a nightly one.\n";
     }
@@ -96,6 +89,26 @@ struct Output {
     stores: Vec<Store>,
     /// This user's jobs.
     jobs: Vec<JobView>,
+    /// When a timer, cron or a service last looked for due jobs; null if none ever has.
+    timer_called: Option<Time>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Problem {
+    /// Its health code.
+    code: &'static str,
+    /// The job, store, node or part of this machine; empty for the whole cluster.
+    subject: String,
+    /// What is wrong, and its cause.
+    text: String,
+    /// The next step; empty if that of an earlier problem covers it.
+    next: String,
+}
+
+impl From<Finding> for Problem {
+    fn from(Finding { code, subject, text, next, .. }: Finding) -> Self {
+        Problem { code: code.about().name, subject: subject.into(), text, next }
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -112,7 +125,7 @@ struct Store {
 }
 
 impl Output {
-    fn new(all: Assessment, last_ms: Option<u64>) -> Self {
+    fn new(all: Assessment) -> Self {
         let stores = all.report.stores().into_iter().map(|store| Store {
             label: store.info.label.clone(),
             address: store.info.address.clone(),
@@ -122,8 +135,9 @@ impl Output {
         Output {
             severity: all.severity.word(),
             verdict: all.verdict,
-            last_backup: last_ms.map(Time::from_ms),
-            problems: all.problems,
+            last_backup: all.last_backup_ms.ok().flatten().map(Time::from_ms),
+            timer_called: all.timer_called_ms.map(Time::from_ms),
+            problems: all.findings.into_iter().map(Problem::from).collect(),
             stores: stores.collect(),
             jobs: all.own_jobs,
         }

@@ -23,6 +23,8 @@ pub(crate) enum Request {
     Maintain,
     /// Stops a cluster that was started on demand.
     Yield,
+    /// Has a cluster that was started on demand stop without lingering. Refused if other commands keep it running.
+    Release,
     /// Replaces the targets of notifications.
     Notify(Vec<String>),
 }

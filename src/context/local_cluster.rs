@@ -49,6 +49,26 @@ pub(crate) fn up(global: &Global) -> Option<PathBuf> {
     dir(global).filter(|dir| dir.join(UP_FILE).exists())
 }
 
+/// Like [`up`], but only for a cluster that commands start.
+pub(crate) fn on_demand(global: &Global) -> Option<PathBuf> {
+    up(global).filter(|dir| on_demand::maintained_ms(dir).is_some())
+}
+
+fn stores(global: &Global) -> impl Iterator<Item = Store> {
+    let up = up(global).and_then(|dir| files::read_toml::<UpFile>(&dir.join(UP_FILE)).ok());
+    up.into_iter().flat_map(|up| up.stores).map(|member| member.store)
+}
+
+/// Whether a cluster on this machine reaches a store through rclone, which may use the SSH agent.
+pub(crate) fn has_rclone_store(global: &Global) -> bool {
+    stores(global).any(|store| store.rclone().is_some())
+}
+
+/// The number of directory stores of a cluster on this machine that are not attached.
+pub(crate) fn absent_stores(global: &Global) -> usize {
+    stores(global).filter(|store| store.absence().is_some()).count()
+}
+
 /// The directory for `up` and `setup` without `--dir`.
 pub(crate) fn default_dir() -> Result<PathBuf, Exit> {
     Defaults::load()?.and_then(|defaults| dir_of(&defaults.profile)).map_or_else(home::cluster_dir, Ok)
@@ -87,7 +107,7 @@ pub(crate) async fn report(client: &Client, global: &Global) -> Result<Report, E
 
 /// Whether a store that has missed a run of an on-demand cluster is there again. It does not start the cluster.
 pub(crate) async fn has_returned_store(global: &Global) -> bool {
-    let Some(dir) = up(global).filter(|dir| on_demand::maintained_ms(dir).is_some()) else { return false };
+    let Some(dir) = on_demand(global) else { return false };
     let Ok(UpFile { stores, .. }) = files::read_toml(&dir.join(UP_FILE)) else { return false };
     let known = presence::load(&dir);
     let is_behind =
@@ -198,12 +218,18 @@ fn causes(global: &Global) -> Vec<JobCause> {
 }
 
 /// Records why a job has failed, or with `None` that it has not. The job's history has the cause in any case.
-pub(crate) fn note_cause(global: &Global, job: &Name, failure: Option<&Exit>) {
+pub(crate) fn note_cause(global: &Global, job: &Name, local_name: &Name, failure: Option<&Exit>) {
     let repo = global.repo.as_deref().and_then(|name| name.parse::<Name>().ok());
     let Some((dir, repo)) = causes_dir(global).zip(repo) else { return };
     let path = dir.join(format!("{repo}+{job}.json"));
     let Some(Exit { code, message }) = failure else { return drop(std::fs::remove_file(path)) };
-    let cause = JobCause { repo: repo.into(), job: job.to_string(), code: *code, text: message.clone() };
+    let cause = JobCause {
+        repo: repo.into(),
+        job: job.to_string(),
+        local_name: Some(local_name.to_string()),
+        code: *code,
+        text: message.clone(),
+    };
     let text = crate::output::json::to_value(&cause).to_string();
     if let Err(exit) = files::make_dir(&dir).and_then(|()| files::write(&path, &text, true)) {
         tracing::debug!(error = %exit.message, "the status will lack the cause of this failure");

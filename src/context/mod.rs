@@ -1,5 +1,6 @@
 //! The inputs of a command: the connection, credentials, files, filters and signals.
 
+pub(crate) mod backup_options;
 pub mod cache;
 pub(crate) mod control;
 pub mod files;

@@ -6,7 +6,7 @@ use crate::exit::{self, Exit};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{WallClock, real::SystemClock};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::process::Child;
 use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// Its presence lets commands start the cluster.
@@ -32,9 +33,11 @@ const START_MAX: Duration = Duration::from_secs(1_800);
 const START_SILENT_MAX: Duration = Duration::from_secs(4);
 /// The pause before a running command tries again to start a cluster that has failed.
 const RESTART_PAUSE: Duration = Duration::from_secs(30);
+/// How long a released cluster may take for its last maintenance and notifications.
+const STOP_MAX: Duration = Duration::from_secs(300);
 
 /// The clusters that this process keeps running.
-static HELD: Mutex<BTreeSet<PathBuf>> = Mutex::const_new(BTreeSet::new());
+static HELD: Mutex<BTreeMap<PathBuf, JoinHandle<()>>> = Mutex::const_new(BTreeMap::new());
 
 /// The contents of [`SETTINGS_FILE`].
 #[derive(Serialize, Deserialize)]
@@ -76,12 +79,14 @@ pub(crate) fn is_running(dir: &Path) -> bool {
     files::is_locked(&dir.join("lock"))
 }
 
-/// Starts the cluster if necessary, and keeps it running until this process ends.
-pub(crate) async fn hold(dir: &Path) -> Result<(), Exit> {
+/// Starts the cluster if necessary, and keeps it running until this process ends or releases it. A job
+/// passes its own variables.
+pub(crate) async fn hold(dir: &Path, env: Option<&Environment>) -> Result<(), Exit> {
     let mut held = HELD.lock().await;
-    if held.contains(dir) {
+    if held.contains_key(dir) {
         return Ok(());
     }
+    let env = env.cloned().unwrap_or_else(Environment::of_process);
     let too_slow = async {
         sleep(START_SILENT_MAX).await;
         if io::stderr().is_terminal() {
@@ -91,21 +96,38 @@ pub(crate) async fn hold(dir: &Path) -> Result<(), Exit> {
     };
     let connection = tokio::select! {
         biased;
-        connection = attach(dir) => connection?,
+        connection = attach(dir, &env) => connection?,
         () = too_slow => return Err(cannot_start(format!("it does not get ready; see the logs in {}", dir.join("nodes").display()))),
     };
     if let Some(connection) = connection {
-        held.insert(dir.into());
-        tokio::spawn(keep_attached(dir.into(), connection));
+        held.insert(dir.into(), tokio::spawn(keep_attached(dir.into(), env, connection)));
     }
     Ok(())
 }
 
+/// Lets the cluster stop now, and returns whether it has.
+pub(crate) async fn release(dir: &Path) -> bool {
+    if let Some(holder) = HELD.lock().await.remove(dir) {
+        holder.abort();
+    }
+    let reply = async { Connection::ask(dir, &Request::Release).await.ok()?.receive().await };
+    !matches!(reply.await, Some(Reply::Refused(_))) && stops_within(dir, STOP_MAX).await
+}
+
+async fn stops_within(dir: &Path, limit: Duration) -> bool {
+    let stopped = async {
+        while is_running(dir) {
+            sleep(POLL).await;
+        }
+    };
+    tokio::time::timeout(limit, stopped).await.is_ok()
+}
+
 /// Starts the cluster again if it ends while this process runs.
-async fn keep_attached(dir: PathBuf, mut connection: Connection) {
+async fn keep_attached(dir: PathBuf, env: Environment, mut connection: Connection) {
     loop {
         connection.closed().await;
-        match attach(&dir).await {
+        match attach(&dir, &env).await {
             Ok(Some(next)) => connection = next,
             _ => sleep(RESTART_PAUSE).await,
         }
@@ -113,7 +135,7 @@ async fn keep_attached(dir: PathBuf, mut connection: Connection) {
 }
 
 /// Returns `None` if another user's cluster runs, whose socket is out of reach.
-async fn attach(dir: &Path) -> Result<Option<Connection>, Exit> {
+async fn attach(dir: &Path, env: &Environment) -> Result<Option<Connection>, Exit> {
     let is_ours = dir.metadata().is_ok_and(|dir| dir.uid() == rustix::process::geteuid().as_raw());
     let mut started: Option<(Child, Option<File>)> = None;
     loop {
@@ -138,7 +160,7 @@ async fn attach(dir: &Path) -> Result<Option<Connection>, Exit> {
             }
             None => {
                 if let Some(right) = right_to_start(dir)?.filter(|_| !is_running(dir)) {
-                    started = Some((start(dir)?, Some(right)));
+                    started = Some((start(dir, env.clone())?, Some(right)));
                 }
             }
         }
@@ -156,8 +178,8 @@ fn right_to_start(dir: &Path) -> Result<Option<File>, Exit> {
     Ok(Some(open_log(dir)?).filter(|log| log.try_lock().is_ok()))
 }
 
-fn start(dir: &Path) -> Result<Child, Exit> {
-    let (current, mut env) = (Environment::of_process(), Settings::load(dir)?.environment);
+fn start(dir: &Path, current: Environment) -> Result<Child, Exit> {
+    let mut env = Settings::load(dir)?.environment;
     // Cron has a short `PATH`, which may lack rclone.
     let paths: Vec<&str> =
         [env.get("PATH"), current.0.get("PATH")].into_iter().flatten().map(String::as_str).collect();
@@ -191,13 +213,8 @@ pub(crate) async fn displace(dir: &Path) -> Result<Option<File>, Exit> {
     }
     let reply = async { Connection::ask(dir, &Request::Yield).await.ok()?.receive().await };
     if !matches!(reply.await, Some(Reply::Refused(_))) {
-        let stopped = async {
-            while is_running(dir) {
-                sleep(POLL).await;
-            }
-        };
         // The caller's claim fails if it still runs.
-        let _ = tokio::time::timeout(RESTART_PAUSE, stopped).await;
+        stops_within(dir, RESTART_PAUSE).await;
     }
     Ok(right)
 }

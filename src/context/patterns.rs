@@ -44,6 +44,11 @@ pub fn includes(args: &PathSelection, root: &[u8], global: &Global) -> Result<Ve
     }
 }
 
+/// Parses the patterns of `--accept`.
+pub(crate) fn accepted(flags: &[OsString], global: &Global) -> Result<Vec<Pattern>, Exit> {
+    parse_includes(&lines(flags, &[], b"", global)?, Case::Kept)
+}
+
 /// The filter of `--include-xattr` or `--exclude-xattr`.
 pub fn xattr_filter(args: &PathSelection) -> Result<Option<XattrFilter>, Exit> {
     let includes = !args.include_xattr.is_empty();

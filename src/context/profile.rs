@@ -66,7 +66,7 @@ async fn prepare(global: &Global) -> Result<(Profile, Host), Exit> {
     if let Some(dir) =
         local_cluster::up(global).filter(|dir| on_demand::is_enabled(dir) && !global.is_passive)
     {
-        on_demand::hold(&dir).await?;
+        on_demand::hold(&dir, global.job_environment.as_deref()).await?;
     }
     let (profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
     if !global.quiet

@@ -1,10 +1,14 @@
 //! Starts this program again, for work that outlives the command.
 
+use super::paths::absolute;
 use crate::exit::Exit;
 use farshore_bucket::environment::Environment;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::OnceLock;
 use tokio::process::Command;
 
 /// The variables without which a store that passed its test could fail under cron or systemd.
@@ -28,11 +32,31 @@ pub(crate) fn inherited(env: &Environment) -> BTreeMap<String, String> {
     env.0.iter().filter(|(name, _)| INHERITED.contains(&&*name.to_uppercase())).map(pair).collect()
 }
 
-/// The path of this program, or of the upgrade that has replaced it.
+/// The path of this program that outlasts an upgrade. Package managers move a link on the `PATH` to the new
+/// version, and delete the old one.
 pub(crate) fn program() -> Result<PathBuf, Exit> {
+    // After an upgrade, the link no longer leads to this process's file.
+    static FOUND: OnceLock<Result<PathBuf, Exit>> = OnceLock::new();
+    FOUND.get_or_init(find_program).clone()
+}
+
+fn find_program() -> Result<PathBuf, Exit> {
     let path =
         std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
-    Ok(path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or(path.clone(), PathBuf::from))
+    let path =
+        path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or(path.clone(), PathBuf::from);
+    let (called, search) =
+        (PathBuf::from(std::env::args_os().next().unwrap_or_default()), std::env::var_os("PATH"));
+    let on_path = search
+        .iter()
+        .flat_map(std::env::split_paths)
+        .map(|dir| dir.join(called.file_name().unwrap_or_default()));
+    let links =
+        std::iter::once(called.clone()).chain(on_path).filter_map(|link| absolute(link.as_os_str()).ok());
+    let mut links = links.map(|link| PathBuf::from(OsString::from_vec(link)));
+    Ok(links
+        .find(|link| *link != path && link.canonicalize().is_ok_and(|target| target == path))
+        .unwrap_or(path.clone()))
 }
 
 /// This program in a session of its own, with none of this process's open files. Cron would wait for

@@ -5,7 +5,7 @@ use farshore_bucket::lock_period::LockPeriod;
 use farshore_core::limits::{
     BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, COMMAND_HEAD_START_MS, EXPORT_BASE_AGE_MS,
     EXPORT_BASE_DAILY_BYTES, EXPORT_BASES_KEPT, EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES,
-    EXPORT_REMOTE_VERIFY_MS, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
+    EXPORT_REMOTE_VERIFY_MS, OWNERSHIP_LEASE_MS, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
 };
 use farshore_core::reliability::economy::{YEAR_DAYS, index_bytes};
 use farshore_node::config::{MARKER_RENEW_EVERY, Options, Timing};
@@ -25,7 +25,7 @@ pub const ROW_BYTES: f64 = 120.0;
 const EXPORTS_PER_BACKUP: f64 = 3.0;
 
 /// An upload checks the ownership marker first, unless the last check is this recent.
-const CHECK_LASTS_S: f64 = 2.0;
+const CHECK_LASTS_S: f64 = OWNERSHIP_LEASE_MS as f64 / 1e3;
 /// The objects that one request lists.
 const LISTED_PER_REQUEST: f64 = 1_000.0;
 /// Assumed size of one object in a listing, in bytes.

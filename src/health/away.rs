@@ -1,7 +1,7 @@
 //! Stores with the `away` option, whose absence raises no alarm until that time is over.
 
-use super::checks::Finding;
 use super::codes::{Code, Severity};
+use super::finding::Finding;
 use super::report::Report;
 use super::stores::{OUTAGES, StoreStatus};
 
@@ -36,7 +36,7 @@ impl Report {
     pub(super) fn is_expected(&self, finding: &Finding) -> bool {
         let is_away =
             |node| self.stores().iter().any(|store| store.is_away() && store.info.nodes.contains(node));
-        match &finding.node {
+        match finding.node() {
             Some(node) => OUTAGES.contains(&finding.code) && is_away(node),
             None => CONSEQUENCES.contains(&finding.code) && self.only_awaits_stores(),
         }

@@ -1,13 +1,14 @@
 //! The health checks: one function for each problem, from a cluster's status to findings.
 
 use super::codes::Code;
+use super::finding::{Finding, Subject};
 use super::machine::Machine;
 use super::protection::{Protection, date};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
-use super::{facts, repair};
+use super::{facts, jobs, repair};
 use crate::output::text::{count, period, span};
-use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, StatusDetails};
+use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED};
@@ -22,7 +23,7 @@ const EXPORT_LATE_INTERVALS: u64 = 30;
 const EXPORT_LATE_MS: u64 = 300_000;
 
 /// The largest clock offset that is not reported.
-const SKEW_MS: u64 = 60_000;
+pub(crate) const SKEW_MS: u64 = 60_000;
 
 /// The next step for a node that runs without its bucket or shard disk.
 pub const STORE_DOWN_ADVICE: &str =
@@ -33,27 +34,6 @@ pub const NODE_DOWN_ADVICE: &str = "start the node before its grace period ends,
 
 /// The next step for a draining node that is unreachable.
 pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its shards";
-
-const JOB_ADVICE: &str = "see its runs on its machine: farshore schedule history";
-
-/// One problem in a cluster.
-#[derive(Clone, Debug)]
-pub struct Finding {
-    /// The health code that the problem falls under.
-    pub code: Code,
-    /// A description of this instance of the problem.
-    pub text: String,
-    /// The next step.
-    pub next: String,
-    /// The name of the node that it is about, if it is about one.
-    pub(crate) node: Option<String>,
-    /// The label of the store that it is about, if it is about one.
-    pub(crate) store: Option<String>,
-}
-
-fn finding(code: Code, text: impl Into<String>, next: impl Into<String>) -> Finding {
-    Finding { code, text: text.into(), next: next.into(), node: None, store: None }
-}
 
 /// Runs every check, and returns the findings with the most severe first.
 pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -> Vec<Finding> {
@@ -77,10 +57,7 @@ pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Mac
             check_clock(status, node),
         ];
         findings.extend(
-            of_node
-                .into_iter()
-                .flatten()
-                .map(|found| Finding { node: Some(node.node.name.to_string()), ..found }),
+            of_node.into_iter().flatten().map(|found| found.about(Subject::Node(node.node.name.to_string()))),
         );
     }
     findings.extend(check_degraded(status));
@@ -92,8 +69,8 @@ pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Mac
     findings.extend(check_clock_jump(status, details));
     findings.extend(check_frozen_writes(status));
     findings.extend(check_scrub(status));
-    findings.extend(status.late_jobs.iter().map(late_job));
-    findings.extend(details.failed_jobs.iter().map(|job| failed_job(job, machine)));
+    findings.extend(status.late_jobs.iter().map(jobs::late));
+    findings.extend(details.failed_jobs.iter().filter_map(|job| jobs::last_run(job, machine)));
     findings.extend(check_budget(status));
     findings.extend(check_space(status));
     findings.extend(check_repair(status));
@@ -111,7 +88,7 @@ fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
             name_of(status, status.answering),
             names(status, is_missing).unwrap_or_else(|| "unknown".into())
         );
-        finding(Code::NoQuorum, text, "start the missing voters; until then, restore with --stale")
+        Finding::new(Code::NoQuorum, text, "start the missing voters; until then, restore with --stale")
     })
 }
 
@@ -126,19 +103,19 @@ fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<F
          lost packs go with the trash, or at once with farshore prune --erase"
     };
     let text = format!("too few good shards are reachable to read {}", count(status.unreadable, "pack"));
-    (status.unreadable > 0).then(|| finding(Code::DataUnreadable, text, next))
+    (status.unreadable > 0).then(|| Finding::new(Code::DataUnreadable, text, next))
 }
 
 fn check_margin(status: &ClusterStatus) -> Option<Finding> {
     let text = format!("no redundancy is left for {}", count(status.endangered, "pack"));
     let next = "bring nodes back or add nodes; repair then rebuilds the missing shards";
-    (status.endangered > 0).then(|| finding(Code::NoSpare, text, next))
+    (status.endangered > 0).then(|| Finding::new(Code::NoSpare, text, next))
 }
 
 fn check_store(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let error = details.store_errors.get(&node.node.id)?;
     let text = format!("{} is running, but cannot store shards: {error}", label(node));
-    Some(finding(Code::StoreDown, text, STORE_DOWN_ADVICE))
+    Some(Finding::new(Code::StoreDown, text, STORE_DOWN_ADVICE))
 }
 
 /// A node in flap hold-down is reachable again, so `check_flapping` reports it instead.
@@ -147,16 +124,16 @@ fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding>
     match node.node.state {
         NodeState::Suspect | NodeState::Down if status.stale => {
             let text = format!("{label} was unreachable when the cluster last had a leader");
-            Some(finding(Code::NodeDown, text, "start the node: without a quorum no shard is rebuilt"))
+            Some(Finding::new(Code::NodeDown, text, "start the node: without a quorum no shard is rebuilt"))
         }
         NodeState::Suspect | NodeState::Down if node.held_ms == 0 => {
             let grace = period(node.grace_left_ms);
             let text = format!("{label} has been unreachable for {elapsed}; repair starts in {grace}");
-            Some(finding(Code::NodeDown, text, NODE_DOWN_ADVICE))
+            Some(Finding::new(Code::NodeDown, text, NODE_DOWN_ADVICE))
         }
         state @ NodeState::Draining if is_away(state, node.silent_ms) && !status.stale => {
             let text = format!("{label} is draining and has been unreachable for {elapsed}");
-            Some(finding(Code::NodeDown, text, DRAINING_DOWN_ADVICE))
+            Some(Finding::new(Code::NodeDown, text, DRAINING_DOWN_ADVICE))
         }
         NodeState::Lost if node.held_ms == 0 => Some(lost_node(status, node)),
         _ => None,
@@ -175,7 +152,7 @@ fn check_observed(status: &ClusterStatus, details: &StatusDetails, node: &NodeSt
         node.heard || details.facts.contains_key(&id) || details.store_errors.contains_key(&id);
     let text = format!("{} was up, but has not answered since the leader was elected", label(node));
     (node.node.state == NodeState::Up && was_asked && !has_answered)
-        .then(|| finding(Code::NodeDown, text, NODE_DOWN_ADVICE))
+        .then(|| Finding::new(Code::NodeDown, text, NODE_DOWN_ADVICE))
 }
 
 fn lost_node(status: &ClusterStatus, node: &NodeStatus) -> Finding {
@@ -187,34 +164,34 @@ fn lost_node(status: &ClusterStatus, node: &NodeStatus) -> Finding {
         "start the node, or add a new one in its region; if it will not return: farshore cluster remove {}",
         node.node.name
     );
-    finding(Code::NodeLost, format!("{} is lost; {progress}", label(node)), next)
+    Finding::new(Code::NodeLost, format!("{} is lost; {progress}", label(node)), next)
 }
 
 /// Several nodes may report the same fork.
 fn check_fork(details: &StatusDetails) -> Vec<Finding> {
     let forks: BTreeSet<&String> = details.facts.values().filter_map(|facts| facts.fork.as_ref()).collect();
     let next = "list its snapshots, which are kept until you choose: farshore cluster history";
-    forks.into_iter().map(|text| finding(Code::HistoryForked, text, next)).collect()
+    forks.into_iter().map(|text| Finding::new(Code::HistoryForked, text, next)).collect()
 }
 
 fn check_missing(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let missing = details.facts.get(&node.node.id)?.missing_shards;
     let text = format!("{} found {} missing or corrupt", label(node), count(missing, "shard"));
     let next = "wait for repair, and check that nothing else deletes files in its store";
-    (missing > 0).then(|| finding(Code::ShardsMissing, text, next))
+    (missing > 0).then(|| Finding::new(Code::ShardsMissing, text, next))
 }
 
 fn check_listing(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let age = details.facts.get(&node.node.id).filter(|facts| facts.listing_overdue)?.listed_ago_ms?;
     let text = format!("{} has not listed its store for {}", label(node), span(age));
-    Some(finding(Code::ListingLate, text, "check its log, and list the stores now: farshore check"))
+    Some(Finding::new(Code::ListingLate, text, "check its log, and list the stores now: farshore check"))
 }
 
 fn check_locks(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let facts = details.facts.get(&node.node.id)?;
     let end = facts.locked_until_ms.map(|ms| format!(", which end {}", date(ms))).unwrap_or_default();
     let text = format!("{} cannot extend its locks{end}: {}", label(node), facts.lock_problem.as_ref()?);
-    Some(finding(
+    Some(Finding::new(
         Code::LockExpiring,
         text,
         "check that the bucket's keys may list versions and set retention",
@@ -224,7 +201,7 @@ fn check_locks(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
 fn check_lock_coverage(details: &StatusDetails) -> Option<Finding> {
     let short = Protection::of(details).unprotected.filter(|short| *short > 0)?;
     let text = format!("the locked stores that answer hold too few shards of {}", count(short, "pack"));
-    Some(finding(
+    Some(Finding::new(
         Code::LockTooFew,
         text,
         "bring back any locked store that is down, or add lock=30d to more stores",
@@ -240,20 +217,20 @@ fn check_clock_jump(status: &ClusterStatus, details: &StatusDetails) -> Option<F
     );
     let next = "if the clock is wrong, correct it; otherwise give today's date: farshore cluster clock \
                 --confirm YYYY-MM-DD";
-    (jump_ms > CLOCK_JUMP_REPORTED_MS).then(|| finding(Code::ClockUnconfirmed, text, next))
+    (jump_ms > CLOCK_JUMP_REPORTED_MS).then(|| Finding::new(Code::ClockUnconfirmed, text, next))
 }
 
 fn check_export_spread(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {
     let text = "the newest catalogue export is spread over too few failure domains";
     facts::of_cluster(status, details)?
         .export_weak
-        .then(|| finding(Code::ExportWeak, text, "farshore cluster export"))
+        .then(|| Finding::new(Code::ExportWeak, text, "farshore cluster export"))
 }
 
 fn check_latency(node: &NodeStatus) -> Option<Finding> {
     node.slow.then(|| {
         let text = format!("{} is slow: {}", label(node), describe_latency(node.rtt_us, node.disk_us));
-        finding(Code::NodeSlow, text, "check its disk and network connection; drain it if it stays slow")
+        Finding::new(Code::NodeSlow, text, "check its disk and network connection; drain it if it stays slow")
     })
 }
 
@@ -267,7 +244,7 @@ fn check_flapping(node: &NodeStatus) -> Option<Finding> {
         text += &format!("; it counts as up in {} if it stays", period(node.held_ms));
     }
     let next = "check the host and its network connection; its shards still count as available";
-    Some(finding(Code::NodeFlapping, text, next))
+    Some(Finding::new(Code::NodeFlapping, text, next))
 }
 
 fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
@@ -283,7 +260,7 @@ fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
     } else {
         "correct the clock: catalogue time follows a majority of the voters' clocks"
     };
-    Some(finding(Code::ClockSkew, text, next))
+    Some(Finding::new(Code::ClockSkew, text, next))
 }
 
 /// Catalogue time takes back only unconfirmed jumps, so it can stay ahead after most voters' clocks
@@ -295,7 +272,7 @@ fn is_catalogue_time_ahead(status: &ClusterStatus) -> bool {
 
 fn check_degraded(status: &ClusterStatus) -> Option<Finding> {
     let text = format!("{} of {} packs are degraded", status.under_target, status.packs);
-    (status.under_target > 0).then(|| finding(Code::UnderTarget, text, until_full(status)))
+    (status.under_target > 0).then(|| Finding::new(Code::UnderTarget, text, until_full(status)))
 }
 
 fn check_fatal_domains(status: &ClusterStatus) -> Option<Finding> {
@@ -309,14 +286,14 @@ fn check_fatal_domains(status: &ClusterStatus) -> Option<Finding> {
     let text = format!("losing any of these would make data unreadable, contrary to its policy: {fatal}");
     let next = "bring nodes back, or add nodes elsewhere; if all nodes are up, wait for re-encoding \
                 (farshore policy --wait 1h), or start it with farshore policy --survive";
-    (!fatal.is_empty() && status.unreadable == 0).then(|| finding(Code::RegionFatal, text, next))
+    (!fatal.is_empty() && status.unreadable == 0).then(|| Finding::new(Code::RegionFatal, text, next))
 }
 
 fn check_voter_placement(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
     let survival = Survival { status, details };
     let at_risk = |goal| {
         let text = format!("a repository must survive the loss of {goal}, but the quorum would not");
-        finding(Code::QuorumAtRisk, text, survival.remedy(&goal))
+        Finding::new(Code::QuorumAtRisk, text, survival.remedy(&goal))
     };
     survival.unmet_domains().into_iter().filter(|_| !status.stale).map(at_risk).collect()
 }
@@ -336,53 +313,31 @@ fn check_export(status: &ClusterStatus) -> Option<Finding> {
         text += &format!(" (last error: {})", status.export_error);
     }
     let next = "check the leader's log; full or unreachable nodes cannot store their part of an export";
-    Some(finding(Code::ExportLate, text, next))
+    Some(Finding::new(Code::ExportLate, text, next))
 }
 
 fn check_frozen_writes(status: &ClusterStatus) -> Option<Finding> {
     let cold = status.migrations.iter().find(|migration| migration.cold)?;
     let text = format!("backups are refused while region {} migrates to {}", cold.from, cold.to);
     let next = format!("farshore cluster migrate --from {} --wait 1h, or --cancel", cold.from);
-    Some(finding(Code::WritesFrozen, text, next))
+    Some(Finding::new(Code::WritesFrozen, text, next))
 }
 
 fn check_scrub(status: &ClusterStatus) -> Option<Finding> {
     let text = "the background scrub is paused, so corrupt shards are detected only when read";
-    status.scrub_paused.then(|| finding(Code::ScrubPaused, text, "farshore cluster scrub --resume"))
-}
-
-fn late_job(job: &LateJob) -> Finding {
-    let overdue = period(job.late_ms);
-    let mut text = format!("job {} of repository {} is overdue by {overdue}", job.job, job.repo);
-    if let Some(code) = job.failed {
-        text += &format!("; its last run failed with exit code {code}");
-    }
-    finding(Code::RpoMissed, text, JOB_ADVICE)
-}
-
-fn failed_job(job: &LateJob, machine: &Machine) -> Finding {
-    let code = job.failed.unwrap_or_default();
-    let text = format!("job {} of repository {} failed with exit code {code}", job.job, job.repo);
-    match machine.cause(&job.repo, &job.job, code as u8) {
-        Some(cause) => finding(
-            Code::JobFailed,
-            format!("{text}: {cause}"),
-            format!("fix that, and run it again: farshore schedule run {}", job.job),
-        ),
-        None => finding(Code::JobFailed, text, JOB_ADVICE),
-    }
+    status.scrub_paused.then(|| Finding::new(Code::ScrubPaused, text, "farshore cluster scrub --resume"))
 }
 
 fn check_budget(status: &ClusterStatus) -> Option<Finding> {
     (!status.repair.held.is_empty() && status.under_target > 0).then(|| {
         let text = format!("repair is throttled by a budget: {}", status.repair.held);
-        finding(Code::BudgetHeld, text, "farshore cluster budget shows and sets the limits")
+        Finding::new(Code::BudgetHeld, text, "farshore cluster budget shows and sets the limits")
     })
 }
 
 fn check_space(status: &ClusterStatus) -> Option<Finding> {
     let text = format!("no space left on {}", names(status, is_full)?);
-    Some(finding(
+    Some(Finding::new(
         Code::NodeFull,
         text,
         "free space (retention, farshore prune), raise capacity, or add nodes",
@@ -393,7 +348,7 @@ fn check_repair(status: &ClusterStatus) -> Option<Finding> {
     repair::is_failing(status).then(|| {
         let failed = count(status.repair.failed, "rebuild");
         let text = format!("{failed} failed; last error: {}", status.repair.last_error);
-        finding(Code::RepairFailing, text, "check the leader's log")
+        Finding::new(Code::RepairFailing, text, "check the leader's log")
     })
 }
 
@@ -404,7 +359,7 @@ fn check_repair_data(status: &ClusterStatus) -> Option<Finding> {
     let senders: Vec<String> = senders.map(|id| name_of(status, *id)).collect();
     let text = format!("nodes sent corrupt repair data: {}", senders.join(", "));
     let next = "test their memory; the corrupt data was detected and discarded";
-    (!senders.is_empty()).then(|| finding(Code::NodeLies, text, next))
+    (!senders.is_empty()).then(|| Finding::new(Code::NodeLies, text, next))
 }
 
 fn label(node: &NodeStatus) -> String {

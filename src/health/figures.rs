@@ -41,7 +41,7 @@ fn cluster_value(status: &Value, path: &str) -> Value {
     let migrations = elements(&status["migrations"]);
     let value = path.split('.').fold(status, |value, key| &value[key]);
     match path {
-        "repair.liars" | "jobs.late" | "jobs.failed" => elements(value).count().into(),
+        "repair.liars" | "jobs.late" | "jobs.failed" | "jobs.incomplete" => elements(value).count().into(),
         "migrations[].cold" => migrations.filter(|migration| migration["cold"] == true).count().into(),
         "migrations[].shards_left" => migrations.map(|migration| migration["shards_left"].clone()).collect(),
         _ => value.clone(),

@@ -79,6 +79,7 @@ pub struct Status {
 
 impl Status {
     pub fn new(report: &Report) -> Self {
+        let last_runs = || report.failed_jobs().iter().map(Job::new);
         let status = report.status();
         Status {
             health: report.severity().word(),
@@ -106,7 +107,8 @@ impl Status {
                 known: status.jobs,
                 last_good_drill: status.drilled_ms.map(rfc3339),
                 late: status.late_jobs.iter().map(Job::new).collect(),
-                failed: report.failed_jobs().iter().map(Job::new).collect(),
+                failed: last_runs().filter(|job| job.exit_code.is_some()).collect(),
+                incomplete: last_runs().filter(|job| job.exit_code.is_none()).collect(),
             },
             scrub: Scrub { bad_found: status.repair.bad_found, paused: status.scrub_paused },
             migrations: Migration::all(status),
@@ -128,7 +130,7 @@ struct Finding {
 }
 
 impl Finding {
-    fn new(finding: &super::checks::Finding) -> Self {
+    fn new(finding: &super::finding::Finding) -> Self {
         let (about, text, next) = (finding.code.about(), finding.text.clone(), finding.next.clone());
         Finding { code: about.name, severity: about.severity.word(), text, next }
     }
@@ -462,6 +464,8 @@ struct Jobs {
     late: Vec<Job>,
     /// Jobs whose last run failed.
     failed: Vec<Job>,
+    /// Jobs whose last run saved an incomplete snapshot.
+    incomplete: Vec<Job>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -482,7 +486,7 @@ impl Job {
             repo: job.repo.clone(),
             job: job.job.clone(),
             late_seconds: job.late_ms / 1_000,
-            exit_code: job.failed,
+            exit_code: job.failed.filter(|code| super::jobs::is_failure(*code)),
         }
     }
 }

@@ -44,7 +44,10 @@ impl StoreInfo {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobCause {
     pub repo: String,
+    /// Its name in the cluster.
     pub job: String,
+    /// Its name on this machine.
+    pub local_name: Option<String>,
     /// The exit code.
     pub code: u8,
     pub text: String,
@@ -52,10 +55,8 @@ pub(crate) struct JobCause {
 
 impl Machine {
     /// The cause of a failure that the cluster has recorded.
-    pub fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&str> {
-        let found =
-            self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code));
-        found.map(|cause| cause.text.as_str())
+    pub fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&JobCause> {
+        self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code))
     }
 
     /// The command that changes the stores by these arguments.

@@ -5,6 +5,7 @@ pub mod checks;
 pub mod codes;
 pub mod facts;
 mod figures;
+pub(crate) mod finding;
 pub mod jobs;
 pub mod json;
 pub(crate) mod machine;

@@ -1,8 +1,9 @@
 //! A cluster's status together with the findings of the health checks.
 
-use super::checks::{self, Finding};
+use super::checks;
 use super::codes::{Code, Severity};
 use super::facts;
+use super::finding::Finding;
 use super::machine::Machine;
 use super::protection::Protection;
 use super::status::is_away;
@@ -84,7 +85,7 @@ impl Report {
         self.findings.iter().filter(move |finding| finding.code == code)
     }
 
-    /// Jobs whose last run failed.
+    /// Jobs whose last run failed or was incomplete.
     pub fn failed_jobs(&self) -> &[LateJob] {
         &self.details.failed_jobs
     }

@@ -1,9 +1,9 @@
 //! Restates a report in terms of stores, for a cluster that is all on this machine. Its user named
 //! stores and never saw a node.
 
-use super::checks::Finding;
 use super::codes::Code;
 use super::facts;
+use super::finding::{Finding, Subject};
 use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
 use super::report::Report;
@@ -91,7 +91,7 @@ impl Report {
                 "this machine's clock differs from the time of the last run".into(),
                 "check the clock".into(),
             ),
-            _ if finding.node.is_some() && finding.node != machine.witness => return None,
+            _ if finding.node().is_some() && finding.node() != machine.witness.as_ref() => return None,
             Code::NodeFull if self.stores().iter().any(StoreStatus::is_blocked_by_home) => (
                 format!("the disk of {} is nearly full, which stops backups", machine.dir),
                 "free 1 GiB on that disk; forgetting snapshots does not help".into(),
@@ -118,7 +118,7 @@ impl Report {
             | Code::RepairFailing => (text, unless_down(repair)),
             _ => return Some(finding.clone()),
         };
-        Some(Finding { text, next, node: None, ..finding.clone() })
+        Some(Finding::new(finding.code, text, next))
     }
 }
 
@@ -169,7 +169,7 @@ impl StoreStatus<'_> {
     fn has(&self, code: Code) -> bool {
         self.report
             .found(code)
-            .any(|finding| finding.node.as_ref().is_some_and(|name| self.info.nodes.contains(name)))
+            .any(|finding| finding.node().is_some_and(|name| self.info.nodes.contains(name)))
     }
 
     fn is_full(&self) -> bool {
@@ -199,7 +199,7 @@ impl StoreStatus<'_> {
     fn problem(&self, code: Code, what: &str, next: &str) -> Finding {
         let StoreInfo { label, address, .. } = self.info;
         let text = format!("store {label} at {address} {what}");
-        Finding { code, text, next: next.into(), node: None, store: Some(label.clone()) }
+        Finding::new(code, text, next).about(Subject::Store(label.clone()))
     }
 
     fn problems(&self) -> Vec<Finding> {

@@ -2,25 +2,35 @@
 
 use super::checks::names;
 use super::codes::{Code, Severity};
+use super::finding::Finding;
 use super::report::Report;
 use super::status::HEARTBEAT_OVERDUE_MS;
 use crate::output::text::count;
 use farshore_core::topology::NodeState;
 
+const BEHIND: &str = "a job has no good, recent backup";
+
 impl Report {
     /// The sentence and its severity. The worst fact decides.
     pub fn verdict(&self) -> (Severity, String) {
-        let status = self.status();
+        self.verdict_with(&[])
+    }
+
+    /// Like [`Report::verdict`], with findings that the cluster does not have. It says "safe" only if the
+    /// stores are sound and every job has a good, recent backup.
+    pub(crate) fn verdict_with(&self, more: &[Finding]) -> (Severity, String) {
+        let (status, all) = (self.status(), || self.findings().iter().chain(more));
+        let is_behind = all().any(|finding| finding.is_of_job() || finding.code == Code::ConfigInvalid);
         let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
-        let (severity, sentence) = if let Some(verdict) = self.verdict_while_away() {
-            verdict
+        let (severity, sentence) = if let Some((severity, sentence)) = self.verdict_while_away() {
+            (severity, if is_behind { format!("{sentence} But {BEHIND}.") } else { sentence })
         } else if status.unreadable > 0 {
             let packs = count(status.packs, "pack");
             (Severity::Error, format!("Some of your data cannot be read: {} of {packs}.", status.unreadable))
         } else if status.stale {
             (
                 Severity::Error,
-                "The cluster has no quorum, so it cannot confirm that your data is safe.".into(),
+                "The cluster has no quorum, so it cannot confirm the state of your data.".into(),
             )
         } else if self.has(Code::HistoryForked) {
             (Severity::Error, "The stores hold snapshots that this cluster does not know.".into())
@@ -46,10 +56,12 @@ impl Report {
         } else if let Some(fatal) = status.promised_fatal.as_ref().filter(|fatal| !fatal.is_empty()) {
             let fatal = fatal.join(" or ");
             (Severity::Warn, format!("Your data is readable, but would not survive the loss of {fatal}."))
-        } else if !status.late_jobs.is_empty() || !self.failed_jobs().is_empty() {
+        } else if is_behind {
+            (Severity::Warn, format!("Your stored data is sound, but {BEHIND}."))
+        } else if all().any(|finding| finding.code == Code::StoresShared) {
             (
                 Severity::Warn,
-                "Stored data is safe, but recent changes are not: a backup is late or failed.".into(),
+                "Your data survives the loss of any one store, but some stores can fail together.".into(),
             )
         } else if self.survival().data() == Some(true) {
             (Severity::Ok, "Your data is safe: it survives the loss of any one provider.".into())
@@ -59,12 +71,14 @@ impl Report {
             let fatal = status.fatal_regions.join(" or ");
             (Severity::Warn, format!("Your data is readable, but would not survive the loss of {fatal}."))
         };
-        (severity.max(self.severity()), sentence)
+        (all().map(Finding::severity).fold(severity, Severity::max), sentence)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::health::codes::Code;
+    use crate::health::finding::Subject;
     use crate::health::report::{report, sample};
     use farshore_client::api::ClusterStatus;
 
@@ -89,5 +103,9 @@ mod tests {
         assert!(says(|s| s.nodes[0].silent_ms = 9_000).contains("no heartbeat"));
         assert!(says(|s| s.promised_fatal = Some(vec!["aws".into()])).contains("the loss of aws"));
         assert!(says(|s| s.survives_region = false).contains("would not survive"));
+        // Another warning must not hide a job.
+        good.nodes[0].slow = true;
+        let paused = Subject::job("a", "main").finding(Code::JobPaused, "is paused", "");
+        assert!(!report(good).verdict_with(&[paused]).1.contains("safe"));
     }
 }

@@ -60,7 +60,7 @@ pub fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
         write_health(&mut page, [(Code::NoQuorum, usize::from(no_quorum))]);
         return page.0;
     }
-    write_health(&mut page, Code::ALL.map(|code| (code, report.found(code).count())));
+    write_health(&mut page, Code::of_cluster().map(|code| (code, report.found(code).count())));
     write_nodes(&mut page, status);
     write_safety(&mut page, report);
     write_repair(&mut page, &status.repair);

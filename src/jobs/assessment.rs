@@ -1,50 +1,36 @@
-//! Joins the cluster's health and this machine's jobs into one answer, for `status` and the console.
+//! Joins the cluster's health and this machine's jobs into one verdict, for `status`, `doctor` and the console.
 
 use super::file::JobsFile;
-use super::view::JobView;
+use super::view::{self, JobView};
+use crate::agent::shared::invalid_config;
 use crate::args::Global;
-use crate::context::{local_cluster, on_demand};
+use crate::context::files::shell_word;
+use crate::context::{local_cluster, on_demand, profile};
 use crate::exit::Exit;
 use crate::health::codes::{Code, Severity};
+use crate::health::finding::{Finding, Subject};
+use crate::health::jobs;
 use crate::health::report::Report;
+use crate::notify::{STATE_FILE, undelivered};
 use crate::output::text::span;
 use crate::up::local;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::DAY_MS;
-use schemars::JsonSchema;
-use serde::Serialize;
 
 /// Short runs that have not finished the maintenance for this long do not keep up with it.
 const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
-
-/// Something that needs attention.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Problem {
-    /// Its health code; null if only this machine knows of it.
-    #[serde(rename = "code")]
-    code_name: Option<&'static str>,
-    #[serde(skip)]
-    pub code: Option<Code>,
-    /// What is wrong.
-    pub text: String,
-    /// The next step; empty if that of an earlier problem covers it.
-    pub next: String,
-}
-
-impl Problem {
-    fn new(code: Option<Code>, (text, next): (String, String)) -> Self {
-        Problem { code_name: code.map(|code| code.about().name), code, text, next }
-    }
-}
 
 pub(crate) struct Assessment {
     pub report: Report,
     pub severity: Severity,
     pub verdict: String,
-    pub problems: Vec<Problem>,
+    pub findings: Vec<Finding>,
+    /// When the repository's newest snapshot was saved.
+    pub last_backup_ms: Result<Option<u64>, Exit>,
     pub own_jobs: Vec<JobView>,
+    pub timer_called_ms: Option<u64>,
     /// All jobs that the cluster has heard of, as far as this client may list them.
     pub known_jobs: Result<Vec<KnownJob>, Exit>,
 }
@@ -56,73 +42,85 @@ impl Assessment {
             true => Err(Exit::failure("jobs cannot be listed without a quorum")),
             false => known_jobs(client, global).await,
         };
+        let last_backup_ms = last_backup_ms(client, global).await;
         let file = JobsFile::read(None);
         let own_jobs = file.as_ref().map(|file| JobView::of_cluster(file, global)).unwrap_or_default();
-        let (severity, verdict) = report.verdict();
-        let mut all = Assessment { report, severity, verdict, problems: Vec::new(), own_jobs, known_jobs };
-        all.problems = all.health_problems();
-        let unreadable =
-            file.err().map(|exit| (format!("no job can run: {}", exit.message), "correct that file".into()));
-        let is_behind = unreadable.is_some() || all.own_jobs.iter().any(JobView::is_behind);
-        let shared = if all.report.has_store_down() { Vec::new() } else { local::warnings(global) };
-        let caveat = match all.severity {
-            Severity::Ok if is_behind => {
-                Some("Stored data is safe, but recent changes are not: a backup is late or failed.")
-            }
-            Severity::Ok if !shared.is_empty() => {
-                Some("Your data survives the loss of any one store, but some stores can fail together.")
-            }
-            _ => None,
-        };
-        caveat.into_iter().for_each(|sentence| all.verdict = sentence.into());
-        let command = all.report.machine().change_command("LABEL=NEW-PLACE");
-        let shared = shared.into_iter().map(|text| {
-            (text, format!("move one to a disk or bucket of its own, then give its new place{command}"))
-        });
-        let local: Vec<_> =
-            all.job_problems().chain(unreadable).chain(late_maintenance(global)).chain(shared).collect();
-        all.problems.extend(local.into_iter().map(|problem| Problem::new(None, problem)));
-        all.severity = all.severity.max(if all.problems.is_empty() { Severity::Ok } else { Severity::Warn });
-        Ok(all)
-    }
-
-    fn own(&self, repository: &str, name: &str) -> Option<&JobView> {
-        self.own_jobs.iter().find(|own| own.repository == repository && own.name == name)
+        let own = file
+            .as_ref()
+            .map_or_else(|error| vec![invalid_config(error)], |file| view::findings(file, &own_jobs));
+        let mut findings = merge(&report, known_jobs.as_deref().unwrap_or_default(), &own_jobs, own);
+        findings.extend(of_local_cluster(&report, global));
+        let (mut severity, mut verdict) = report.verdict_with(&findings);
+        // Other repositories may have data.
+        if matches!(last_backup_ms, Ok(None)) && severity < Severity::Error {
+            (severity, verdict) = (Severity::Warn, "Nothing is backed up yet.".into());
+        }
+        let timer_called_ms = file.as_ref().ok().and_then(view::timer_called_ms);
+        Ok(Assessment {
+            report,
+            severity,
+            verdict,
+            findings,
+            last_backup_ms,
+            own_jobs,
+            timer_called_ms,
+            known_jobs,
+        })
     }
 
     /// The jobs of other machines and other files.
     pub fn other_jobs(&self) -> Vec<KnownJob> {
-        self.known_jobs
-            .iter()
-            .flatten()
-            .filter(|known| self.own(&known.repo_name, known.job.name.as_str()).is_none())
-            .cloned()
-            .collect()
+        let is_own = |known: &&KnownJob| self.own_jobs.iter().any(|own| is_same(own, known));
+        self.known_jobs.iter().flatten().filter(|known| !is_own(known)).cloned().collect()
     }
+}
 
-    /// Without the failures that this machine's history describes better.
-    fn health_problems(&self) -> Vec<Problem> {
-        // The findings of failed jobs are in the order of these.
-        let mut last_runs =
-            self.report.failed_jobs().iter().map(|job| self.own(&job.repo, &job.job)?.last_run.as_ref());
-        let mut problems = self.report.problems();
-        problems.retain(|found| {
-            found.code != Code::JobFailed || !last_runs.next().flatten().is_some_and(|run| run.has_failed())
-        });
-        problems.into_iter().map(|found| Problem::new(Some(found.code), (found.text, found.next))).collect()
-    }
+fn is_same(own: &JobView, known: &KnownJob) -> bool {
+    own.repository == known.repo_name && own.cluster_name == known.job.name.as_str()
+}
 
-    fn job_problems(&self) -> impl Iterator<Item = (String, String)> {
-        let drills =
-            self.other_jobs().into_iter().filter(|known| known.job.drill.is_some_and(|drill| !drill.passed));
-        let drills = drills.map(|known| {
-            (
-                format!("the drill of job {} failed or could not run", known.job.name),
-                "see its runs on its machine: farshore schedule history".into(),
-            )
-        });
-        self.own_jobs.iter().flat_map(JobView::problems).chain(drills)
+/// The findings of the cluster and of this machine. A job's own machine describes a problem better.
+fn merge(report: &Report, known: &[KnownJob], own_jobs: &[JobView], mut own: Vec<Finding>) -> Vec<Finding> {
+    let mut all = report.problems();
+    let unlisted = known.iter().flat_map(|known| jobs::findings(known, report.machine()));
+    all.extend(unlisted.filter(|found| matches!(found.code, Code::DrillFailed | Code::JobNew)));
+    for job in own_jobs {
+        let [theirs, ours] = [&job.cluster_name, &job.name].map(|name| Subject::job(name, &job.repository));
+        let is_described = |found: &Finding| {
+            found.code == Code::JobNew || job.findings.iter().any(|own| own.code == found.code)
+        };
+        all.retain(|found| found.subject != theirs || !is_described(found));
+        // Another machine may have run a job that it shares.
+        if known.iter().any(|known| is_same(job, known) && known.job.saved.is_some()) {
+            own.retain(|found| found.code != Code::JobNew || found.subject != ours);
+        }
     }
+    [all, own].concat()
+}
+
+/// What only the machine of a cluster can find.
+fn of_local_cluster(report: &Report, global: &Global) -> Vec<Finding> {
+    let Some(dir) = local_cluster::dir(global) else { return Vec::new() };
+    let test = format!("correct that, and test it: farshore notify test --dir {}", shell_word(&dir));
+    let mut found = undelivered(&dir.join(STATE_FILE), &test);
+    let age = on_demand::maintained_ms(&dir).map(|at| SystemClock.now_ms().saturating_sub(at));
+    found.extend(age.filter(|age| *age > MAINTENANCE_LATE_MS).map(|age| {
+        Finding::new(
+            Code::MaintenanceLate,
+            format!("maintenance has not finished for {}", span(age)),
+            "farshore maintain",
+        )
+    }));
+    let command = report.machine().change_command("LABEL=NEW-PLACE");
+    let next = format!("move one to a disk or bucket of its own, then give its new place{command}");
+    let shared = if report.has_store_down() { Vec::new() } else { local::warnings(global) };
+    found.extend(shared.into_iter().map(|text| Finding::new(Code::StoresShared, text, &next)));
+    found
+}
+
+async fn last_backup_ms(client: &Client, global: &Global) -> Result<Option<u64>, Exit> {
+    let repo = client.find_repository(profile::repo_name(global)?).await?.id();
+    Ok(client.last_commit_ms(repo).await?)
 }
 
 /// A client may have the right to list only the jobs of its repository.
@@ -133,10 +131,4 @@ async fn known_jobs(client: &Client, global: &Global) -> Result<Vec<KnownJob>, E
         }
         (all, _) => Ok(all?),
     }
-}
-
-fn late_maintenance(global: &Global) -> Option<(String, String)> {
-    let age = SystemClock.now_ms().saturating_sub(on_demand::maintained_ms(&local_cluster::up(global)?)?);
-    (age > MAINTENANCE_LATE_MS)
-        .then(|| (format!("maintenance has not finished for {}", span(age)), "farshore maintain".into()))
 }

@@ -3,13 +3,13 @@
 use super::edit::set;
 use super::file::path_text;
 use crate::agent::config::{ConfigFile, Job};
-use crate::args::Global;
+use crate::args::{Global, SECRET_FLAGS};
 use crate::context::{files, home, passphrase, profile, secret};
 use crate::exit::{self, Exit};
 use std::collections::BTreeSet;
 use toml_edit::DocumentMut;
 
-/// Keeps the saved secret if it works. Otherwise saves the one that `typed` gives, or asks for it. Returns
+/// Keeps the saved secret if it works and no flag names another. Otherwise saves the one that `typed` gives, or asks for it. Returns
 /// what the user should know.
 pub(super) async fn ensure(
     document: &mut DocumentMut,
@@ -19,7 +19,7 @@ pub(super) async fn ensure(
     may_prompt: bool,
 ) -> Result<Option<String>, Exit> {
     let saved = config.global(typed, job);
-    if config.has_secret() {
+    if config.has_secret() && !(may_prompt && typed.typed(&SECRET_FLAGS).is_some()) {
         match profile::open_any_key(&saved).await {
             Err(exit) if exit.code == exit::WRONG_CREDENTIAL => {}
             Err(exit) if exit.code == exit::UNAVAILABLE => {

@@ -1,14 +1,17 @@
 //! Changes jobs in the text of a configuration. All that a change does not name stays, with its comments.
 
-use crate::args::JobArgs;
+use crate::agent::config::Hook;
+use crate::args::{JobArgs, Setting, SettingKind};
 use crate::exit::Exit;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 /// A flag with a value, by its long and its short name.
 #[derive(Clone, Copy)]
-pub(crate) struct Flag(pub &'static str, Option<&'static str>);
+pub(crate) struct Flag<'a>(pub &'a str, Option<&'a str>);
 
 pub(crate) const EXCLUDE: Flag = Flag("--exclude", Some("-e"));
+pub(super) const GROUP_BY: Flag = Flag("--group-by", Some("-g"));
+pub(super) const ACCEPT: Flag = Flag("--accept", None);
 pub(crate) const KEEP: [Flag; 7] = [
     Flag("--keep-last", Some("-l")),
     Flag("--keep-hourly", Some("-H")),
@@ -19,7 +22,7 @@ pub(crate) const KEEP: [Flag; 7] = [
     Flag("--keep-within", None),
 ];
 
-impl Flag {
+impl Flag<'_> {
     /// Each use among `words`: its position, its number of words, and its value.
     fn uses(self, words: &[impl AsRef<str>]) -> Vec<(usize, usize, String)> {
         let mut words = words.iter().map(AsRef::as_ref).take_while(|word| *word != "--").enumerate();
@@ -42,10 +45,8 @@ impl Flag {
     /// Gives the flag these values in the list `key`. A value is joined to its flag, so that it cannot
     /// become a flag itself.
     fn set(self, job: &mut Table, key: &str, values: &[&str]) {
-        let mut list = job.get(key).and_then(Item::as_array).cloned().unwrap_or_default();
-        let words = |list: &Array| Vec::from_iter(list.iter().filter_map(Value::as_str).map(String::from));
-        let (uses, end) =
-            (self.uses(&words(&list)), words(&list).iter().take_while(|word| *word != "--").count());
+        let (mut list, words, end) = words_of(job, key);
+        let uses = self.uses(&words);
         if uses.iter().map(|(.., value)| value).eq(values) {
             return;
         }
@@ -59,6 +60,62 @@ impl Flag {
             (usize::from(value.is_some())..len).rev().for_each(|word| remove_element(&mut list, at + word));
         }
         set(job, key, Some(list.into()));
+    }
+
+    /// Adds or removes a flag that has no value.
+    fn switch(self, job: &mut Table, is_on: bool) {
+        let (mut list, words, end) = words_of(job, "flags");
+        let uses = Vec::from_iter((0..end).filter(|at| words[*at] == self.0 || Some(&*words[*at]) == self.1));
+        match (is_on, uses.is_empty()) {
+            (true, true) => list.insert(end, self.0),
+            (false, false) => uses.into_iter().rev().for_each(|at| remove_element(&mut list, at)),
+            _ => return,
+        }
+        set(job, "flags", Some(list.into()));
+    }
+}
+
+/// A list of flags, its words, and the number of those before the command that may follow.
+fn words_of(job: &Table, key: &str) -> (Array, Vec<String>, usize) {
+    let list = job.get(key).and_then(Item::as_array).cloned().unwrap_or_default();
+    let words = Vec::from_iter(list.iter().filter_map(Value::as_str).map(String::from));
+    let end = words.iter().take_while(|word| *word != "--").count();
+    (list, words, end)
+}
+
+/// Makes these words the job's paths, or the command whose output it backs up.
+fn set_source(job: &mut Table, words: &[String], is_command: bool) {
+    let (mut list, old, end) = words_of(job, "flags");
+    if is_command || end < old.len() {
+        (end..old.len()).rev().for_each(|at| remove_element(&mut list, at));
+        list.extend(["--"].into_iter().chain(words.iter().map(String::as_str)).filter(|_| is_command));
+        set(job, "flags", Some(list.into()));
+    }
+    if is_command { set(job, "paths", None) } else { set_list(job, "paths", words) }
+}
+
+fn set_hooks(job: &mut Table, args: &JobArgs) {
+    if args.hooks().next().is_none() && args.hook_timeout.is_none() {
+        return;
+    }
+    let Some(hooks) = job.entry("hooks").or_insert(toml_edit::table()).as_table_like_mut() else { return };
+    let mut strict = hooks.get("strict").and_then(Item::as_array).cloned().unwrap_or_default();
+    for (hook, command) in args.hooks() {
+        set_text(hooks, hook.key(), &Some(command.into()));
+        strict.retain(|key| key.as_str() != Some(hook.key()));
+        // A condition is meant to fail, and `a | grep -q b` may end `a` with a signal.
+        strict.extend((hook != Hook::Condition && !command.is_empty()).then(|| hook.key()));
+    }
+    strict.fmt();
+    set(hooks, "strict", (!strict.is_empty()).then(|| strict.into()));
+    set_text(hooks, "timeout", &args.hook_timeout);
+}
+
+impl JobArgs {
+    /// The hooks that it sets or removes.
+    pub(super) fn hooks(&self) -> impl Iterator<Item = (Hook, &str)> {
+        let texts = [&self.only_if, &self.before, &self.after, &self.on_failure, &self.finally];
+        Hook::ALL.into_iter().zip(texts).filter_map(|(hook, text)| Some((hook, text.as_deref()?)))
     }
 }
 
@@ -83,6 +140,11 @@ pub(super) fn set(table: &mut dyn TableLike, key: &str, value: Option<Value>) {
         (None, Some(new)) => drop(table.insert(key, new.into())),
         (_, None) => drop(table.remove(key)),
     }
+}
+
+/// A switch that is off has no key.
+pub(super) fn set_switch(table: &mut Table, key: &str, is_on: bool) {
+    set(table, key, is_on.then(|| true.into()));
 }
 
 /// Leaves the key alone for `None`, and removes it for an empty text.
@@ -113,6 +175,11 @@ fn position(jobs: &ArrayOfTables, name: &str) -> Option<usize> {
     jobs.iter().position(|job| job.get("name").and_then(Item::as_str) == Some(name))
 }
 
+/// The table of a job.
+pub(super) fn job<'a>(document: &'a mut DocumentMut, name: &str) -> Result<&'a mut Table, Exit> {
+    apply(document, name, &JobArgs::default())
+}
+
 /// Creates or changes a job, and returns its table.
 pub(super) fn apply<'a>(
     document: &'a mut DocumentMut,
@@ -125,22 +192,23 @@ pub(super) fn apply<'a>(
         jobs.len() - 1
     });
     let job = jobs.get_mut(at).expect("the job was found or added");
+    for Setting { long, short, kind, values } in &args.backup.0 {
+        let flag = Flag(long, short.as_deref());
+        match kind {
+            SettingKind::Switch => flag.switch(job, !values.is_empty()),
+            _ => flag.set(job, "flags", &Vec::from_iter(values.iter().map(String::as_str))),
+        }
+    }
     if !args.paths.is_empty() {
-        set_list(
-            job,
-            "paths",
-            &args.paths.iter().map(|path| super::file::path_text(path)).collect::<Result<Vec<_>, _>>()?,
-        );
+        let (_, flags, end) = words_of(job, "flags");
+        let words =
+            args.paths.iter().map(|path| super::file::path_text(path)).collect::<Result<Vec<_>, _>>()?;
+        set_source(job, &words, flags[..end].iter().any(|flag| flag == "--stdin-from-command"));
     }
     set_text(job, "schedule", &args.at);
     set_text(job, "promised", &args.promised);
-    args.on_ac_power.into_iter().for_each(|waits| set(job, "on_ac_power", waits.then(|| true.into())));
-    if !args.exclude.is_empty() {
-        EXCLUDE.set(
-            job,
-            "flags",
-            &Vec::from_iter(args.exclude.iter().map(String::as_str).filter(|text| !text.is_empty())),
-        );
+    for (key, is_on) in [("on_ac_power", args.on_ac_power), ("may_be_empty", args.may_be_empty)] {
+        is_on.into_iter().for_each(|is_on| set_switch(job, key, is_on));
     }
     let JobArgs {
         keep_last,
@@ -165,14 +233,7 @@ pub(super) fn apply<'a>(
             flag.set(job, "keep", Some(value).filter(|value| !matches!(*value, "" | "0")).as_slice());
         }
     }
-    for (key, command) in [("condition", &args.only_if), ("before", &args.before), ("finally", &args.finally)]
-    {
-        if command.is_some()
-            && let Some(hooks) = job.entry("hooks").or_insert(toml_edit::table()).as_table_like_mut()
-        {
-            set_text(hooks, key, command);
-        }
-    }
+    set_hooks(job, args);
     Ok(job)
 }
 
@@ -230,9 +291,25 @@ mod tests {
     #[test]
     fn a_value_cannot_become_a_flag_or_a_key() {
         let exclude = vec!["--stdin-from-command".into(), "\"]\n[job.hooks]\nbefore='x'".into()];
-        let text = changed("b", JobArgs { exclude: exclude.clone(), ..JobArgs::default() });
+        let text = changed(
+            "b",
+            JobArgs {
+                backup: crate::args::BackupFlags::only("exclude", exclude.clone()),
+                ..JobArgs::default()
+            },
+        );
         let job = super::super::file::parse(&text.parse().unwrap()).unwrap().jobs.remove(1);
         assert_eq!((EXCLUDE.values(&job.flags), job.flags.len(), job.hooks.before), (exclude, 2, None));
+    }
+
+    #[test]
+    fn only_a_newly_saved_hook_is_strict() {
+        let text = changed(
+            "a",
+            JobArgs { finally: Some("x".into()), only_if: Some("y".into()), ..JobArgs::default() },
+        );
+        let job = super::super::file::parse(&text.parse().unwrap()).unwrap().jobs.remove(0);
+        assert_eq!(job.hooks.strict, [Hook::Finally].into());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Reads and writes the file of jobs.
 
 use crate::agent::config::{ConfigFile, invalid};
+use crate::agent::config_source::keep_copy;
 use crate::context::{files, home};
 use crate::exit::Exit;
 use farshore_core::id::{hash_parts, hex};
@@ -55,6 +56,7 @@ impl JobsFile {
             return Err(Exit::failure(format!("{} was changed meanwhile; try again", path.display())));
         }
         replace(&path, dir, &text).and_then(|()| lock.sync_all()).map_err(failed)?;
+        keep_copy(&self.path, &text, true);
         (self.text, self.config) = (Some(text), config);
         Ok(())
     }

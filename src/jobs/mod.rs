@@ -2,10 +2,12 @@
 //! agent's configuration, which a timer runs.
 
 pub(crate) mod assessment;
+pub(crate) mod control;
 pub(crate) mod save;
 pub(crate) mod view;
 
 mod credentials;
 pub(crate) mod edit;
+pub(crate) mod environment;
 pub(crate) mod file;
 mod timer;

@@ -1,16 +1,18 @@
-//! Creates, changes and removes a job: in the file, in the cluster, and in the timer.
+//! Creates and changes a job: in the file, in the cluster, and in the timer.
 
+use super::control::{Notes, announce};
+use super::edit::GROUP_BY;
 use super::file::{self, JobsFile, path_text};
-use super::{credentials, edit, timer};
-use crate::agent::config::{ConfigFile, Job};
-use crate::agent::requests::Request;
-use crate::agent::run::send_report;
-use crate::agent::{self, check, sources};
-use crate::args::{Global, JobArgs};
-use crate::context::{paths, profile};
+use super::{credentials, edit, environment, timer};
+use crate::agent::config::{ConfigFile, Job, backup_args};
+use crate::agent::lease::send_report;
+use crate::agent::{check, shell, sources, state};
+use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
+use crate::context::{backup_options, local_cluster, paths, patterns, profile};
 use crate::exit::Exit;
 use crate::notify::{Message, Target, send};
 use farshore_client::bucket::ObjectUrl;
+use farshore_client::nbd::NbdUrl;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
@@ -24,13 +26,6 @@ use toml_edit::DocumentMut;
 const HOUR_MS: u64 = 3_600_000;
 const DERIVED_NAME_BYTES_MAX: usize = 40;
 
-/// What the user should know about a change.
-#[derive(Default)]
-pub(crate) struct Notes {
-    pub info: Vec<String>,
-    pub warnings: Vec<String>,
-}
-
 /// Creates or changes a job, and returns its name. Nothing is written unless the job can work.
 pub(crate) async fn save(
     file: &mut JobsFile,
@@ -38,30 +33,40 @@ pub(crate) async fn save(
     global: &Global,
     may_prompt: bool,
 ) -> Result<(Name, Notes), Exit> {
-    args.paths = args.paths.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?;
-    let name = name_of(&file.config, &args)?;
+    let name = resolve(&file.config, &mut args, global)?;
     let old = file.config.job(name.as_str()).ok().cloned();
-    fill_in_times(&mut args, old.as_ref())?;
-    let mut document = file.document()?;
-    edit::apply(&mut document, name.as_str(), &args)?;
-    set_cluster(&mut document, file, &name, old.is_none(), global)?;
-    let mut targets = Target::from_arguments(&args.notify)?;
-    if !args.notify.is_empty() {
-        edit::set_list(&mut document, "notify", &Vec::from_iter(targets.iter().map(Target::secret_text)));
-        targets.retain(|target| !file.config.notify.contains(target));
+    let (mut document, mut notes) = (file.document()?, Notes::default());
+    let table = edit::apply(&mut document, name.as_str(), &args)?;
+    // The cluster of `setup` is this user's own, and every other user's jobs have their client in their name.
+    if old.is_none() && !(global.is_default_profile && local_cluster::up(global).is_some()) {
+        edit::set_switch(table, "per_machine", true);
     }
-    let (config, mut notes) = (file::parse(&document)?, Notes::default());
+    set_cluster(&mut document, file, &name, old.is_none(), global)?;
+    let targets = set_notifications(&mut document, &file.config, &args)?;
+    let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
-    check_paths(job, old.as_ref())?;
+    check_source(job, old.as_ref(), global)?;
     notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, job, global, may_prompt)).await?);
+    let config = file::parse(&document)?;
+    if let Some(saved) =
+        environment::pin(&mut document, file, (&config, job), &args, global, &mut notes.warnings)?
+    {
+        saved.write()?;
+        notes.info.extend(saved.describe(environment::runs_commands(&config, job)));
+    }
     file.write(&document)?;
 
+    notes.info.extend(old.iter().flat_map(|old| path_notes(&file.config, old, job)));
+    notes.warnings.extend(command_warnings(job, &args));
     notes.warnings.extend(check::warnings(&file.config, global, SystemClock.now_ms()));
     let planned = JobReport::Planned { promised_ms: job.promised_ms() };
     let registered = send_report(&file.config.global(global, job), job, planned).await;
     notes.warnings.extend(
         registered.err().map(|exit| format!("the cluster does not know of the job yet: {}", exit.message)),
     );
+    if args.summary.is_some() && file.config.summary.is_some() && file.config.notify.is_empty() {
+        notes.warnings.push("nobody gets the summary; see --notify".into());
+    }
     for target in targets {
         match send(&target, &Message::test()).await {
             Ok(()) => notes.info.push(format!("Sent a test message to {target}.")),
@@ -79,57 +84,141 @@ pub(crate) async fn save(
     Ok((name, notes))
 }
 
-/// Removes a job, and the timer with the last one.
-pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<Notes, Exit> {
-    let (job, mut document, mut notes) = (file.config.job(name)?.clone(), file.document()?, Notes::default());
-    if agent::state::peek(&file.config.state).get(&job.name).is_some_and(|record| record.memory.running)
-        && job.hooks.finally.is_some()
-    {
-        notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
+/// Completes the arguments as a timer needs them, and returns the job's name.
+fn resolve(config: &ConfigFile, args: &mut JobArgs, global: &Global) -> Result<Name, Exit> {
+    let named = args.name.as_ref().and_then(|name| config.job(name).ok());
+    let was_command = named.is_some_and(|job| !job.dump_command().is_empty());
+    let switched = args.backup.get("--stdin-from-command").map(|values| !values.is_empty());
+    let is_command = switched.unwrap_or(was_command);
+    if is_command != was_command && args.paths.is_empty() {
+        return Err(Exit::failure("give the command or the paths together with --stdin-from-command"));
     }
-    edit::remove(&mut document, name)?;
-    file.write(&document)?;
-    Request::run(&file.config.state, &job.name).take();
-    announce(&file.config)?;
-    if let Err(exit) = send_report(&file.config.global(global, &job), &job, JobReport::Gone).await {
-        notes.warnings.push(format!(
-            "the cluster still expects the job ({}); run `farshore agent forget {name}`",
-            exit.message
-        ));
+    if !is_command {
+        args.paths = args.paths.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?;
     }
-    if file.config.jobs.is_empty() {
-        notes.info.push(timer::remove(&file.path).await?);
-    }
-    Ok(notes)
+    make_flags_absolute(args)?;
+    let name = name_of(config, args, is_command)?;
+    let old = config.job(name.as_str()).ok();
+    args.backup.add_global(global, old.is_none());
+    make_flags_absolute(args)?;
+    fill_in_times(args, old)?;
+    Ok(name)
 }
 
-/// Starts the clock of a new job now, or has a running agent do that.
-fn announce(config: &ConfigFile) -> Result<(), Exit> {
-    agent::open_state(config)?.map_or_else(|| Request::reload(&config.state).submit(), |_| Ok(()))
+fn make_flags_absolute(args: &mut JobArgs) -> Result<(), Exit> {
+    for setting in args.backup.0.iter_mut().filter(|setting| setting.kind == SettingKind::Path) {
+        for value in &mut setting.values {
+            // `<(…)` gives a name below /dev/fd or /proc.
+            if value == "-"
+                || ["/dev/stdin", "/dev/fd", "/proc/self"].iter().any(|dir| Path::new(value).starts_with(dir))
+            {
+                return Err(Exit::failure(format!(
+                    "{} {value}: a job cannot read from this shell; give a file",
+                    setting.long
+                )));
+            }
+            *value = path_text(&absolute(Path::new(value))?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the new targets.
+fn set_notifications(
+    document: &mut DocumentMut,
+    old: &ConfigFile,
+    args: &JobArgs,
+) -> Result<Vec<Target>, Exit> {
+    if let Some(when) = args.summary.as_deref() {
+        edit::set(document.as_table_mut(), "summary", (!matches!(when, "" | "none")).then(|| when.into()));
+    }
+    let mut targets = Target::from_arguments(&args.notify)?;
+    if !args.notify.is_empty() {
+        edit::set_list(document, "notify", &Vec::from_iter(targets.iter().map(Target::secret_text)));
+    }
+    targets.retain(|target| !old.notify.contains(target));
+    Ok(Target::recipients(targets))
+}
+
+/// What a change of paths means for the job's snapshots.
+fn path_notes(config: &ConfigFile, old: &Job, new: &Job) -> Vec<String> {
+    let results = state::peek(&config.state)
+        .remove(&old.name)
+        .map(|record| record.results(&config.state, &old.name, 0));
+    let Some(results) = results.filter(|results| results.saved_ms.is_some() && old.paths != new.paths) else {
+        return Vec::new();
+    };
+    if !GROUP_BY.values(&new.keep).is_empty() {
+        return vec![
+            "Its --group-by may let retention forget the last snapshots of its earlier paths.".into(),
+        ];
+    } else if results.groups.is_empty() {
+        return vec!["The snapshots of its earlier paths stay until you forget them.".into()];
+    }
+    let dropped = old.paths.iter().filter(|path| !new.paths.iter().any(|new| path.starts_with(new)));
+    let note = |path: &PathBuf| {
+        format!(
+            "{} is no longer backed up. Of its snapshots, the last stays until you forget it.",
+            path.display()
+        )
+    };
+    dropped.map(note).collect()
+}
+
+fn command_warnings(job: &Job, args: &JobArgs) -> Vec<String> {
+    let mut warnings = unused_backup_flags(backup_args(job, &[]));
+    if shell::bash().is_none() && args.hooks().any(|(_, text)| text.contains('|')) {
+        warnings.push("without bash, a command that fails within a pipe may go unnoticed".into());
+    }
+    let dump = job.dump_command();
+    if !args.paths.is_empty()
+        && dump.iter().any(|word| word.contains('|'))
+        && !dump.iter().any(|word| word.contains("pipefail"))
+    {
+        warnings.push(
+            "a failure within the pipe of this command goes unnoticed; run it with bash -o pipefail -c"
+                .into(),
+        );
+    }
+    warnings
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Exit> {
-    if ObjectUrl::is_url(path) {
+    if ObjectUrl::is_url(path) || NbdUrl::is_url(path) {
         Ok(path.into())
     } else {
         Ok(OsString::from_vec(paths::absolute(path.as_os_str())?).into())
     }
 }
 
-/// The given name, that of the job with these paths, or a new one.
-fn name_of(config: &ConfigFile, args: &JobArgs) -> Result<Name, Exit> {
-    let has_paths = |job: &&Job| {
-        args.paths.is_empty() || BTreeSet::from_iter(&job.paths) == BTreeSet::from_iter(&args.paths)
+/// The given name, that of the job with this source, or a new one.
+fn name_of(config: &ConfigFile, args: &JobArgs, is_command: bool) -> Result<Name, Exit> {
+    let files = ["--qmp", "--files-from", "--files-from-verbatim", "--files-from-raw"];
+    let files = files.iter().filter_map(|flag| args.backup.get(flag)).flatten().map(PathBuf::from);
+    let source: Vec<PathBuf> = if args.paths.is_empty() { files.collect() } else { args.paths.clone() };
+    let has_source = |job: &&Job| match job.backup() {
+        _ if source.is_empty() => true,
+        _ if is_command => job.dump_command().iter().map(Path::new).eq(&source),
+        Some(backup) if args.paths.is_empty() => source
+            .iter()
+            .all(|file| backup.disks.qmp.as_ref() == Some(file) || backup.input_files().contains(file)),
+        _ => BTreeSet::from_iter(&job.paths) == BTreeSet::from_iter(&source),
     };
-    let only_notifies =
-        *args == JobArgs { notify: args.notify.clone(), no_timer: args.no_timer, ..JobArgs::default() };
-    match (&args.name, &Vec::from_iter(config.jobs.iter().filter(has_paths))[..]) {
-        (Some(name), _) if args.paths.is_empty() => Ok(config.job(name)?.name.clone()),
+    let only_notifies = *args
+        == JobArgs {
+            notify: args.notify.clone(),
+            summary: args.summary.clone(),
+            no_timer: args.no_timer,
+            ..JobArgs::default()
+        };
+    match (&args.name, &Vec::from_iter(config.jobs.iter().filter(has_source))[..]) {
+        (Some(name), _) if source.is_empty() => Ok(config.job(name)?.name.clone()),
         (Some(name), _) => name.parse().map_err(Exit::failure),
         (None, [job, others @ ..]) if others.is_empty() || only_notifies => Ok(job.name.clone()),
         (None, [_, ..]) => Err(Exit::failure("several jobs fit; choose one with --name")),
-        (None, []) if args.paths.is_empty() => Err(Exit::failure("give the paths to back up")),
-        (None, []) => new_name(config, &args.paths),
+        (None, []) if source.is_empty() => Err(Exit::failure("give the paths to back up")),
+        // A command's arguments may hold a password, and nodes can read the name.
+        (None, []) => new_name(config, if is_command { &source[..1] } else { &source }),
     }
 }
 
@@ -184,7 +273,9 @@ fn set_cluster(
         (saved, Some(given)) if saved.as_ref().is_none_or(is_replaceable) => {
             edit::set(document.as_table_mut(), "profile", Some(path_text(&absolute(given)?)?.into()));
         }
-        (Some(saved), Some(given)) if is_new && cluster_of(saved) != cluster_of(given) => {
+        (Some(saved), Some(given))
+            if (is_new || global.typed(&["profile"]).is_some()) && cluster_of(saved) != cluster_of(given) =>
+        {
             return Err(Exit::failure(format!(
                 "the jobs in {} back up to another cluster, {}; give that as --profile, or give another --config",
                 file.path.display(),
@@ -198,18 +289,29 @@ fn set_cluster(
         edit::set(document.as_table_mut(), "repository", Some(repo.into()));
     } else if is_new || global.repo_typed {
         let own = (config.repository.as_ref() != Some(repo)).then(|| repo.into());
-        edit::set(edit::apply(document, name.as_str(), &JobArgs::default())?, "repository", own);
+        edit::set(edit::job(document, name.as_str())?, "repository", own);
     }
     Ok(())
 }
 
-/// Refuses a mistyped path, unless a hook may create it or the job waits for it.
-fn check_paths(job: &Job, old: Option<&Job>) -> Result<(), Exit> {
+/// Refuses a mistyped flag or path, unless a hook may create the path or the job waits for it.
+fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<(), Exit> {
     let mut new =
         job.paths.iter().filter(|path| path.is_absolute() && old.is_none_or(|old| !old.paths.contains(path)));
     let may_appear = job.hooks.before.is_some() || job.hooks.condition.is_some();
     if let Some(path) = new.find(|path| !may_appear && matches!(path.try_exists(), Ok(false))) {
         return Err(Exit::failure(format!("{} does not exist", path.display())));
+    }
+    if let Some(mut backup) =
+        job.backup().filter(|_| old.is_none_or(|old| old.flags != job.flags || old.paths != job.paths))
+    {
+        let excludes = &mut backup.exclusions.excludes;
+        [&mut excludes.exclude_file, &mut excludes.iexclude_file]
+            .into_iter()
+            .for_each(|files| files.retain(|file| !may_appear || file.exists()));
+        backup_options::options(&backup, global)?;
+        patterns::accepted(&backup.accept, global)?;
+        backup.disk_source()?;
     }
     sources::check_kinds(job).map_err(Exit::failure)
 }

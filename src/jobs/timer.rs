@@ -4,6 +4,9 @@
 use super::file::suffix;
 use crate::agent::check::upcoming;
 use crate::agent::config::ConfigFile;
+use crate::agent::heartbeat::Heartbeat;
+use crate::agent::requests::Request;
+use crate::agent::state::is_claimed;
 use crate::context::files::{self, shell_word};
 use crate::context::{home, spawn};
 use crate::exit::Exit;
@@ -12,18 +15,24 @@ use farshore_bucket::environment::Environment;
 use farshore_core::host::{WallClock, real::SystemClock};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::process::Command;
+use tokio::time::{sleep, timeout};
 
 /// The interval of the timer, if every scheduled time falls on it. Otherwise it is a minute.
 const MINUTES: u64 = 5;
-/// A backup finds the cache and what to leave out by these.
-const DIRECTORIES: [&str; 4] = ["HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME"];
+/// How long a started unit may take to run the program. It may first wait for the network.
+const PROOF_WAIT: Duration = Duration::from_secs(150);
+const PROOF_POLL: Duration = Duration::from_millis(100);
+/// The agent finds its files and the local time by these.
+const VARIABLES: [&str; 5] = ["HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "TZ"];
 const HEADER: &str = "# Written by `farshore schedule`. Make your own changes with `systemctl edit`.";
 
 /// Installs and starts the units, or returns a line for the crontab.
 pub(super) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<String>, Exit> {
     let (program, watches, minutes) =
         (spawn::program()?, config.jobs.iter().any(|job| job.watch.is_some()), interval(config));
+    Heartbeat::expect(&config.state);
     let Some(systemd) = Systemd::find(path).await? else {
         let line = crontab_line(&program, path, (!watches).then_some(minutes), Environment::of_process());
         return Ok(vec![format!(
@@ -32,6 +41,7 @@ pub(super) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     };
     let ([timer, once, agent], env) = (systemd.names(), Environment::of_process());
     let service = service(&program, path, watches, systemd.is_system, &env);
+    let proven = if watches { agent.clone() } else { once.clone() };
     let started = if watches {
         systemd.remove(&[&timer, &once]).await?;
         systemd.write(&agent, &service)?;
@@ -44,11 +54,15 @@ pub(super) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     };
     systemd.control(&["daemon-reload"]).await?;
     systemd.control(&["enable", "--now", &started]).await?;
+    systemd.prove(&proven, &config.state).await?;
     let scope = if systemd.is_system { "system" } else { "user" };
-    Ok([Some(format!("The {scope} unit {started} runs the jobs.")), systemd.linger().await]
-        .into_iter()
-        .flatten()
-        .collect())
+    Ok([
+        Some(format!("The {scope} unit {started} runs the jobs, and has passed a test start.")),
+        systemd.linger().await,
+    ]
+    .into_iter()
+    .flatten()
+    .collect())
 }
 
 pub(super) async fn remove(path: &Path) -> Result<String, Exit> {
@@ -95,6 +109,33 @@ impl Systemd {
         run("systemctl", &[&[if self.is_system { "--system" } else { "--user" }], args].concat()).await
     }
 
+    /// Starts the service once. SELinux, a sandbox or a home that is not mounted may keep it from running the
+    /// program. It may go on with jobs that are due.
+    async fn prove(&self, service: &str, state: &Path) -> Result<(), Exit> {
+        let before = Heartbeat::read(state);
+        // An agent that is already at work answers this instead.
+        if is_claimed(state) {
+            Request::reload(state).submit()?;
+        }
+        let called = async {
+            while Heartbeat::read(state) == before {
+                sleep(PROOF_POLL).await;
+            }
+        };
+        let scope = if self.is_system { "" } else { " --user" };
+        let failed =
+            |why: &str| Exit::failure(format!("{service} {why}; see systemctl{scope} status {service}"));
+        let start = ["start", service];
+        tokio::select! {
+            called = timeout(PROOF_WAIT, called) => called.map_err(|_| failed("was started, but has not run this program")),
+            started = self.control(&start) => match started {
+                // A job has failed, which the job's own history shows.
+                Err(_) if Heartbeat::read(state) != before => Ok(()),
+                started => started.map(drop).map_err(|exit| failed(&format!("cannot run ({})", exit.message))),
+            },
+        }
+    }
+
     /// A proxy's URL may hold a password.
     fn write(&self, name: &str, text: &str) -> Result<(), Exit> {
         files::make_dir(&self.dir)
@@ -139,6 +180,7 @@ async fn run(program: &str, args: &[&str]) -> Result<String, Exit> {
     let output = Command::new(program)
         .args(args)
         .stdin(Stdio::null())
+        .kill_on_drop(true)
         .output()
         .await
         .map_err(|why| failed(&why.to_string()))?;
@@ -154,7 +196,7 @@ fn crontab_line(program: &Path, jobs: &Path, minutes: Option<u64>, env: Environm
     let mut set = spawn::inherited(&env);
     // The cluster has saved its own, and cron limits the length of a line.
     set.remove("PATH");
-    set.extend(env.0.into_iter().filter(|(name, _)| DIRECTORIES[1..].contains(&name.as_str())));
+    set.extend(env.0.into_iter().filter(|(name, _)| VARIABLES[1..].contains(&name.as_str())));
     let variables: String =
         set.iter().map(|(name, value)| format!("{name}={} ", shell_word(value))).collect();
     format!("{when} {variables}{} agent run --config {} {how}", shell_word(program), shell_word(jobs))
@@ -165,7 +207,7 @@ fn service(program: &Path, jobs: &Path, watches: bool, is_system: bool, env: &En
     let set = |name: &&str| {
         Some(format!("Environment={}\n", quoted(Path::new(&format!("{name}={}", env.get(name)?)))))
     };
-    let variables = variables(env) + &DIRECTORIES.iter().filter_map(set).collect::<String>();
+    let variables = variables(env) + &VARIABLES.iter().filter_map(set).collect::<String>();
     let start =
         format!("ExecStart={} agent run --config {}", quoted(program), quoted(jobs).replace('$', "$$"));
     let target = if is_system { "multi-user" } else { "default" };

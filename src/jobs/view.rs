@@ -3,13 +3,19 @@
 use super::file::JobsFile;
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
+use crate::agent::heartbeat::Heartbeat;
 use crate::agent::history::{History, Kind, Run};
+use crate::agent::lease::cluster_name;
 use crate::agent::requests::Request;
 use crate::agent::schedule::local_offset_minutes as offset;
-use crate::agent::state;
+use crate::agent::shared::{is_shared, subject};
+use crate::agent::state::{self, Record};
 use crate::args::Global;
-use crate::context::files;
+use crate::context::files::shell_word;
 use crate::context::profile::read_profile;
+use crate::health::codes::Code;
+use crate::health::finding::{Finding, Subject};
+use crate::notify::{STATE_FILE, Target, undelivered};
 use crate::output::json::Time;
 use crate::output::table::{Table, left};
 use crate::output::text::{ago, period};
@@ -18,7 +24,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// A timer has started a due job by then.
+/// A timer has called by then.
 const OVERDUE_MS: u64 = 15 * 60_000;
 
 /// A job on this machine.
@@ -26,9 +32,11 @@ const OVERDUE_MS: u64 = 15 * 60_000;
 pub(crate) struct JobView {
     /// Name of the job.
     pub name: String,
+    /// The name by which the cluster and other machines know it.
+    pub cluster_name: String,
     /// Name of its repository.
     pub repository: String,
-    /// What it backs up.
+    /// The paths that it backs up.
     pub paths: Vec<String>,
     /// When it runs; null if only on changes.
     pub schedule: Option<String>,
@@ -36,6 +44,8 @@ pub(crate) struct JobView {
     next_run: Option<Time>,
     /// What a due run is waiting for; otherwise null.
     waits_for: Option<String>,
+    /// Whether it is paused.
+    paused: bool,
     /// Whether a run is long due, and no agent runs.
     overdue: bool,
     /// Its last backup, which may still run; null if there was none.
@@ -48,16 +58,20 @@ pub(crate) struct JobView {
     is_retry: bool,
     #[serde(skip)]
     pub is_requested: bool,
+    /// Its source, in words.
+    #[serde(skip)]
+    pub source: String,
+    /// What needs attention.
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
 }
 
 impl JobView {
     pub fn new(config: &ConfigFile, job: &Job, global: &Global) -> Self {
         let is_requested = Request::run(&config.state, &job.name).is_pending();
         let (now, history) = (SystemClock.now_ms(), History::of(&config.state, &job.name));
-        let record = state::peek(&config.state).remove(&job.name);
-        let last = |kind| history.runs().find(|run| run.kind == kind);
-        let (last_run, mut served) =
-            (last(Kind::Backup), record.as_ref().map_or(now, |record| record.memory.served_ms));
+        let record = state::peek(&config.state).remove(&job.name).unwrap_or_else(|| Record::new(now));
+        let (last_run, mut served) = (history.last(Kind::Backup), record.memory.served_ms);
         let scheduled =
             job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
                 Due::Now => {
@@ -67,23 +81,38 @@ impl JobView {
                 Due::Never => None,
             });
         let is_running = last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
-        let retry = record.as_ref().and_then(|record| record.memory.retry_ms).filter(|_| !is_running);
-        let (next_ms, waits_for) =
-            (scheduled.into_iter().chain(retry).min(), record.and_then(|record| record.waits_for));
-        let is_late = waits_for.is_none() && next_ms.is_some_and(|at| now.saturating_sub(at) > OVERDUE_MS);
+        let retry = record.memory.retry_ms.filter(|_| !is_running);
+        let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !job.paused);
+        let (global, has_agent) = (config.global(global, job), state::is_claimed(&config.state));
+        let overdue = next_ms
+            .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
+        let (mut results, subject) = (record.results(&config.state, &job.name, now), subject(job, &global));
+        if record.memory.running && !has_agent {
+            results.note_killed();
+        }
+        let mut findings = results.findings(job, &subject, now);
+        findings.retain(|finding| finding.code != Code::RpoMissed || !is_shared(job, &global));
+        findings.extend(overdue.map(|at| {
+            let what = format!("was due {}, and no timer has started it", ago(now.saturating_sub(at)));
+            subject.finding(Code::TimerSilent, &what, install_timer(job))
+        }));
         JobView {
             name: job.name.to_string(),
-            repository: config.global(global, job).repo.unwrap_or_default(),
+            cluster_name: cluster_name(job, &global).into(),
+            repository: global.repo.unwrap_or_default(),
             paths: job.paths.iter().map(|path| path.display().to_string()).collect(),
             schedule: job.schedule.clone(),
             next_run: next_ms.map(Time::from_ms),
-            waits_for,
-            overdue: is_late && !files::is_locked(&config.state.join("lock")),
+            waits_for: record.waits_for,
+            paused: job.paused,
+            overdue: overdue.is_some(),
             last_run,
-            last_drill: job.drill.as_ref().and_then(|_| last(Kind::Drill)),
+            last_drill: job.drill.as_ref().and_then(|_| history.last(Kind::Drill)),
             next_ms,
             is_retry: retry == next_ms,
             is_requested,
+            source: describe_source(job),
+            findings,
         }
     }
 
@@ -117,6 +146,7 @@ impl JobView {
 
     pub fn next(&self) -> String {
         match (&self.waits_for, self.next_ms) {
+            _ if self.paused => "paused".into(),
             (Some(what), _) => format!("waits for {what}"),
             _ if self.overdue => "OVERDUE".into(),
             (_, Some(at)) if at > SystemClock.now_ms() => {
@@ -127,48 +157,56 @@ impl JobView {
             (_, None) => "-".into(),
         }
     }
+}
 
-    /// Whether recent changes are not backed up because of this job.
-    pub fn is_behind(&self) -> bool {
-        self.overdue || self.last_run.as_ref().is_some_and(Run::has_failed)
-    }
+fn install_timer(job: &Job) -> String {
+    format!("install and test it again: farshore schedule --name {}", job.name)
+}
 
-    /// What needs attention, each with the next step.
-    pub fn problems(&self) -> Vec<(String, String)> {
-        let name = &self.name;
-        let of_run = |run: &Run| {
-            let what = match (run.kind, run.has_failed()) {
-                (Kind::Drill, _) => format!("the drill of job {name} failed"),
-                (Kind::Backup, true) => format!("job {name} failed"),
-                (Kind::Backup, false) => format!("job {name} has a warning"),
-            };
-            Some((
-                format!("{what}: {}", run.cause.as_ref()?),
-                format!("read its log: farshore schedule log {name} {}", run.number),
-            ))
-        };
-        let overdue = self.next_ms.filter(|_| self.overdue).map(|at| {
-            let text = format!(
-                "job {name} was due {}, and no timer has started it",
-                ago(SystemClock.now_ms().saturating_sub(at))
-            );
-            (text, format!("install the timer again: farshore schedule --name {name}"))
-        });
-        self.last_run.iter().chain(&self.last_drill).filter_map(of_run).chain(overdue).collect()
+fn describe_source(job: &Job) -> String {
+    let (dump, backup) = (job.dump_command(), job.backup().filter(|_| job.paths.is_empty()));
+    match backup.map(|backup| backup.disks.qmp) {
+        _ if !dump.is_empty() => format!("the output of {}", dump[0]),
+        Some(Some(socket)) => format!("the machine at {}", socket.display()),
+        Some(None) => "the paths in its lists".into(),
+        None => Vec::from_iter(job.paths.iter().map(|path| path.to_string_lossy())).join(" "),
     }
+}
+
+/// The findings of these jobs of a file, of their timer and of their notifications.
+pub(crate) fn findings(file: &JobsFile, jobs: &[JobView]) -> Vec<Finding> {
+    let (state, Some(first)) = (&file.config.state, file.config.jobs.first().filter(|_| !jobs.is_empty()))
+    else {
+        return Vec::new();
+    };
+    let silence = match Heartbeat::read(state) {
+        _ if state::is_claimed(state) || jobs.iter().any(|job| job.overdue) => None,
+        Heartbeat::None => None,
+        Heartbeat::Expected => Some("has never called; a new crontab line calls within five minutes".into()),
+        Heartbeat::At(at) => Some(SystemClock.now_ms().saturating_sub(at))
+            .filter(|age| *age > OVERDUE_MS)
+            .map(|age| format!("has stopped calling; it last called {}", ago(age))),
+    };
+    let timer = silence.map(|what: String| {
+        Subject::Local("the timer".into()).finding(Code::TimerSilent, &what, install_timer(first))
+    });
+    let test = format!("correct that, and test it: farshore notify test --config {}", shell_word(&file.path));
+    let mut refused = undelivered(&state.join(STATE_FILE), &test);
+    let targets = Target::recipients(file.config.notify.clone());
+    refused.retain(|found| targets.iter().any(|target| found.subject == Subject::Local(target.to_string())));
+    jobs.iter().flat_map(|job| job.findings.clone()).chain(timer).chain(refused).collect()
+}
+
+/// When the timer last called, in Unix milliseconds.
+pub(crate) fn timer_called_ms(file: &JobsFile) -> Option<u64> {
+    if let Heartbeat::At(at) = Heartbeat::read(&file.config.state) { Some(at) } else { None }
 }
 
 /// A row for each job, after this indentation.
 pub(crate) fn table(jobs: &[JobView], indent: &str) -> Table {
-    let mut table = Table::new([&format!("{indent}JOB"), "WHEN", "LAST RUN", "NEXT RUN", "PATHS"].map(left));
+    let mut table = Table::new([&format!("{indent}JOB"), "WHEN", "LAST RUN", "NEXT RUN", "SOURCE"].map(left));
     jobs.iter().for_each(|job| {
-        table.row([
-            &format!("{indent}{}", job.name),
-            job.when(),
-            &job.last(),
-            &job.next(),
-            &job.paths.join(" "),
-        ])
+        table.row([&format!("{indent}{}", job.name), job.when(), &job.last(), &job.next(), &job.source])
     });
     table
 }

@@ -1,11 +1,13 @@
 //! Polls a cluster for problems with its health and its jobs.
 
-use super::problem::{Problem, job_subject};
 use super::state::State;
 use crate::args::Global;
 use crate::context::local_cluster;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
+use crate::health::codes::Code;
+use crate::health::finding::{Finding, Subject};
+use crate::health::jobs;
 use crate::health::report::Report;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
@@ -24,6 +26,7 @@ pub struct Cluster {
 }
 
 /// The jobs to report from the catalogue.
+#[derive(Clone)]
 pub enum Jobs {
     /// All jobs, with the results of their backups and drills.
     All,
@@ -36,7 +39,19 @@ pub struct View {
     report: Result<Report, Exit>,
     /// `None` if the jobs could not be listed.
     jobs: Option<Vec<KnownJob>>,
-    has_results: bool,
+    scope: Jobs,
+}
+
+impl Jobs {
+    fn covers(&self, finding: &Finding) -> bool {
+        match (self, &finding.subject) {
+            (Jobs::All, _) => finding.is_of_job(),
+            (Jobs::Own(repos), Subject::Job { name, repo }) => {
+                finding.code == Code::RpoMissed && repos.get(repo).is_some_and(|names| names.contains(name))
+            }
+            _ => false,
+        }
+    }
 }
 
 impl Cluster {
@@ -49,7 +64,7 @@ impl Cluster {
         let limit = (hold / 4).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let report =
             within(limit, async { local_cluster::report(&self.client().await?, &self.global).await }).await;
-        let mut view = View { report, jobs: None, has_results: matches!(jobs, Jobs::All) };
+        let mut view = View { report, jobs: None, scope: jobs.clone() };
         match &view.report {
             Err(_) => self.client = None,
             Ok(report) if !report.status().stale => {
@@ -97,44 +112,29 @@ impl View {
     pub fn record(&self, state: &mut State, now: u64) {
         let report = match &self.report {
             Ok(report) => report,
-            Err(exit) => return state.observe([Problem::unreachable(&exit.message)], |_| false, now),
+            Err(exit) => {
+                let text = format!("cannot get the cluster's status: {}", exit.message);
+                return state.observe(
+                    [Finding::new(Code::ClusterUnreachable, text, "farshore doctor")],
+                    |_| false,
+                    now,
+                );
+            }
         };
         // Without a leader, the status omits most problems.
-        let was_checked = |old: &Problem| old.is_unreachable() || !(report.status().stale || old.is_of_job());
-        state.observe(health_problems(report), was_checked, now);
-        let Some(jobs) = &self.jobs else { return };
-        let is_known = |problem: &Problem| problem.is_late() || self.has_results && problem.is_of_job();
-        state.observe(
-            jobs.iter().flat_map(|known| job_problems(known, report)).filter(is_known),
-            is_known,
-            now,
-        );
-        let newest = jobs.iter().filter_map(|known| Some(known.job.saved?.at_ms)).max();
-        if let Some(saved_ms) = newest.filter(|_| self.has_results) {
+        let is_checked = |old: &Finding| {
+            !report.status().stale && !old.is_of_job() && !matches!(old.subject, Subject::Local(_))
+        };
+        let found = report.problems().into_iter().filter(|found| !found.is_of_job());
+        state.observe(found, |old| old.code == Code::ClusterUnreachable || is_checked(old), now);
+        let Some(known) = &self.jobs else { return };
+        let found = known.iter().flat_map(|known| jobs::findings(known, report.machine()));
+        state.observe(found.filter(|found| self.scope.covers(found)), |old| self.scope.covers(old), now);
+        let newest = known.iter().filter_map(|known| Some(known.job.saved?.at_ms)).max();
+        if let (Some(saved_ms), Jobs::All) = (newest, &self.scope) {
             state.observe_good_backup(saved_ms);
         }
     }
-}
-
-/// The findings, except those about jobs: the status lists only some of them, and no drills.
-fn health_problems(report: &Report) -> impl Iterator<Item = Problem> {
-    let problems = report.problems().into_iter().map(|finding| {
-        // Each store or node is a subject, so that a second failure is a change.
-        let store = finding.store.as_ref().map(|label| format!("store {label}"));
-        let node = finding.node.as_ref().map(|name| format!("node {name}"));
-        Problem::of_finding(&finding, &store.or(node).unwrap_or_default())
-    });
-    problems.filter(|problem| !problem.is_of_job())
-}
-
-fn job_problems(known: &KnownJob, report: &Report) -> impl Iterator<Item = Problem> + use<> {
-    let job = job_subject(known.job.name.as_str(), &known.repo_name);
-    let cause = |code| report.machine().cause(&known.repo_name, known.job.name.as_str(), code);
-    let backup = known.job.failed.map(|failed| Problem::backup_failed(&job, failed.code, cause(failed.code)));
-    let drill = known.job.drill.filter(|drill| !drill.passed);
-    let drill = drill.map(|_| Problem::drill_failed(&job, exit::CHECK_FAILED, None));
-    let late = (known.late_ms > 0).then(|| Problem::late(&job, known.late_ms));
-    [backup, drill, late].into_iter().flatten()
 }
 
 #[cfg(test)]
@@ -165,7 +165,7 @@ mod tests {
     }
 
     fn view(status: ClusterStatus, jobs: Option<Vec<KnownJob>>) -> View {
-        View { report: Ok(report(status)), jobs, has_results: true }
+        View { report: Ok(report(status)), jobs, scope: Jobs::All }
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
             view(sample(), None),
             view(ClusterStatus { under_target: 5, ..sample() }, None),
             view(worse, None),
-            View { report: Err(Exit::failure("refused")), jobs: None, has_results: true },
+            View { report: Err(Exit::failure("refused")), jobs: None, scope: Jobs::All },
             view(ClusterStatus { stale: true, nodes: vec![], ..sample() }, None),
         ]);
         assert!(first.contains("New NODE_DOWN node n2") && !first.contains("RPO_MISSED"), "{first}");

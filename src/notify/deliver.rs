@@ -1,5 +1,6 @@
 //! Sends a message to a target, in the target's format.
 
+use super::mail::certificate_remedy;
 use super::message::Message;
 use super::target::{Format, Target};
 use reqwest::header::CONTENT_TYPE;
@@ -11,13 +12,15 @@ use std::time::Duration;
 
 /// Time limit for one attempt.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How much of the answer to a ping is read.
-const ANSWER_BYTES_MAX: usize = 64;
+/// How much of an answer is shown.
+const ANSWER_BYTES_MAX: usize = 200;
+/// How much is read, so that a secret which starts in the part shown is found whole.
+const READ_BYTES_MAX: usize = 8 << 10;
 
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Makes one attempt. The error holds nothing of the URL, and no answer that could repeat it.
+/// Makes one attempt. The error holds no secret of the target.
 pub async fn send(target: &Target, message: &Message) -> Result<(), String> {
     if let Some(mail) = &target.mail {
         return tokio::time::timeout(TIMEOUT, mail.send(message)).await.map_err(|_| too_slow())?;
@@ -27,7 +30,7 @@ pub async fn send(target: &Target, message: &Message) -> Result<(), String> {
         request(&client, target, message).headers(target.headers.clone()).send().await.map_err(describe)?;
     match response.status() {
         status if status.is_redirection() => Err(format!("HTTP {status}; use the URL that it redirects to")),
-        status if !status.is_success() => Err(format!("HTTP {status}")),
+        status if !status.is_success() => Err(refusal(target, response).await),
         _ if target.format == Format::Healthchecks => check_ping(response).await,
         _ => Ok(()),
     }
@@ -54,7 +57,7 @@ fn request(client: &Client, target: &Target, message: &Message) -> RequestBuilde
         Format::Slack => post(url, JSON, slack_body(&message.text())),
         // ntfy decodes RFC 2047 in headers, so names go only into the body.
         Format::Ntfy => post(url, TEXT, message.text())
-            .header("X-Title", format!("Farshore: {}", message.summary()))
+            .header("X-Title", message.title())
             .header("X-Priority", if is_well { "default" } else { "high" })
             .header("X-Tags", if is_well { "white_check_mark" } else { "warning" }),
         Format::Healthchecks if is_well => post(url, TEXT, message.text()),
@@ -76,15 +79,38 @@ fn failure_url(url: &Url) -> Url {
     failure
 }
 
-/// Healthchecks.io answers 200 even to a ping that it ignores.
-async fn check_ping(mut response: Response) -> Result<(), String> {
+async fn answer(mut response: Response) -> Result<Vec<u8>, String> {
     let mut answer = Vec::new();
-    while answer.len() < ANSWER_BYTES_MAX
+    while answer.len() < READ_BYTES_MAX
         && let Some(chunk) = response.chunk().await.map_err(describe)?
     {
         answer.extend_from_slice(&chunk);
     }
-    match answer.trim_ascii() {
+    Ok(answer)
+}
+
+/// The status with its remedy. A server that cannot use the request usually says why.
+async fn refusal(target: &Target, response: Response) -> String {
+    let status = response.status();
+    let remedy = match status.as_u16() {
+        400 | 415 | 422 => {
+            let said = target.redact(&String::from_utf8_lossy(&answer(response).await.unwrap_or_default()));
+            let said = said.replace(char::is_control, " ");
+            let said = said[..said.floor_char_boundary(ANSWER_BYTES_MAX)].trim();
+            format!(
+                " ({said:?}); the server may expect another format: put json=, slack=, ntfy= or healthchecks= before the URL"
+            )
+        }
+        401 | 403 => "; check the token or password in the target".into(),
+        404 | 405 | 410 => "; check the path of the URL, and that the webhook still exists".into(),
+        _ => String::new(),
+    };
+    format!("HTTP {status}{remedy}")
+}
+
+/// Healthchecks.io answers 200 even to a ping that it ignores.
+async fn check_ping(response: Response) -> Result<(), String> {
+    match answer(response).await?.trim_ascii() {
         b"OK (not found)" => Err("the service has no check with this URL".into()),
         b"OK (rate limited)" => Err("the service ignored the ping because of its rate limit".into()),
         _ => Ok(()),
@@ -102,22 +128,24 @@ fn describe(error: reqwest::Error) -> String {
     }
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-    causes.last().map(ToString::to_string).unwrap_or_default()
+    causes.last().map(ToString::to_string).unwrap_or_default() + certificate_remedy(&error)
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::message::{Entry, Phase};
-    use super::super::problem::Problem;
     use super::*;
+    use crate::health::codes::Code;
+    use crate::health::finding::{Finding, Subject};
     use serde_json::Value;
 
     const NAME: &str = "<!channel> & @here [a](b) \"é\"\r\nResolved:\u{202e}x";
 
     fn built(target: &str, jobs: &[String], phase: Phase) -> (reqwest::Request, String) {
-        let entry =
-            |job: &String| Entry { problem: Problem::backup_failed(job, 3, None), phase, since_ms: 0 };
-        let message = Message::new(jobs.iter().map(entry).collect(), 0, 0);
+        let failed =
+            |job: &String| -> Finding { Subject::Local(job.clone()).finding(Code::JobFailed, "failed", "") };
+        let entry = |job| Entry { problem: failed(job), phase, since_ms: 0 };
+        let message = Message::new(jobs.iter().map(entry).collect(), 0, None, 0);
         let target: Target = target.parse().unwrap();
         let request = request(&client(&target.url).unwrap(), &target, &message).build().unwrap();
         let body = String::from_utf8(request.body().unwrap().as_bytes().unwrap().into()).unwrap();
@@ -136,7 +164,7 @@ mod tests {
         assert_eq!(slack["mrkdwn"], false);
 
         let (ntfy, body) = built("ntfy");
-        assert_eq!(ntfy.headers()["x-title"], "Farshore: 1 problem");
+        assert_eq!(ntfy.headers()["x-title"], "Farshore: a backup failed");
         assert!(body.contains("<!channel> & @here [a](b) \"é\"") && body.lines().count() == 2, "{body}");
     }
 

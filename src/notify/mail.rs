@@ -1,13 +1,16 @@
-//! E-mail: `mailto:ADDRESS[,ADDRESS]?smtp=URL&from=ADDRESS&password_file=FILE&starttls=yes|no`.
+//! E-mail: `mailto:ADDRESS[,ADDRESS]?smtp=URL&from=ADDRESS&password_file=FILE&starttls=yes|no&helo=NAME`.
 
 use super::message::Message;
 use crate::context::files;
 use crate::http::is_loopback;
+use farshore_bucket::failure::has_bad_certificate;
+use farshore_client::local::host_name;
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::hex;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
@@ -35,6 +38,23 @@ pub(super) struct Mail {
     server: Url,
     security: Security,
     password_file: Option<PathBuf>,
+    helo: Option<String>,
+}
+
+/// What to add to an error of a mail server or a webhook, if its certificate was refused.
+pub(super) fn certificate_remedy(error: &(dyn std::error::Error + 'static)) -> &'static str {
+    match has_bad_certificate(error) {
+        true => {
+            "; the certificate must be valid now and name this host. Give a private CA in SSL_CERT_FILE; a \
+             self-signed certificate goes there too, and needs basicConstraints=CA:FALSE"
+        }
+        false => "",
+    }
+}
+
+fn is_domain(name: &str) -> bool {
+    name.split('.')
+        .all(|label| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
 }
 
 fn decoded(text: &str) -> String {
@@ -53,13 +73,15 @@ impl Mail {
         };
         let to: Vec<Address> = to.split(',').map(address).collect::<Result<_, _>>()?;
         let (mut server, mut from, mut password_file, mut starttls) = (DEFAULT_SERVER, None, None, None);
+        let mut helo = None;
         for option in options.split('&').filter(|option| !option.is_empty()) {
             match option.split_once('=') {
                 Some(("smtp", url)) => server = url,
                 Some(("from", text)) => from = Some(address(text)?),
                 Some(("password_file", path)) if path.starts_with('/') => password_file = Some(decoded(path).into()),
                 Some(("starttls", choice @ ("yes" | "no"))) => starttls = Some(choice == "yes"),
-                _ => return Err("the options of mailto: are smtp=URL, from=ADDRESS, password_file=/PATH and starttls=yes or no".into()),
+                Some(("helo", name)) if is_domain(name) => helo = Some(name.into()),
+                _ => return Err("the options of mailto: are smtp=URL, from=ADDRESS, password_file=/PATH, helo=DOMAIN and starttls=yes or no".into()),
             }
         }
         let is_bare =
@@ -80,7 +102,23 @@ impl Mail {
         };
         // Most providers accept only the address that has logged in.
         let from = from.or(address(server.username()).ok()).unwrap_or_else(|| to[0].clone());
-        Ok(Mail { to, from, server, security, password_file })
+        Ok(Mail { to, from, server, security, password_file, helo })
+    }
+
+    /// One for each recipient, with its address, if there are several.
+    pub fn split(&self) -> Vec<(&str, Mail)> {
+        let several = self.to.iter().filter(|_| self.to.len() > 1);
+        several.map(|to| (to.as_ref(), Mail { to: vec![to.clone()], ..self.clone() })).collect()
+    }
+
+    /// Relays refuse an address or a bare host name, which therefore gets the sender's domain.
+    fn greeting(&self, host: &str) -> String {
+        match &self.helo {
+            Some(name) => name.clone(),
+            None if !is_domain(host) || host.starts_with("localhost") => self.from.domain().into(),
+            None if host.contains('.') => host.into(),
+            None => format!("{host}.{}", self.from.domain()),
+        }
     }
 
     fn host(&self) -> &str {
@@ -94,7 +132,8 @@ impl Mail {
             Security::StartTls => Transport::starttls_relay(self.host()),
             Security::Tls => Transport::relay(self.host()),
         };
-        let mut builder = builder.map_err(|why| why.to_string())?;
+        let mut builder =
+            builder.map_err(|why| why.to_string())?.hello_name(ClientId::Domain(self.greeting(&host_name())));
         if let Some(port) = self.server.port() {
             builder = builder.port(port);
         }
@@ -116,17 +155,14 @@ impl Mail {
             .header(lettre::message::header::MIME_VERSION_1_0)
             .header(ContentType::TEXT_PLAIN);
         let mail = self.to.iter().fold(mail, |mail, to| mail.to(to.clone().into()));
-        let body = format!(
-            "{}\n\nRun `farshore status` on that machine for details and the next step.\n",
-            message.text()
-        );
+        let body = format!("{}\n\nRun `farshore status` on that machine for details.\n", message.text());
         let sent = self.transport()?.send(mail.body(body).map_err(|why| why.to_string())?).await;
         let hint = if self.server.as_str() == DEFAULT_SERVER {
             "; name your mail server, as in mailto:ADDRESS?smtp=smtps://USER:PASSWORD@HOST"
         } else {
             ""
         };
-        sent.map(drop).map_err(|why| format!("{why}{hint}"))
+        sent.map(drop).map_err(|why| format!("{why}{}{hint}", certificate_remedy(&why)))
     }
 }
 
@@ -140,6 +176,19 @@ impl fmt::Display for Mail {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_greeting_is_a_domain() {
+        let greeting =
+            |options: &str, host| Mail::parse(&format!("me@example.org{options}")).unwrap().greeting(host);
+        let hosts = ["nas", "nas.example.net", "localhost.localdomain", "my pc"];
+        assert_eq!(
+            hosts.map(|host| greeting("", host)),
+            ["nas.example.org", "nas.example.net", "example.org", "example.org"]
+        );
+        assert_eq!(greeting("?helo=mx.example.com", "nas"), "mx.example.com");
+        assert!(Mail::parse("me@example.org?helo=a\r\nDATA").is_err());
+    }
 
     #[test]
     fn mail_leaves_the_machine_encrypted_unless_told_otherwise() {

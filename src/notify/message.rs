@@ -1,6 +1,6 @@
 //! The contents of a notification, as plain text and as JSON.
 
-use super::problem::Problem;
+use crate::health::finding::Finding;
 use crate::output::json::{self, Time};
 use crate::output::text::count;
 use farshore_client::local::host_name;
@@ -28,20 +28,26 @@ pub enum Phase {
 /// A problem in a message.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    pub problem: Problem,
+    pub problem: Finding,
     pub phase: Phase,
     pub since_ms: u64,
 }
 
 impl Entry {
-    /// The entry as one line of text.
+    /// The entry as a line of text, and another for the next step of a new problem.
     pub fn line(&self) -> String {
         let phase = match self.phase {
             Phase::New => "New",
             Phase::Resolved => "Resolved",
             Phase::Open => "Still open",
         };
-        one_line(&format!("{phase}: {}: {}", self.problem.code, self.problem.message))
+        let Finding { code, text, next, .. } = &self.problem;
+        let line = one_line(&format!("{phase}: {}: {text}", code.about().name));
+        if self.phase == Phase::New && !next.is_empty() {
+            format!("{line}\n  Next: {}", one_line(next))
+        } else {
+            line
+        }
     }
 }
 
@@ -49,6 +55,8 @@ impl Entry {
 pub struct Message {
     pub(super) entries: Vec<Entry>,
     pub(super) good_backups: u64,
+    /// The lines of a summary, if it is one.
+    pub(super) summary: Option<Vec<String>>,
     host: String,
     time_ms: u64,
     is_test: bool,
@@ -61,26 +69,38 @@ struct Json<'a> {
     host: &'a str,
     time: Time,
     text: String,
+    /// With `message`, what Gotify and similar services ask for.
+    title: String,
+    message: String,
+    summary: bool,
     problems: Vec<JsonProblem<'a>>,
 }
 
 #[derive(Serialize)]
 struct JsonProblem<'a> {
-    #[serde(flatten)]
-    problem: &'a Problem,
+    code: &'static str,
+    subject: String,
+    severity: &'static str,
+    message: &'a str,
+    next: &'a str,
     state: Phase,
     since: Time,
 }
 
 impl Message {
-    pub(super) fn new(mut entries: Vec<Entry>, good_backups: u64, time_ms: u64) -> Self {
+    pub(super) fn new(
+        mut entries: Vec<Entry>,
+        good_backups: u64,
+        summary: Option<Vec<String>>,
+        time_ms: u64,
+    ) -> Self {
         entries.sort_by_key(|entry| entry.phase);
-        Message { entries, good_backups, host: host_name(), time_ms, is_test: false }
+        Message { entries, good_backups, summary, host: host_name(), time_ms, is_test: false }
     }
 
     /// A message that only shows that a target works.
     pub fn test() -> Self {
-        Message { is_test: true, ..Message::new(Vec::new(), 0, SystemClock.now_ms()) }
+        Message { is_test: true, ..Message::new(Vec::new(), 0, None, SystemClock.now_ms()) }
     }
 
     /// The number of problems that have not ended.
@@ -88,28 +108,49 @@ impl Message {
         self.entries.iter().filter(|entry| entry.phase != Phase::Resolved).count()
     }
 
-    /// A few ASCII words without any name, which are safe in a header.
-    pub(super) fn summary(&self) -> String {
-        match self.unresolved() {
+    fn heading(&self) -> String {
+        match (self.unresolved(), &self.summary) {
             _ if self.is_test => "test notification".into(),
-            0 => "all is well".into(),
-            some => count(some as u64, "problem"),
+            (0, None) => "all is well".into(),
+            (0, Some(_)) => "summary".into(),
+            (some, None) => count(some as u64, "problem"),
+            (some, Some(_)) => format!("summary, {}", count(some as u64, "problem")),
         }
     }
 
-    /// One line that names the first open problem.
-    pub(super) fn subject(&self) -> String {
-        let open = self.entries.iter().find(|entry| entry.phase != Phase::Resolved);
-        let code = open.map(|entry| format!(" ({})", entry.problem.code)).unwrap_or_default();
-        one_line(&format!("Farshore on {}: {}{code}", self.host, self.summary()))
+    /// What has happened: the first change, described by `words`, and the number of other problems.
+    fn news(&self, words: impl Fn(&Finding) -> String) -> String {
+        let Some(first) =
+            self.entries.first().filter(|first| self.summary.is_none() || first.phase == Phase::New)
+        else {
+            return self.heading();
+        };
+        let (words, unresolved) = (words(&first.problem), self.unresolved() as u64);
+        match (first.phase, unresolved) {
+            (Phase::Resolved, 0) => format!("all is well again; resolved: {words}"),
+            (Phase::Resolved, left) => format!("resolved: {words}; {} left", count(left, "problem")),
+            (_, 1) => words,
+            (_, all) => format!("{words}, and {}", count(all - 1, "other problem")),
+        }
     }
 
-    /// A heading, and a line for each problem that fits.
+    /// ASCII words without any name, which are safe in a header.
+    pub(super) fn title(&self) -> String {
+        format!("Farshore: {}", self.news(|problem| problem.code.headline().into()))
+    }
+
+    pub(super) fn subject(&self) -> String {
+        one_line(&format!("Farshore on {}: {}", self.host, self.news(Finding::headline)))
+    }
+
+    /// A heading, and as many problems and lines of a summary as fit.
     pub(super) fn text(&self) -> String {
-        let mut text = one_line(&format!("Farshore on {}: {}", self.host, self.summary()));
-        for (shown, line) in self.entries.iter().map(Entry::line).enumerate() {
+        let mut text = one_line(&format!("Farshore on {}: {}", self.host, self.heading()));
+        let summary = self.summary.iter().flatten().map(|line| one_line(line));
+        let lines: Vec<String> = self.entries.iter().map(Entry::line).chain(summary).collect();
+        for (shown, line) in lines.iter().enumerate() {
             if text.len() + line.len() > TEXT_BYTES_MAX {
-                return format!("{text}\nand {} more", self.entries.len() - shown);
+                return format!("{text}\nand {} more", lines.len() - shown);
             }
             text = format!("{text}\n{line}");
         }
@@ -123,13 +164,25 @@ impl Message {
             _ => "problem",
         };
         let problems = self.entries.iter().take(JSON_PROBLEMS_MAX).map(|entry| JsonProblem {
-            problem: &entry.problem,
+            code: entry.problem.code.about().name,
+            subject: entry.problem.subject.to_string(),
+            severity: entry.problem.severity().word(),
+            message: &entry.problem.text,
+            next: &entry.problem.next,
             state: entry.phase,
             since: Time::from_ms(entry.since_ms),
         });
-        let (time, text) = (Time::from_ms(self.time_ms), self.text());
-        json::to_value(&Json { status, host: &self.host, time, text, problems: problems.collect() })
-            .to_string()
+        let json = Json {
+            status,
+            host: &self.host,
+            time: Time::from_ms(self.time_ms),
+            text: self.text(),
+            title: self.subject(),
+            message: self.text(),
+            summary: self.summary.is_some(),
+            problems: problems.collect(),
+        };
+        json::to_value(&json).to_string()
     }
 }
 

@@ -8,20 +8,18 @@ mod cluster;
 mod deliver;
 mod mail;
 mod message;
-mod problem;
 mod state;
 mod target;
 
 pub use cluster::{Cluster, Jobs};
 pub use deliver::send;
 pub use message::Message;
-pub use problem::{Problem, job_subject};
 pub use target::{Target, parse_toml};
 
 use crate::context::files;
-use crate::exit::Exit;
+use crate::health::codes::Code;
+use crate::health::finding::{Finding, Subject};
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::id::SnapshotId;
 use futures_util::future::{join, join_all};
 use state::{Next, State};
 use std::path::{Path, PathBuf};
@@ -29,6 +27,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// The state of notifications, in the directory of an agent or a cluster.
+pub(crate) const STATE_FILE: &str = "notify.json";
 /// How long a problem of the cluster must last, or be gone, before it is reported.
 pub const DEFAULT_HOLD: Duration = Duration::from_secs(60);
 /// How long [`watch_cluster`] leaves a starting cluster alone.
@@ -54,11 +54,18 @@ pub(crate) async fn report_cluster(mut cluster: Cluster, targets: Vec<Target>, s
     notifier.flush().await;
 }
 
+/// A finding for each target that has not taken a message, by the state in `file`.
+pub(crate) fn undelivered(file: &Path, next: &str) -> Vec<Finding> {
+    let finding = |(target, why): (&str, &str)| {
+        let text = format!("a notification was not delivered to {target}: {why}");
+        Finding::new(Code::NotifyFailed, text, next).about(Subject::Local(target.into()))
+    };
+    load(file).refusals().map(finding).collect()
+}
+
 /// Tracks problems and tells the targets when they begin and end.
 pub struct Notifier {
-    targets: Vec<Target>,
     file: PathBuf,
-    hold: Duration,
     state: Mutex<State>,
     /// Wakes the deliveries.
     changed: watch::Sender<()>,
@@ -67,67 +74,66 @@ pub struct Notifier {
 impl Notifier {
     /// Continues from the state in `file`. Without targets, a notifier does nothing.
     pub fn open(targets: Vec<Target>, file: PathBuf, hold: Duration) -> Self {
-        let targets = Target::distinct(targets);
-        let mut state = load(&file);
-        state.resume(&targets, hold);
-        Notifier { targets, file, hold, state: Mutex::new(state), changed: watch::Sender::new(()) }
+        let notifier = Notifier { state: Mutex::new(load(&file)), file, changed: watch::Sender::new(()) };
+        notifier.configure(targets, hold);
+        notifier
     }
 
-    /// Records the result of a backup: the cause if it failed.
-    pub fn backup_ended(&self, job: &str, failure: Option<&Exit>) {
-        self.update(|state, now| {
-            let found = failure.map(|exit| Problem::backup_failed(job, exit.code, Some(&exit.message)));
-            // A good backup also meets the job's promise.
-            let ends = |old: &Problem| old.subject == job && !old.is_drill() && failure.is_none();
-            state.observe(found, ends, now);
-            if failure.is_none() {
-                state.count_good_backup();
-            }
-        });
+    /// Replaces the targets and the hold time. [`Notifier::run`] must then be called again.
+    pub(crate) fn configure(&self, targets: Vec<Target>, hold: Duration) {
+        self.update(|state, _| state.resume(&Target::recipients(targets), hold));
     }
 
-    /// Records that a backup found much of its source encrypted.
-    pub fn source_encrypted(&self, job: &str, snapshot: SnapshotId) {
-        self.update(|state, now| state.observe([Problem::source_encrypted(job, snapshot)], |_| false, now));
+    fn targets(&self) -> Vec<Target> {
+        self.state.lock().expect("lock poisoned").targets.clone()
     }
 
-    /// Records the result of a drill: the cause if it failed or could not run.
-    pub fn drill_ended(&self, job: &str, failure: Option<&Exit>) {
-        let found = failure.map(|exit| Problem::drill_failed(job, exit.code, Some(&exit.message)));
-        self.update(|state, now| state.observe(found, |old| old.subject == job && old.is_drill(), now));
+    /// Records the problems that were found. Any other for which `was_checked` holds is gone.
+    pub(crate) fn observe(&self, found: Vec<Finding>, was_checked: impl Fn(&Finding) -> bool) {
+        self.update(|state, now| state.observe(found, was_checked, now));
     }
 
-    /// Ends the problems that no run can end any more, such as those of a removed job.
-    pub fn end_job_problems(&self, is_obsolete: impl Fn(&Problem) -> bool) {
-        self.update(|state, now| state.observe([], |old| old.is_of_job() && is_obsolete(old), now));
+    /// Records that a job has saved a snapshot, for a dead man's switch. Observe its findings first.
+    pub(crate) fn count_backup(&self) {
+        self.update(|state, _| state.count_good_backup());
+    }
+
+    /// Owes the targets a summary if `is_due` holds for the time of the last one.
+    pub(crate) fn summarize(&self, is_due: impl FnOnce(u64) -> bool, lines: impl FnOnce() -> Vec<String>) {
+        self.update(|state, now| state.summarize(is_due, lines, now));
     }
 
     /// Polls the cluster and delivers messages. Never returns.
     pub async fn run(&self, cluster: Cluster, jobs: Jobs) {
-        if self.targets.is_empty() {
+        let targets = self.targets();
+        if targets.is_empty() {
             return std::future::pending().await;
         }
-        let deliveries = join_all(self.targets.iter().map(|target| self.deliver(target)));
-        join(self.poll(cluster, jobs), deliveries).await;
+        join(self.poll(cluster, jobs), join_all(targets.iter().map(|target| self.deliver(target)))).await;
+    }
+
+    fn hold(&self) -> Duration {
+        Duration::from_millis(self.state.lock().expect("lock poisoned").hold_ms)
     }
 
     async fn poll(&self, mut cluster: Cluster, jobs: Jobs) {
         loop {
             self.poll_once(&mut cluster, &jobs).await;
-            tokio::time::sleep((self.hold / 4).clamp(POLL_MIN, POLL_MAX)).await;
+            tokio::time::sleep((self.hold() / 4).clamp(POLL_MIN, POLL_MAX)).await;
         }
     }
 
     pub(crate) async fn poll_once(&self, cluster: &mut Cluster, jobs: &Jobs) {
-        if !self.targets.is_empty() {
-            let view = cluster.view(jobs, self.hold).await;
+        if !self.targets().is_empty() {
+            let view = cluster.view(jobs, self.hold()).await;
             self.update(|state, now| view.record(state, now));
         }
     }
 
     /// Makes one attempt at what each target is owed, instead of [`Notifier::run`]. Returns the errors.
     pub(crate) async fn flush(&self) -> Vec<String> {
-        let attempts = self.targets.iter().map(async |target| {
+        let targets = self.targets();
+        let attempts = targets.iter().map(async |target| {
             let Next::Send(message) = self.update(|state, now| state.next(target, now)) else { return None };
             self.attempt(target, &message).await.err().map(|why| format!("cannot notify {target}: {why}"))
         });
@@ -135,8 +141,10 @@ impl Notifier {
     }
 
     async fn attempt(&self, target: &Target, message: &Message) -> Result<(), String> {
-        let warn = |error: &String| tracing::warn!(%target, %error, text = ?message.text(), "cannot send a notification");
-        send(target, message).await.inspect_err(warn)?;
+        send(target, message).await.inspect_err(|error| {
+            tracing::warn!(%target, %error, text = ?message.text(), "cannot send a notification");
+            self.update(|state, _| state.refused(target, error));
+        })?;
         tracing::info!(%target, "notification sent");
         self.update(|state, now| state.delivered(target, message, now));
         Ok(())
@@ -164,7 +172,7 @@ impl Notifier {
     fn update<T>(&self, change: impl FnOnce(&mut State, u64) -> T) -> T {
         let mut state = self.state.lock().expect("lock poisoned");
         let result = change(&mut state, SystemClock.now_ms());
-        if state.take_dirty() && !self.targets.is_empty() {
+        if state.take_dirty() && (!state.targets.is_empty() || self.file.exists()) {
             let text = serde_json::to_string_pretty(&*state).expect("the state has only string keys");
             if let Err(exit) = files::write(&self.file, &text, true) {
                 tracing::error!(error = %exit.message, "cannot save the state of notifications");

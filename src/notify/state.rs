@@ -4,8 +4,9 @@
 //! merge while it is down or at its rate limit.
 
 use super::message::{Entry, Message, Phase};
-use super::problem::Problem;
 use super::target::{Format, Target};
+use crate::health::codes::Code;
+use crate::health::finding::Finding;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use std::time::Duration;
 const FLAP_WINDOW_MS: u64 = 3_600_000;
 /// A flapping problem ends only when it has been gone for this long.
 const FLAP_HOLD_MS: u64 = 1_800_000;
-/// Later backups cannot tell that a source is still encrypted, so that problem stays open this long.
-const ENCRYPTION_HOLD_MS: u64 = 3 * 86_400_000;
+/// Both of those times for an incomplete backup, which busy files cause on some nights only.
+const INTERMITTENT_MS: u64 = 30 * 86_400_000;
 
 /// The rate limit of a format: a burst of messages, and the interval between further ones.
 fn rate_limit(format: Format) -> (u64, u64) {
@@ -37,8 +38,12 @@ pub struct State {
     outboxes: BTreeMap<String, Outbox>,
     /// Catalogue time of the newest good backup that was counted.
     saved_ms: u64,
+    /// When the last summary was due.
+    summarized_ms: Option<u64>,
     #[serde(skip)]
-    hold_ms: u64,
+    pub targets: Vec<Target>,
+    #[serde(skip)]
+    pub hold_ms: u64,
     /// Whether something has changed that a restart must not forget.
     #[serde(skip)]
     dirty: bool,
@@ -46,7 +51,7 @@ pub struct State {
 
 #[derive(Serialize, Deserialize)]
 struct Tracked {
-    problem: Problem,
+    problem: Finding,
     since_ms: u64,
     /// Since when it has not been observed.
     gone_ms: Option<u64>,
@@ -63,6 +68,10 @@ struct Outbox {
     good_backups: u64,
     /// When the whole burst is available again.
     refilled_ms: u64,
+    /// The lines of a summary that is due.
+    summary: Option<Vec<String>>,
+    /// The target without its secrets, and why the last attempt failed.
+    refusal: Option<(String, String)>,
 }
 
 /// What to do for a target.
@@ -78,9 +87,14 @@ impl Tracked {
     }
 
     fn is_over(&self, hold_ms: u64, now: u64) -> bool {
-        let hold_ms = if self.problem.is_of_job() { 0 } else { hold_ms };
-        let hold_ms = if self.problem.is_encryption() { ENCRYPTION_HOLD_MS } else { hold_ms };
-        let hold_ms = if self.is_flapping { hold_ms.max(FLAP_HOLD_MS) } else { hold_ms };
+        let hold_ms = match &self.problem {
+            found if found.code == Code::JobIncomplete && (found.is_intermittent || self.is_flapping) => {
+                INTERMITTENT_MS
+            }
+            _ if self.is_flapping => hold_ms.max(FLAP_HOLD_MS),
+            found if found.is_of_job() => 0,
+            _ => hold_ms,
+        };
         // The distance is absolute because the clock may have stepped back.
         self.gone_ms.is_some_and(|gone| now.abs_diff(gone) >= hold_ms)
     }
@@ -101,18 +115,21 @@ impl State {
         for entry in old.values().flat_map(|outbox| outbox.changes.values()) {
             tracing::warn!(text = ?entry.line(), "a notification was not sent, and its target is removed");
         }
-        self.dirty = !old.is_empty();
+        (self.targets, self.dirty) = (targets.to_vec(), !old.is_empty());
     }
 
     /// Records the problems that were found. Any other for which `was_checked` holds is gone.
     pub fn observe(
         &mut self,
-        found: impl IntoIterator<Item = Problem>,
-        was_checked: impl Fn(&Problem) -> bool,
+        found: impl IntoIterator<Item = Finding>,
+        was_checked: impl Fn(&Finding) -> bool,
         now: u64,
     ) {
-        self.ended_ms.retain(|_, ended| now.abs_diff(*ended) < FLAP_WINDOW_MS);
-        let found: BTreeMap<_, _> = found.into_iter().map(|problem| (problem.key(), problem)).collect();
+        self.ended_ms.retain(|_, ended| now.abs_diff(*ended) < INTERMITTENT_MS);
+        // The user has just caused these, and is told once a promised backup is overdue.
+        let found =
+            found.into_iter().filter(|problem| !matches!(problem.code, Code::JobNew | Code::JobPaused));
+        let found: BTreeMap<_, _> = found.map(|problem| (problem.key(), problem)).collect();
         for (key, tracked) in &mut self.problems {
             if tracked.gone_ms.is_none() && !found.contains_key(key) && was_checked(&tracked.problem) {
                 tracked.gone_ms = Some(now);
@@ -123,8 +140,12 @@ impl State {
         self.end_problems(now);
     }
 
-    fn track(&mut self, key: String, problem: Problem, now: u64) {
-        let hold_ms = if problem.is_failed_run() { 0 } else { self.hold_ms };
+    fn track(&mut self, key: String, problem: Finding, now: u64) {
+        let is_late = problem.code == Code::RpoMissed;
+        // The result of a run does not pass by itself.
+        let hold_ms = if problem.is_of_job() && !is_late { 0 } else { self.hold_ms };
+        let window_ms = if problem.code == Code::JobIncomplete { INTERMITTENT_MS } else { FLAP_WINDOW_MS };
+        let is_news = !is_late || !self.has_reported_failure(&problem, now);
         let new = Tracked { problem, since_ms: now, gone_ms: None, is_open: false, is_flapping: false };
         let mut tracked = match self.problems.remove(&key) {
             Some(old) => Tracked { problem: new.problem, ..old },
@@ -132,10 +153,22 @@ impl State {
         };
         self.dirty |= tracked.gone_ms.take().is_some() && tracked.is_open;
         if !tracked.is_open && now.abs_diff(tracked.since_ms) >= hold_ms {
-            (tracked.is_open, tracked.is_flapping) = (true, self.ended_ms.contains_key(&key));
-            self.announce(tracked.entry(Phase::New));
+            tracked.is_flapping =
+                self.ended_ms.get(&key).is_some_and(|ended| now.abs_diff(*ended) < window_ms);
+            (tracked.is_open, self.dirty) = (true, true);
+            if is_news {
+                self.announce(tracked.entry(Phase::New));
+            }
         }
         self.problems.insert(key, tracked);
+    }
+
+    /// Whether an earlier message has said why a job is late.
+    fn has_reported_failure(&self, late: &Finding, now: u64) -> bool {
+        let open =
+            self.problems.values().filter(|old| old.is_open && old.gone_ms.is_none() && old.since_ms < now);
+        open.map(|old| &old.problem)
+            .any(|old| old.subject == late.subject && matches!(old.code, Code::JobFailed | Code::JobStalled))
     }
 
     fn end_problems(&mut self, now: u64) {
@@ -167,11 +200,31 @@ impl State {
         }
     }
 
+    /// Owes every target these lines if `is_due` holds for the time of the last summary.
+    pub fn summarize(
+        &mut self,
+        is_due: impl FnOnce(u64) -> bool,
+        lines: impl FnOnce() -> Vec<String>,
+        now: u64,
+    ) {
+        match self.summarized_ms.filter(|last| *last <= now) {
+            Some(last) if !is_due(last) => return,
+            Some(_) => {
+                let lines = lines();
+                self.outboxes.values_mut().for_each(|outbox| outbox.summary = Some(lines.clone()));
+            }
+            None => {}
+        }
+        (self.summarized_ms, self.dirty) = (Some(now), true);
+    }
+
     /// Decides whether a target gets a message now.
     pub fn next(&mut self, target: &Target, now: u64) -> Next {
         let outbox = self.outboxes.entry(target.id()).or_default();
         let good_backups = if target.format == Format::Healthchecks { outbox.good_backups } else { 0 };
-        if outbox.changes.is_empty() && good_backups == 0 {
+        // To a dead man's switch, a summary would stand for a backup.
+        let summary = outbox.summary.clone().filter(|_| target.format != Format::Healthchecks);
+        if outbox.changes.is_empty() && good_backups == 0 && summary.is_none() {
             return Next::Idle;
         }
         let (burst, interval_ms) = rate_limit(target.format);
@@ -180,10 +233,13 @@ impl State {
         if let wait_ms @ 1.. = outbox.refilled_ms.saturating_sub(now + (burst - 1) * interval_ms) {
             return Next::Wait(Duration::from_millis(wait_ms));
         }
-        let open =
-            self.problems.iter().filter(|(key, old)| old.is_open && !outbox.changes.contains_key(*key));
+        let is_over = |old: &Tracked| old.problem.code == Code::JobIncomplete && old.gone_ms.is_some();
+        let open = self
+            .problems
+            .iter()
+            .filter(|(key, old)| old.is_open && !is_over(old) && !outbox.changes.contains_key(*key));
         let entries = outbox.changes.values().cloned().chain(open.map(|(_, old)| old.entry(Phase::Open)));
-        Next::Send(Message::new(entries.collect(), good_backups, now))
+        Next::Send(Message::new(entries.collect(), good_backups, summary, now))
     }
 
     /// Records that a target accepted a message. It is still owed what has changed since.
@@ -196,8 +252,24 @@ impl State {
             }
         }
         outbox.good_backups -= message.good_backups;
+        outbox.summary.take_if(|lines| Some(&*lines) == message.summary.as_ref());
+        outbox.refusal = None;
         outbox.refilled_ms = outbox.refilled_ms.max(now) + rate_limit(target.format).1;
         self.dirty = true;
+    }
+
+    /// Records why a target did not take a message.
+    pub fn refused(&mut self, target: &Target, why: &str) {
+        let refusal = Some((target.to_string(), why.to_owned()));
+        let outbox = self.outboxes.entry(target.id()).or_default();
+        self.dirty |= outbox.refusal != refusal;
+        outbox.refusal = refusal;
+    }
+
+    /// Each target whose last attempt failed, with the reason.
+    pub fn refusals(&self) -> impl Iterator<Item = (&str, &str)> {
+        let refusals = self.outboxes.values().filter_map(|outbox| outbox.refusal.as_ref());
+        refusals.map(|(target, why)| (target.as_str(), why.as_str()))
     }
 
     /// Whether the state must be saved.

@@ -12,6 +12,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+/// A shorter part of a URL is no secret, and may be part of any word.
+const SECRET_BYTES_MIN: usize = 4;
+
 /// The kind of request that a target expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
@@ -71,11 +74,34 @@ impl Target {
         &self.text
     }
 
+    /// Gives each recipient of a mail a target of its own, so that one which is refused holds up no other.
     /// Removes duplicates and keeps the order.
-    pub fn distinct(mut targets: Vec<Target>) -> Vec<Target> {
-        let mut seen = BTreeSet::new();
-        targets.retain(|target| seen.insert(target.id()));
-        targets
+    pub(crate) fn recipients(targets: Vec<Target>) -> Vec<Target> {
+        let (mut seen, mut all) = (BTreeSet::new(), Vec::new());
+        for target in targets {
+            let mails = target.mail.as_ref().map(Mail::split).unwrap_or_default();
+            all.extend(mails.is_empty().then(|| target.clone()));
+            for (address, mail) in mails {
+                let url = Url::parse(&format!("mailto:{address}?{}", target.url.query().unwrap_or_default()));
+                all.push(Target {
+                    url: url.unwrap_or(target.url.clone()),
+                    mail: Some(mail),
+                    ..target.clone()
+                });
+            }
+        }
+        all.retain(|target| seen.insert(target.id()));
+        all
+    }
+
+    /// Removes from a server's answer whatever it repeats of the URL and the headers.
+    pub(super) fn redact(&self, answer: &str) -> String {
+        let url = &self.url;
+        let parts = [Some(url.path()), url.query(), url.fragment(), Some(url.username()), url.password()];
+        let written = Vec::from_iter(parts.into_iter().flatten()).join("/");
+        let both = format!("{written}/{}", percent_decode_str(&written).decode_utf8_lossy());
+        let secrets = both.split(['/', '&', '=', ':', ' ']).filter(|word| word.len() >= SECRET_BYTES_MIN);
+        secrets.fold(answer.into(), |text: String, secret| text.replace(secret, "..."))
     }
 
     /// Identifies the target in the state file without revealing it.

@@ -5,8 +5,15 @@ use crate::output::terminal::{display_path, display_paths};
 use farshore_client::format::SnapshotStats;
 use farshore_client::list::Snapshot;
 use farshore_core::catalogue::Lock;
+use farshore_core::id::hex;
+use farshore_core::retention::BackupResult;
 use schemars::JsonSchema;
 use serde::Serialize;
+
+/// The results of a backup, for a schema.
+pub(crate) fn results() -> [&'static str; 3] {
+    BackupResult::ALL.map(BackupResult::as_str)
+}
 
 /// A snapshot. restic's uid, gid and excludes are not recorded.
 #[derive(Serialize, JsonSchema)]
@@ -31,6 +38,11 @@ pub struct SnapshotJson {
     username: String,
     /// The snapshot's tags.
     tags: Vec<String>,
+    /// Stands for its host and paths.
+    group: String,
+    /// Whether its backup was good, met paths that were unreadable or changing, or belongs to a failed run.
+    #[schemars(extend("enum" = results()))]
+    result: &'static str,
     /// The program that made the snapshot.
     program_version: String,
     /// The kind of backup. A snapshot of any kind can be restored on its own.
@@ -130,6 +142,8 @@ impl From<&Snapshot> for SnapshotJson {
             hostname: info.host.clone(),
             username: info.user.clone(),
             tags: info.tags.clone(),
+            group: hex(&snapshot.group),
+            result: info.result().as_str(),
             program_version: info.program.clone(),
             kind: info.kind.as_str(),
             committed: Time::from_ms(snapshot.committed_ms),

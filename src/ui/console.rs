@@ -5,7 +5,7 @@ use super::tasks::Tasks;
 use crate::args::Global;
 use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
-use crate::jobs::save::Notes;
+use crate::jobs::control::Notes;
 use farshore_client::list::{Filter, LATEST, pick};
 use farshore_client::{Client, Repository, Secret, Snapshot};
 use std::sync::Arc;

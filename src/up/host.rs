@@ -6,7 +6,7 @@ use crate::args::Global;
 use crate::context::control::{Connection, Maintenance, Reply, Request};
 use crate::context::{on_demand, presence};
 use crate::exit::Exit;
-use crate::notify::{Cluster, Target, report_cluster, watch_cluster};
+use crate::notify::{Cluster, STATE_FILE, Target, report_cluster, watch_cluster};
 use crate::provision::directory::POLL;
 use async_trait::async_trait;
 use farshore_core::host::WallClock;
@@ -23,7 +23,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-const NOTIFY_FILE: &str = "notify.json";
+/// How long a release waits for other commands to end.
+const RELEASE_WAIT: Duration = Duration::from_secs(30);
 const PRESENCE_EVERY: Duration = Duration::from_secs(1_800);
 
 pub(super) struct Host<'a> {
@@ -37,6 +38,7 @@ pub(super) struct Host<'a> {
     global: Global,
     targets: watch::Sender<Vec<Target>>,
     displaced: Notify,
+    released: Notify,
 }
 
 impl<'a> Host<'a> {
@@ -56,6 +58,7 @@ impl<'a> Host<'a> {
             global: Global { profile: Some(dir.join("profile.toml")), is_passive: true, ..global.clone() },
             targets: watch::Sender::new(state.notify.clone()),
             displaced: Notify::new(),
+            released: Notify::new(),
         }
     }
 
@@ -65,7 +68,11 @@ impl<'a> Host<'a> {
         if on_demand::maintained_ms(self.dir).is_none() {
             on_demand::note_maintained(self.dir)?;
         }
-        wait_until_idle(self.supervisor, self, linger).await;
+        tokio::select! {
+            biased;
+            () = self.released.notified() => wait_until_idle(self.supervisor, self, Duration::ZERO).await,
+            () = wait_until_idle(self.supervisor, self, linger) => {}
+        }
         Ok(())
     }
 
@@ -115,6 +122,7 @@ impl<'a> Host<'a> {
             Some(Request::Maintain) => return self.maintain(connection).await,
             Some(Request::Yield) if self.is_on_demand => return self.displaced.notify_one(),
             Some(Request::Yield) => Reply::Refused("it was not started on demand".into()),
+            Some(Request::Release) => self.release().await,
             // The caller then displaces this process, as for any other change.
             Some(Request::Notify(_)) if self.is_on_demand => return,
             Some(Request::Notify(targets)) => {
@@ -124,6 +132,17 @@ impl<'a> Host<'a> {
         };
         let _ = connection.send(&reply).await;
         connection.closed().await;
+    }
+
+    async fn release(&self) -> Reply {
+        let mut clients = self.clients.subscribe();
+        if !self.is_on_demand
+            || tokio::time::timeout(RELEASE_WAIT, clients.wait_for(|clients| *clients <= 1)).await.is_err()
+        {
+            return Reply::Refused("it is in use".into());
+        }
+        self.released.notify_one();
+        Reply::Done
     }
 
     async fn maintain(&self, mut connection: Connection) {
@@ -184,13 +203,13 @@ impl ShortRun for Host<'_> {
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
-                () = watch_cluster(cluster, targets, self.dir.join(NOTIFY_FILE)) => {}
+                () = watch_cluster(cluster, targets, self.dir.join(STATE_FILE)) => {}
             }
         }
     }
 
     async fn notify_once(&self) {
         let targets = self.targets.borrow().clone();
-        report_cluster(Cluster::of_profile(self.global.clone()), targets, self.dir.join(NOTIFY_FILE)).await;
+        report_cluster(Cluster::of_profile(self.global.clone()), targets, self.dir.join(STATE_FILE)).await;
     }
 }

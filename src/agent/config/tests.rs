@@ -104,3 +104,13 @@ fn a_job_that_could_never_run_is_refused() {
         assert!(job(bad).is_err(), "{bad}");
     }
 }
+
+/// The agent's own flags must go before `--`.
+#[test]
+fn a_command_that_is_backed_up_gets_no_flags_of_the_backup() {
+    let job = "name = 'a'\nschedule = 'daily'\nflags = ['--stdin-from-command', '--', 'pg_dump', '-a']";
+    let job = Config::parse(&format!("state = '/s'\n[[job]]\n{job}")).unwrap().jobs.remove(0);
+    let args = backup_args(&job, &["--kind", "full"]);
+    assert!(args.ends_with(&["--kind", "full", "--", "pg_dump", "-a"].map(OsString::from)), "{args:?}");
+    assert_eq!(job.dump_command(), ["pg_dump", "-a"]);
+}

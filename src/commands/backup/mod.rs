@@ -4,7 +4,8 @@ mod disks;
 mod path_lists;
 mod summary;
 
-use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
+use crate::args::{BackupArgs, Global};
+use crate::context::backup_options::options;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
 use crate::context::{local_cluster, patterns, profile};
@@ -14,18 +15,15 @@ use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
 use farshore_client::api::ClusterStatus;
-use farshore_client::backup::parent::Trust;
-use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{Gaps, Options, Parent};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::client::Access;
 use farshore_client::files::{Source, StreamSource};
-use farshore_client::format::{Compression, UnreadablePath};
+use farshore_client::format::UnreadablePath;
 use farshore_client::list::Filter;
-use farshore_client::{Backup, BackupReport, Client, local};
-use farshore_core::catalogue::SnapshotKind;
+use farshore_client::{Backup, BackupReport, Client};
 use farshore_core::host::Host;
-use farshore_core::units::Bytes;
+use farshore_core::retention::BackupResult;
 use path_lists::Expanded;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -41,6 +39,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let disks = disks::source(&args)?;
     let (paths, gaps) = if disks.is_some() { Default::default() } else { all_paths(&args, global)? };
     let mut options = Options { gaps, ..options(&args, global)? };
+    let accepted = patterns::accepted(&args.accept, global)?;
     let opened = profile::open_any_key(global).await?;
     if let Some(name) = &args.parent {
         options.parent =
@@ -55,6 +54,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let host_name = args.host.clone().filter(|name| !name.is_empty());
     let backup = backup
         .force(args.force)
+        .accept(accepted)
         .expect_absent(local_cluster::expected_absent(global))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
     let meter = Arc::new(Meter::new(global, Work::Backup));
@@ -63,32 +63,6 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         disks::clean_up(disks, global).await;
     }
     Ok(report(saved?, &opened, began_ms, &meter, args.dry_run, global).await)
-}
-
-/// The options that follow from the flags alone.
-fn options(args: &BackupArgs, global: &Global) -> Result<Options, Exit> {
-    let kind = match (args.kind, args.force) {
-        (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
-        (BackupKind::Incremental, _) => SnapshotKind::Incremental,
-        (BackupKind::Differential, _) => SnapshotKind::Differential,
-    };
-    if args.parent.is_some() && kind != SnapshotKind::Incremental {
-        return Err(Exit::failure("--parent can only be used with --kind incremental"));
-    }
-    Ok(Options {
-        kind,
-        user: local::user_name(),
-        tags: args.tag.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty()).map(Into::into).collect(),
-        rules: rules(&args.exclusions, global)?,
-        compression: args.compression.as_deref().map(parse_compression).transpose()?,
-        parent: Parent::Newest(args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?),
-        trust: Trust { ctime: !args.ignore_ctime && !args.ignore_inode, inode: !args.ignore_inode },
-        time_ms: args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten(),
-        skip_if_unchanged: args.skip_if_unchanged,
-        image: args.image,
-        dry_run: args.dry_run,
-        ..Options::default()
-    })
 }
 
 /// A backup of files, buckets or a stream.
@@ -113,7 +87,8 @@ async fn report(
     global: &Global,
 ) -> u8 {
     disks::warn_of_findings(&saved, global);
-    let BackupReport { summary, missing_sources, unsaved, disks, freeze_error, .. } = saved;
+    let BackupReport { summary, missing_sources, unsaved, disks, freeze_error, incomplete, group, .. } =
+        saved;
     for (what, objects) in unsaved {
         terminal::warn(global, &format!("the {what} of {} cannot be saved", count(objects, "object")));
     }
@@ -134,6 +109,8 @@ async fn report(
     let outcome = Outcome {
         summary: &summary,
         disks: &disks,
+        incomplete: &incomplete,
+        group,
         freeze_error: freeze_error.as_deref(),
         policy,
         survives: match down[..] {
@@ -166,9 +143,11 @@ async fn report(
     // Unreadable files take precedence, because repair does not fix them.
     match (summary.info.stats.unreadable, summary.under_target) {
         _ if freeze_error.is_some() => exit::SOURCE_UNREADABLE,
-        (1.., _) => exit::SOURCE_UNREADABLE,
-        (0, 1..) => exit::UNDER_TARGET,
-        (0, 0) => exit::OK,
+        (1.., _) if missing_sources > 0 || summary.info.result() != BackupResult::Good => {
+            exit::SOURCE_UNREADABLE
+        }
+        (_, 1..) => exit::UNDER_TARGET,
+        (_, 0) => exit::OK,
     }
 }
 
@@ -254,59 +233,6 @@ fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Glob
             global,
             &format!("{} is a block device; give --image to back up its contents", device.display()),
         );
-    }
-}
-
-fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
-    let exclude = patterns::excludes(&args.excludes, b"", global, Exclude::parse)?;
-    let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
-    for text in &args.exclude_if_present {
-        let mut parts = text.as_bytes().splitn(2, |b| *b == b':');
-        let (name, header) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        if name.is_empty() || name.contains(&b'/') || header.len() > MARKER_BYTES_MAX {
-            return Err(Exit::failure(format!(
-                "--exclude-if-present {}: expected NAME[:HEADER], with a file name without `/` and a header of at most {MARKER_BYTES_MAX} bytes",
-                text.display()
-            )));
-        }
-        markers.push(Marker { name: name.to_vec(), header: header.to_vec() });
-    }
-    let larger_than = args.exclude_larger_than.as_deref().map(str::parse::<Bytes>).transpose();
-    let larger_than = larger_than.map_err(|e| Exit::failure(format!("--exclude-larger-than: {e}")))?;
-    let git = args.git_ignore.then(|| b".gitignore".to_vec());
-    let named = args.custom_ignorefile.iter().map(|name| name.as_bytes().to_vec());
-    Ok(Rules {
-        exclude,
-        larger_than: larger_than.map(|bytes| bytes.0),
-        markers,
-        ignore_files: git.into_iter().chain(named).collect(),
-        one_file_system: args.one_file_system,
-    })
-}
-
-/// Parses `--compression`.
-fn parse_compression(text: &str) -> Result<Compression, Exit> {
-    match text {
-        "auto" => Ok(Compression::Auto),
-        "off" => Ok(Compression::Off),
-        // The zstd levels that these names correspond to in restic.
-        "fastest" => Ok(Compression::Level(1)),
-        "better" => Ok(Compression::Level(7)),
-        "max" => Ok(Compression::Level(11)),
-        level => match level.parse() {
-            Ok(level @ 1..=19) => Ok(Compression::Level(level)),
-            _ => Err(Exit::failure(format!(
-                "--compression {text:?}: give auto, off, fastest, better, max or a level from 1 to 19"
-            ))),
-        },
-    }
-}
-
-/// Parses `--time`. `None` means now.
-fn parse_snapshot_time(text: &str) -> Result<Option<u64>, Exit> {
-    match text {
-        "now" => Ok(None),
-        text => zone::parse_time(text).map(Some).map_err(|e| Exit::failure(format!("--time: {e}, or now"))),
     }
 }
 

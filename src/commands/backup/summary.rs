@@ -3,10 +3,12 @@
 use super::disks::DiskJson;
 use crate::health::status::is_away;
 use crate::output::json::{Id, Time};
-use crate::output::snapshot::BackupStatsJson;
+use crate::output::snapshot::{BackupStatsJson, results};
+use crate::output::terminal::display_path;
 use farshore_client::api::ClusterStatus;
-use farshore_client::backup;
 use farshore_client::vm::DiskReport;
+use farshore_client::{IncompletePath, backup};
+use farshore_core::id::hex;
 use farshore_core::policy::Policy;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::units::{Bytes, clock};
@@ -18,6 +20,8 @@ use std::time::Duration;
 pub struct Outcome<'a> {
     pub summary: &'a backup::Summary,
     pub disks: &'a [DiskReport],
+    pub incomplete: &'a [IncompletePath],
+    pub group: Option<[u8; 16]>,
     pub freeze_error: Option<&'a str>,
     pub policy: Policy,
     /// The result of [`survives`].
@@ -40,6 +44,15 @@ pub struct Summary {
     backup_end: Time,
     /// The new snapshot; null if none was saved.
     snapshot_id: Option<Id>,
+    /// The snapshot's result, as `snapshots` shows it.
+    #[schemars(extend("enum" = results()))]
+    result: &'static str,
+    /// The first thousand of the paths that make it incomplete.
+    incomplete_paths: Vec<IncompleteJson>,
+    /// The host name that it records.
+    hostname: String,
+    /// Stands for its host and paths; null with a put-only key.
+    group: Option<String>,
     /// Whether this was a dry run, which stores nothing.
     dry_run: bool,
     /// Number of requested paths that are missing or unreadable. An empty input stream counts as
@@ -60,6 +73,14 @@ pub struct Summary {
     base: Option<Id>,
     /// The redundancy of the snapshot.
     durability: Durability,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct IncompleteJson {
+    /// Absolute path.
+    path: String,
+    /// Why it could not be read; null if it changed while it was read.
+    error: Option<String>,
 }
 
 /// The redundancy of a new snapshot.
@@ -89,6 +110,14 @@ impl Outcome<'_> {
             backup_start: Time::from_ms(start_ms),
             backup_end: Time::from_ms(end_ms),
             snapshot_id: summary.snapshot.map(Id::new),
+            result: info.result().as_str(),
+            incomplete_paths: self
+                .incomplete
+                .iter()
+                .map(|gap| IncompleteJson { path: display_path(&gap.path), error: gap.error.clone() })
+                .collect(),
+            hostname: info.host.clone(),
+            group: self.group.map(|group| hex(&group)),
             dry_run: self.dry_run,
             sources_missing,
             looks_encrypted: info.looks_encrypted(),

@@ -46,7 +46,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     // Removing everything needs an explicit filter, so `FARSHORE_HOST` does not count here.
     let explicit = parse_filter(args.filter.clone().into())?;
     let remove_all = remove_all(&args, &keep, &explicit)?;
-    let mut plan = repository.plan_forget(&keep, &filter).await?;
+    let mut plan = repository.plan_forget_series(&keep, &filter, &parse_series(&args.series)?).await?;
     if remove_all {
         drop_all(&mut plan);
     } else if let Some(group) = plan.groups.iter().find(|group| group.emptied)
@@ -102,6 +102,14 @@ fn parse_rules(args: &ForgetArgs) -> Result<Keep, Exit> {
         args.rules.keep_tag.iter().map(|list| list.split(',').map(|tag| tag.trim().to_owned()).collect());
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     Ok(Keep { policy, tags: tags.collect(), group_by, bypass: args.bypass_governance })
+}
+
+fn parse_series(groups: &[String]) -> Result<Vec<[u8; 16]>, Exit> {
+    let parse = |text: &String| {
+        let group = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes);
+        group.ok_or_else(|| Exit::failure(format!("--series {text}: give a `group` of `snapshots --json`")))
+    };
+    groups.iter().map(parse).collect()
 }
 
 /// Whether to remove every matching snapshot. An empty policy is an error unless that is explicitly

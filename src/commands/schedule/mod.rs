@@ -2,13 +2,14 @@
 
 mod run_now;
 
-use crate::agent::config::Job;
+use crate::agent::config::{Hook, Job};
 use crate::agent::history::{History, Run};
 use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
 use crate::health::text::problem_lines;
+use crate::jobs::control::{self, Notes};
 use crate::jobs::file::JobsFile;
-use crate::jobs::save::{self, Notes};
+use crate::jobs::save;
 use crate::jobs::view::{self, JobView};
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::{print_info, warn};
@@ -36,8 +37,29 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
             let number = run.or(history.runs().next().map(|run| run.number));
             print!("{}", history.log(number.ok_or_else(|| Exit::failure("this job has not run yet"))?)?);
         }
+        (Some(ScheduleCommand::Pause { job }), _) => set_paused(&mut file, job, true, global)?,
+        (Some(ScheduleCommand::Resume { job }), _) => set_paused(&mut file, job, false, global)?,
+        (Some(ScheduleCommand::Cancel { job }), _) => {
+            let job = choose(&file, job)?;
+            let was_running = control::cancel(&file.config, job).await?;
+            print_info(
+                global,
+                &format!("Job {} {}.", job.name, if was_running { "is cancelled" } else { "is not running" }),
+            );
+        }
+        (Some(ScheduleCommand::Accept { job, paths }), _) => {
+            let job = choose(&file, job)?.clone();
+            let accepted = control::accept(&mut file, &job, &paths)?.join("\n  ");
+            print_info(
+                global,
+                &format!(
+                    "From its next run on, job {} is good even if these are unreadable or changing:\n  {accepted}",
+                    job.name
+                ),
+            );
+        }
         (Some(ScheduleCommand::Remove { job }), _) => {
-            let notes = save::remove(&mut file, &job, global).await?;
+            let notes = control::remove(&mut file, &job, global).await?;
             print_info(
                 global,
                 &format!("Removed job {job}. Its snapshots stay: farshore snapshots --tag job-{job}"),
@@ -56,28 +78,57 @@ fn choose(file: &JobsFile, name: Option<String>) -> Result<&Job, Exit> {
     }
 }
 
+fn set_paused(
+    file: &mut JobsFile,
+    name: Option<String>,
+    is_paused: bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    let job = choose(file, name)?.clone();
+    control::set_paused(file, job.name.as_str(), is_paused)?;
+    let (name, view) = (&job.name, JobView::new(&file.config, file.config.job(job.name.as_str())?, global));
+    let text = match (is_paused, control::is_running(&file.config, &job)) {
+        (true, true) => format!(
+            "Job {name} is paused once its present run ends; to end that now: farshore schedule cancel {name}"
+        ),
+        (true, false) => format!("Job {name} is paused until: farshore schedule resume {name}"),
+        (false, _) => format!("Job {name} is resumed; next run: {}", view.next()),
+    };
+    print_info(global, &text);
+    if global.json {
+        json::print(&Jobs(vec![view]));
+    }
+    Ok(())
+}
+
 async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(), Exit> {
     let (name, notes) = save::save(file, args, global, true).await?;
     let job = file.config.job(name.as_str())?;
     let view = JobView::new(&file.config, job, global);
     let or = |words: Vec<String>, none: &str| if words.is_empty() { none.into() } else { words.join(" ") };
     let mut table = Table::new([left(""), left("")]);
-    table.row(["  backs up", &or(view.paths.clone(), "what its flags name")]);
+    table.row(["  backs up", &view.source]);
+    let flags = Vec::from_iter(job.flags.iter().take_while(|flag| *flag != "--").cloned());
+    Some(flags)
+        .filter(|flags| !flags.is_empty())
+        .iter()
+        .for_each(|flags| table.row(["  with", &flags.join(" ")]));
     table.row(["  runs", &format!("{}; next: {}", view.when(), view.next())]);
     table.row(["  keeps", &or(job.keep.clone(), "every snapshot; see --keep-daily")]);
     table.row([
         "  notifies",
         &or(file.config.notify.iter().map(ToString::to_string).collect(), "nobody; see --notify"),
     ]);
-    let power = job.on_ac_power.then(|| "mains power".to_owned());
-    let hooks = &job.hooks;
-    for (label, text) in [
-        ("  waits for", &power),
-        ("  only if", &hooks.condition),
-        ("  before", &hooks.before),
-        ("  finally", &hooks.finally),
-    ] {
-        text.iter().for_each(|text| table.row([label, text]));
+    let directory = job.directory.as_ref().map(|dir| dir.to_string_lossy());
+    let hooks = ["only if", "before", "after", "on failure", "finally"]
+        .into_iter()
+        .zip(Hook::ALL.map(|hook| job.hooks.get(hook)));
+    let more = [
+        ("summary", file.config.summary.as_deref()),
+        ("waits for", job.on_ac_power.then_some("mains power")),
+    ];
+    for (label, text) in more.into_iter().chain(hooks).chain([("commands run in", directory.as_deref())]) {
+        text.iter().for_each(|text| table.row([&format!("  {label}"), *text]));
     }
     print_info(global, &format!("Saved job {name} in {}\n{table}", file.path.display()));
     if global.json {
@@ -105,9 +156,9 @@ fn list(file: &JobsFile, global: &Global) {
         println!("There is no job in {}; `farshore schedule PATH` creates one.", file.path.display());
     } else {
         println!("{}", view::table(&jobs, ""));
-        jobs.iter()
-            .flat_map(JobView::problems)
-            .for_each(|(text, next)| print!("\n{}", problem_lines("", &text, &next)));
+        for finding in view::findings(file, &jobs) {
+            print!("\n{}", problem_lines("", &finding.text, &finding.next));
+        }
     }
 }
 

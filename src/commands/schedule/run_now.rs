@@ -1,12 +1,14 @@
 //! `farshore schedule run`: asks for a run and follows it. If no agent runs, this process is the agent.
 
 use crate::agent::config::Job;
-use crate::agent::history::{History, Kind, Run};
+use crate::agent::history::{History, Kind, Run, RunResult};
 use crate::agent::requests::Request;
+use crate::agent::state::is_claimed;
 use crate::agent::{self, Ended, Scope};
-use crate::args::Global;
+use crate::args::{Global, SECRET_FLAGS, TRANSFER_FLAGS};
 use crate::context::signals::stop_signal;
 use crate::exit::{self, Exit};
+use crate::jobs::environment;
 use crate::jobs::file::JobsFile;
 use crate::output::json;
 use crate::output::progress::Line;
@@ -24,6 +26,9 @@ pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(
     let before = history.runs().next().map_or(0, |run| run.number);
     let own =
         || history.runs().take_while(|run| run.number > before).filter(|run| run.kind == Kind::Backup).last();
+    environment::unpinned(&file.config, job).inspect(|text| warn(global, text));
+    unused_flag(file, job, global)
+        .inspect(|long| warn(global, &format!("--{long} has no effect: the job runs as it was saved")));
     Request::reload(state).submit().and_then(|()| request.submit())?;
     let progress = async {
         loop {
@@ -45,6 +50,18 @@ pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(
             .ok_or_else(|| Exit::failure(format!("the run could not be recorded in {}", state.display())))?,
         global,
     )
+}
+
+/// A typed flag that the job's own settings override, or that the running agent does not get.
+fn unused_flag<'a>(file: &JobsFile, job: &Job, typed: &'a Global) -> Option<&'a str> {
+    let (own, has_agent) = (file.config.global(typed, job), is_claimed(&file.config.state));
+    let is_saved =
+        |long: &&str| has_agent || job.flags.iter().any(|flag| flag.starts_with(&format!("--{long}")));
+    let mut unused = Vec::from_iter(TRANSFER_FLAGS.into_iter().filter(is_saved));
+    unused.extend(SECRET_FLAGS.into_iter().filter(|_| has_agent || file.config.has_secret()));
+    unused.extend((own.repo != typed.repo).then_some("repo"));
+    unused.extend((own.profile != typed.profile).then_some("profile"));
+    typed.typed(&unused)
 }
 
 async fn serve_until(file: &JobsFile, is_over: impl Fn() -> bool, global: &Global) -> Result<(), Exit> {
@@ -85,6 +102,7 @@ fn report(run: &Run, global: &Global) -> Result<(), Exit> {
             Bytes(run.bytes_added)
         ),
     );
-    run.cause.iter().for_each(|cause| warn(global, cause));
+    let incomplete = if run.result == RunResult::Incomplete { "the backup is incomplete: " } else { "" };
+    run.cause.iter().for_each(|cause| warn(global, &format!("{incomplete}{cause}")));
     Ok(())
 }

@@ -7,11 +7,15 @@ use crate::output::json::testing::assert_generated;
 const INTRODUCTION: &str = "\
 # Health codes
 
-<!-- Generated from src/health/codes.rs by FARSHORE_BLESS=1 cargo test --lib -->
+<!-- Generated from src/health/codes/table.rs by FARSHORE_BLESS=1 cargo test --lib -->
 
-`farshore cluster status` lists the codes that apply, the most severe first. The names are stable,
-so scripts and alerts can match them. `farshore cluster explain CODE` prints a code's section of
-this page with the current values of its status fields.
+`farshore status`, `farshore doctor`, the console and notifications report each problem with one of
+these codes, its subject, its cause and the next step. The names are stable, so scripts and alerts
+can match them.
+
+A code with status fields follows from the cluster's state, so `farshore cluster status` and the
+metrics have it too, and `farshore cluster explain CODE` prints the current values of those fields.
+The other codes come from a job's machine.
 
 An `error` means that data or service is unavailable, or one failure away from it. A `warn` needs
 attention, but does not by itself make data unreadable.
@@ -20,14 +24,15 @@ attention, but does not by itself make data unreadable.
 fn section(code: Code) -> String {
     let about = code.about();
     let fields: Vec<String> = about.metrics.iter().map(|path| format!("`{path}`")).collect();
+    let fields =
+        if fields.is_empty() { String::new() } else { format!("- Status fields: {}\n", fields.join(", ")) };
     format!(
-        "\n## {}\n\n{}\n\n**What to do.** {}\n\n- Severity: {}\n- Next command: `{}`\n- Status fields: {}\n",
+        "\n## {}\n\n{}\n\n**What to do.** {}\n\n- Severity: {}\n- Next command: `{}`\n{fields}",
         about.name,
         about.meaning,
         code.advice(),
         about.severity.word(),
         about.command,
-        fields.join(", ")
     )
 }
 

@@ -178,7 +178,8 @@ const OTHER_ALERTS: [Alert<'static>; 4] = [
 fn the_alert_rules_are_current() {
     let header = "# Generated from the health codes by FARSHORE_BLESS=1 cargo test --lib\n\
                   groups:\n  - name: farshore\n    rules:\n";
-    let rules = Code::ALL.map(code_alert).concat() + &OTHER_ALERTS.map(|alert| alert.yaml()).concat();
+    let rules = Code::of_cluster().map(code_alert).collect::<String>()
+        + &OTHER_ALERTS.map(|alert| alert.yaml()).concat();
     assert_generated("deploy/monitoring/alerts.yaml", &format!("{header}{rules}"));
 }
 
@@ -215,7 +216,7 @@ fn names_are_unique_and_every_code_is_reported() {
     let names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     assert!(names.len() > 10 && BTreeSet::from_iter(&names).len() == names.len(), "{text}");
     assert!(!text.contains("node=\"n5\""), "n5 is retired");
-    for code in Code::ALL {
+    for code in Code::of_cluster() {
         assert!(text.contains(&format!("code=\"{}\"", code.about().name)));
     }
     assert_eq!(escape("a\"b\\\n"), "a\\\"b\\\\\\n");

@@ -1,6 +1,7 @@
 //! Tests of hold times, flap damping, the rate limit and restarts, in virtual time.
 
 use super::*;
+use crate::health::finding::Subject;
 
 const MINUTE: u64 = 60_000;
 
@@ -23,7 +24,7 @@ impl Rig {
         self.state.resume(std::slice::from_ref(&self.target), Duration::from_millis(MINUTE));
     }
 
-    fn observe(&mut self, found: &[Problem]) {
+    fn observe(&mut self, found: &[Finding]) {
         self.state.observe(found.to_vec(), |_| true, self.now);
     }
 
@@ -39,7 +40,7 @@ impl Rig {
     }
 
     /// Observes the same problems once a minute, and returns the phases that were sent.
-    fn run(&mut self, minutes: u64, found: &[Problem]) -> Vec<Phase> {
+    fn run(&mut self, minutes: u64, found: &[Finding]) -> Vec<Phase> {
         let step = |_| {
             self.now += MINUTE;
             self.observe(found);
@@ -49,8 +50,12 @@ impl Rig {
     }
 }
 
-fn failed() -> [Problem; 1] {
-    [Problem::backup_failed("a", 1, None)]
+fn failure(job: &str, code: u8) -> Finding {
+    Subject::job(job, "r").finding(Code::JobFailed, &format!("failed with exit code {code}"), "")
+}
+
+fn failed() -> [Finding; 1] {
+    [failure("a", 1)]
 }
 
 #[test]
@@ -59,7 +64,7 @@ fn a_problem_is_reported_once_even_across_restarts() {
     assert_eq!(rig.run(5, &[]), []);
     assert_eq!(rig.run(1, &failed()), [Phase::New]);
     rig.restart();
-    assert_eq!(rig.run(600, &[Problem::backup_failed("a", 13, None)]), []);
+    assert_eq!(rig.run(600, &[failure("a", 13)]), []);
     assert!(!rig.state.take_dirty(), "an unchanged problem causes no write");
     assert_eq!(rig.run(1, &[]), [Phase::Resolved]);
     rig.restart();
@@ -68,7 +73,7 @@ fn a_problem_is_reported_once_even_across_restarts() {
 
 #[test]
 fn a_problem_of_the_cluster_must_last_and_stay_away() {
-    let (mut rig, down) = (Rig::new("json"), [Problem::unreachable("starting")]);
+    let (mut rig, down) = (Rig::new("json"), [Finding::new(Code::ClusterUnreachable, "starting", "")]);
     assert_eq!([rig.run(1, &down), rig.run(5, &[]), rig.run(1, &down)].concat(), []);
     rig.restart();
     assert_eq!(rig.run(1, &down), [], "the time before the restart does not count");
@@ -93,7 +98,7 @@ fn a_flapping_problem_stays_open() {
 fn changes_beyond_the_rate_limit_are_merged() {
     let (mut rig, mut found, mut sent) = (Rig::new("slack"), Vec::new(), 0);
     for job in 0..30 {
-        found.push(Problem::backup_failed(&job.to_string(), 1, None));
+        found.push(failure(&job.to_string(), 1));
         rig.observe(&found);
         sent += rig.deliver().iter().count();
         rig.restart();
@@ -112,7 +117,12 @@ fn an_undelivered_change_is_kept() {
     rig.restart();
     let in_flight = rig.peek().unwrap();
     rig.observe(&[]);
-    assert!(rig.peek().unwrap().text().contains("Resolved: JOB_FAILED: a failed with exit code 1"));
+    assert!(
+        rig.peek()
+            .unwrap()
+            .text()
+            .contains("Resolved: JOB_FAILED: job a of repository r failed with exit code 1")
+    );
     rig.state.delivered(&rig.target, &in_flight, rig.now);
     assert_eq!(rig.run(5, &[]), [Phase::Resolved]);
 }
@@ -136,5 +146,40 @@ fn only_a_dead_mans_switch_hears_of_every_good_backup() {
             [rig.deliver(), rig.deliver()]
         };
         assert_eq!((0..100).flat_map(back_up).flatten().count(), pings);
+    }
+}
+
+#[test]
+fn a_failed_job_is_not_announced_again_when_it_becomes_late() {
+    let (mut rig, late) = (Rig::new("json"), Subject::job("a", "r").finding(Code::RpoMissed, "is late", ""));
+    assert_eq!(rig.run(5, &failed()), [Phase::New]);
+    assert_eq!(rig.run(5, &[failure("a", 1), late.clone()]), []);
+    assert_eq!(rig.run(90, &[]), [Phase::Resolved; 2]);
+    assert_eq!(rig.run(5, &[late]), [Phase::New]);
+}
+
+#[test]
+fn a_refusal_is_known_until_the_message_is_delivered() {
+    let mut rig = Rig::new("json");
+    rig.observe(&failed());
+    rig.state.refused(&rig.target, "HTTP 401");
+    rig.restart();
+    assert_eq!(Vec::from_iter(rig.state.refusals()), [("json=http://127.0.0.1/...", "HTTP 401")]);
+    rig.deliver();
+    assert_eq!(rig.state.refusals().count(), 0);
+}
+
+#[test]
+fn a_summary_comes_once_in_its_period_and_never_stands_for_a_backup() {
+    for (format, summaries) in [("json", 4), ("healthchecks", 0)] {
+        let mut rig = Rig::new(format);
+        let day = |_| {
+            rig.now += 1_440 * MINUTE;
+            rig.restart();
+            let now = rig.now;
+            rig.state.summarize(|last| now - last >= 7 * 1_440 * MINUTE, || vec!["a: good".into()], now);
+            rig.deliver()
+        };
+        assert_eq!((0..30).filter_map(day).count(), summaries);
     }
 }

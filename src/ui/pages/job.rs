@@ -1,7 +1,7 @@
 //! One job: its progress or last result, its history and its log.
 
 use super::jobs::{link, run_button, tone};
-use crate::agent::history::{History, Kind, Run};
+use crate::agent::history::{History, Kind, Run, RunResult};
 use crate::context::spawn;
 use crate::health::codes::Severity;
 use crate::jobs::file::JobsFile;
@@ -43,7 +43,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         }
         div #settings data-live {
             section.card { dl {
-                dt { "Backs up" } dd { @for path in &view.paths { (name(path)) br; } }
+                dt { "Backs up" } dd { @for path in &view.paths { (name(path)) br; } @if view.paths.is_empty() { (name(&view.source)) } }
                 dt { "Runs" } dd { (name(view.when())) @if job.on_ac_power { ", on mains power" } }
                 dt { "Next run" } dd { (view.next()) }
                 dt { "Keeps" } dd { @if job.keep.is_empty() { "every snapshot" } @else { code { (name(job.keep.join(" "))) } } }
@@ -76,6 +76,9 @@ fn state(run: &Run) -> Markup {
         (None, _) => spinner(&format!("The {noun} is running."), html! { (amount) (bar) }),
         (_, Some(cause)) if run.has_failed() => {
             banner(Severity::Error, &format!("Run {} failed.", run.number), html! { (cause) })
+        }
+        (_, Some(cause)) if run.result == RunResult::Incomplete => {
+            banner(Severity::Warn, "The backup is incomplete.", html! { (name(cause)) })
         }
         (_, Some(cause)) => banner(Severity::Warn, "The backup is saved, with a warning.", html! { (cause) }),
         (_, None) => banner(Severity::Ok, &format!("The {noun} succeeded."), amount),

@@ -2,8 +2,8 @@
 //! that runs a command or sends data elsewhere.
 
 use super::jobs::link;
-use crate::agent::config::{Job, backup_args};
-use crate::args::{Global, JobArgs, parse_backup};
+use crate::agent::config::Job;
+use crate::args::{BackupFlags, Global, JobArgs};
 use crate::context::secret;
 use crate::jobs::edit::{EXCLUDE, KEEP};
 use crate::jobs::file::JobsFile;
@@ -33,7 +33,7 @@ fn editable(job: &Job) -> Result<&Job> {
     let is_line = |text: &str| text == text.trim() && !text.contains(['\n', '\r']);
     let has_local_paths = !job.paths.is_empty()
         && job.paths.iter().all(|path| path.is_absolute() && is_line(&path.to_string_lossy()));
-    let is_plain = parse_backup(backup_args(job, &[])).is_some_and(|args| !args.input.stdin_from_command);
+    let is_plain = job.backup().is_some_and(|args| !args.input.stdin_from_command);
     let fits =
         is_plain && has_local_paths && EXCLUDE.values(&job.flags).iter().all(|pattern| is_line(pattern));
     fits.then_some(job).ok_or_else(|| {
@@ -123,7 +123,7 @@ fn arguments(form: &Query) -> Result<JobArgs> {
     Ok(JobArgs {
         paths,
         at: Some(form.text("at").trim().into()),
-        exclude: lines("exclude"),
+        backup: BackupFlags::only("exclude", lines("exclude")),
         on_ac_power: Some(form.has("on_ac_power")),
         keep_last,
         keep_hourly,

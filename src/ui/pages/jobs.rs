@@ -1,6 +1,6 @@
 //! The list of this machine's jobs. It needs neither the cluster nor a passphrase.
 
-use crate::agent::history::Run;
+use crate::agent::history::{Run, RunResult};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::ui::console::Console;
@@ -42,7 +42,7 @@ pub(super) fn card(jobs: &[JobView]) -> Markup {
 fn row(job: &JobView) -> Markup {
     html! {
         tr {
-            td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(job.paths.join(" "))) } }
+            td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(&job.source)) } }
             td { span class={ "pill " (job.last_run.as_ref().map_or("", tone)) } { (job.last()) } }
             td { (job.next()) br; span.dim { "schedule: " (name(job.when())) } }
             td.actions { (run_button(job)) }
@@ -64,10 +64,10 @@ pub(super) fn run_button(job: &JobView) -> Markup {
 }
 
 pub(super) fn tone(run: &Run) -> &'static str {
-    match run.exit_code {
-        None => "accent",
-        _ if run.has_failed() => "error",
-        _ if run.cause.is_some() => "warn",
-        _ => "ok",
+    match run.result {
+        RunResult::Running => "accent",
+        RunResult::Failed => "error",
+        RunResult::Incomplete => "warn",
+        RunResult::Good => "ok",
     }
 }

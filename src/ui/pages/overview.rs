@@ -92,18 +92,14 @@ fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup 
 
 fn findings(all: &Assessment) -> Markup {
     html! {
-        @if !all.problems.is_empty() {
+        @if !all.findings.is_empty() {
             section.card {
                 h2 { "Needs attention" }
                 ul.findings {
-                    @for problem in &all.problems {
+                    @for problem in &all.findings {
                         li {
-                            span {
-                                @match problem.code.map(|code| code.about()) {
-                                    Some(about) => span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) },
-                                    None => span.pill.warn { "this machine" },
-                                }
-                            }
+                            @let about = problem.code.about();
+                            span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
                             div {
                                 p { (name(&problem.text)) }
                                 @if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }

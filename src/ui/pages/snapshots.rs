@@ -16,6 +16,7 @@ use farshore_client::list::Filter;
 use farshore_client::retention::{self, Keep, lock_of};
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
+use farshore_core::retention::BackupResult;
 use farshore_core::retention::{Reason, Verdict};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
@@ -142,6 +143,11 @@ fn status(snapshot: &Snapshot, retention: &Retention) -> Markup {
             span.pill.accent { (icon(Icon::Lock)) (lock.mode.as_str()) " lock until " (zone::time(lock.until_ms)) } " "
         }
         @if let Some(at_ms) = snapshot.marks.verified_ms { span.pill.ok title=(zone::time(at_ms)) { "verified" } " " }
+        @match snapshot.info.result() {
+            BackupResult::Good => {},
+            BackupResult::Incomplete => { span.pill.warn { "incomplete" } " " },
+            _ => { span.pill.error { "failed" } " " },
+        }
         @if unreadable > 0 { span.pill.warn { "lacks " (counted(unreadable, "unreadable path")) } }
     }
 }

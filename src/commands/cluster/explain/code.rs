@@ -62,7 +62,11 @@ pub fn text(code: Code, report: &Report) -> String {
         table.row(["", &finding.next]);
     }
     if report.found(code).next().is_none() {
-        table.row(["now", "not raised"]);
+        let is_local = about.metrics.is_empty();
+        table.row([
+            "now",
+            if is_local { "only `farshore status` or `doctor` can tell" } else { "not raised" },
+        ]);
     }
     for (index, (path, value)) in code.numbers(report).into_iter().enumerate() {
         table.row([if index == 0 { "numbers" } else { "" }, &format!("{path} = {value}")]);

@@ -1,0 +1,247 @@
+//! Starts the hooks and the `farshore` commands of one job, in the job's directory and environment.
+
+use super::config::{ConfigFile, Hook, Job};
+use super::history::{History, Kind, Recorder};
+use super::process::{self, Ended};
+use super::requests::Request;
+use super::shared::{Agent, Scope};
+use super::turns::Turn;
+use super::{power, shell};
+use crate::args::Global;
+use crate::context::{files, local_cluster};
+use crate::exit::{self, Exit};
+use farshore_bucket::environment::Environment;
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::process::Command;
+
+const CANCEL_POLL: Duration = Duration::from_millis(250);
+
+pub(super) struct Runner<'a> {
+    pub agent: &'a Agent,
+    pub config: &'a ConfigFile,
+    pub job: &'a Job,
+    /// The global flags of the job.
+    pub global: Global,
+    /// Why the job's saved environment cannot be read.
+    environment_error: Option<Exit>,
+}
+
+/// A run in progress.
+pub(super) struct Active<'a> {
+    pub log: Recorder,
+    pub turn: Turn<'a>,
+    was_cancelled: Cell<bool>,
+}
+
+/// Reads a job's `environment_file`.
+pub(crate) fn saved_environment(job: &Job) -> Result<Option<Environment>, Exit> {
+    let read = |path: &PathBuf| {
+        Environment::parse(&files::read(path)?)
+            .map_err(|why| Exit::failure(format!("{}: {why}", path.display())))
+    };
+    job.environment_file.as_ref().map(read).transpose()
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(agent: &'a Agent, config: &'a ConfigFile, job: &'a Job) -> Self {
+        let (mut global, environment) = (config.global(&agent.global, job), saved_environment(job));
+        if job.environment_file.is_some() && agent.scope == Scope::Requested {
+            global.ignore_variables();
+        }
+        global.job_environment = environment.clone().ok().flatten().map(Arc::new);
+        Runner { agent, config, job, global, environment_error: environment.err() }
+    }
+
+    pub fn begin(&self, kind: Kind, turn: Turn<'a>) -> Active<'a> {
+        let echoes = self.agent.scope == Scope::Service || !self.global.quiet && !self.global.json;
+        Request::cancel(&self.config.state, &self.job.name).take();
+        let log = History::of(&self.config.state, &self.job.name).begin(kind, echoes);
+        Active { log, turn, was_cancelled: Cell::new(false) }
+    }
+
+    /// Resolves when the agent stops, or the run is cancelled.
+    pub async fn stopped(&self, run: Option<&Active<'_>>) {
+        let cancelled = async {
+            let (run, request) = (run?, Request::cancel(&self.config.state, &self.job.name));
+            while !run.was_cancelled.get() && !request.take() {
+                tokio::time::sleep(CANCEL_POLL).await;
+            }
+            Some(run.was_cancelled.set(true))
+        };
+        tokio::select! {
+            () = self.agent.stopped() => {}
+            Some(()) = cancelled => {}
+        }
+    }
+
+    pub fn was_stopped(&self, run: &Active) -> bool {
+        self.agent.is_stopping() || run.was_cancelled()
+    }
+
+    /// Gives a command the job's directory and environment.
+    fn enter(&self, mut command: Command) -> Result<Command, Exit> {
+        self.environment_error.clone().map_or(Ok(()), Err)?;
+        if let Some(environment) = &self.global.job_environment {
+            command.env_clear().envs(&environment.0).current_dir("/");
+        }
+        if let Some(dir) = &self.job.directory {
+            command.current_dir(dir);
+        }
+        Ok(command)
+    }
+
+    /// A `farshore` command with the job's global flags in its environment.
+    fn command(&self, args: Vec<OsString>) -> Result<Command, Exit> {
+        let mut command = self.enter(Command::new(&self.agent.program))?;
+        command.args(args);
+        for (name, value) in variables(&self.global) {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        Ok(command)
+    }
+
+    /// Names a missing directory, which would read as a missing program.
+    fn explain(&self, exit: Exit) -> Exit {
+        match self.job.directory.as_ref().filter(|dir| !dir.is_dir()) {
+            Some(dir) => Exit::failure(format!(
+                "the job's directory {} is gone; set another with --directory",
+                dir.display()
+            )),
+            None => exit,
+        }
+    }
+
+    /// Runs a `farshore` command until it ends, the run is stopped, or `enough` resolves.
+    pub async fn farshore(
+        &self,
+        args: Vec<OsString>,
+        run: &Active<'_>,
+        enough: impl Future<Output = ()>,
+        on_line: &mut dyn FnMut(String),
+    ) -> Result<Ended, Exit> {
+        run.turn.progress(false);
+        let stop = async {
+            tokio::select! {
+                () = self.stopped(Some(run)) => {}
+                () = enough => {}
+            }
+        };
+        process::run(self.command(args)?, stop, &|line| run.log.output(line), Some(on_line))
+            .await
+            .map_err(|exit| self.explain(exit))
+    }
+
+    /// What a due run must wait for, if anything. A condition that cannot be run is an error.
+    pub async fn waits_for(&self) -> Result<Option<&'static str>, Exit> {
+        if self.job.on_ac_power && power::is_on_battery() {
+            return Ok(Some("mains power"));
+        }
+        match self.start_hook(Hook::Condition, &[], None).await? {
+            Err(exit) if matches!(exit.code, 126 | 127) => Err(exit),
+            tested => Ok(tested.err().map(|_| "its condition")),
+        }
+    }
+
+    pub async fn hook(
+        &self,
+        hook: Hook,
+        env: &[(&str, String)],
+        run: Option<&Active<'_>>,
+    ) -> Result<(), Exit> {
+        let absent = || self.job.hooks.get(hook).map(|_| local_cluster::absent_stores(&self.global));
+        let (before, result) = (absent(), self.start_hook(hook, env, run).await?);
+        if before != absent() {
+            self.agent.store.update_results(&self.job.name, |results| results.attaches_stores = true);
+        }
+        result
+    }
+
+    /// Whether the stores are there only between the job's hooks.
+    pub fn attaches_stores(&self) -> bool {
+        self.job.hooks.before.is_some() && self.agent.store.results(&self.job.name).attaches_stores
+    }
+
+    /// The outer error is that of a hook that could not be started.
+    async fn start_hook(
+        &self,
+        hook: Hook,
+        env: &[(&str, String)],
+        run: Option<&Active<'_>>,
+    ) -> Result<Result<(), Exit>, Exit> {
+        let (Some(text), which) = (self.job.hooks.get(hook), hook.key()) else { return Ok(Ok(())) };
+        if let Some(run) = run {
+            run.log.note(&format!("running the {which} hook"));
+            run.turn.progress(true);
+        }
+        let mut command = self.enter(shell::command(text, hook, self.job.hooks.strict.contains(&hook)))?;
+        command.process_group(0).env("FARSHORE_JOB", self.job.name.as_str());
+        command.envs(env.iter().map(|(name, value)| (name, value)));
+        let (timeout, was_interrupted) = (self.job.hooks.timeout, Cell::new(false));
+        let stop = async {
+            tokio::select! {
+                () = tokio::time::sleep(timeout) => {}
+                () = self.stopped(run), if !hook.is_cleanup() => was_interrupted.set(true),
+            }
+        };
+        let on_output = |line: &str| _ = run.inspect(|run| run.log.output(line));
+        let ended = process::run(command, stop, &on_output, None).await.map_err(|exit| self.explain(exit))?;
+        let (code, what) = match (ended.was_stopped, ended.code) {
+            (false, exit::OK) => return Ok(Ok(())),
+            (false, code) => (code, "failed".into()),
+            _ if was_interrupted.get() => (exit::INTERRUPTED, "was interrupted".into()),
+            _ => (exit::FAILURE, format!("timed out after {} s", timeout.as_secs())),
+        };
+        run.inspect(|_| tracing::error!(job = %self.job.name, hook = which, code, "a hook {what}"));
+        Ok(Err(Exit { code, ..ended.because(&format!("the {which} hook {what}")) }))
+    }
+}
+
+impl Active<'_> {
+    pub fn was_cancelled(&self) -> bool {
+        self.was_cancelled.get()
+    }
+}
+
+/// The global flags as variables. Paths become absolute, because a job may have a directory of its own.
+fn variables(global: &Global) -> [(&'static str, Option<OsString>); 13] {
+    let path = |path: &Option<PathBuf>| {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.into());
+        path.as_deref().map(|path| absolute(path).into_os_string())
+    };
+    let text = |value: Option<String>| value.map(OsString::from);
+    [
+        ("FARSHORE_PROFILE", path(&global.profile)),
+        ("FARSHORE_REPOSITORY", text(global.repo.clone())),
+        ("FARSHORE_PASSWORD_FILE", path(&global.password_file)),
+        ("FARSHORE_KEY_FILE", path(&global.key_file)),
+        ("FARSHORE_PASSWORD", text(global.password.clone())),
+        ("FARSHORE_PASSWORD_COMMAND", text(global.password_command.clone())),
+        ("FARSHORE_RECOVERY_KEY_FILE", path(&global.recovery_key_file)),
+        ("FARSHORE_CACHE_DIR", path(&global.cache_dir)),
+        ("FARSHORE_CACHE_SIZE", text(global.cache_size.map(|size| size.0.to_string()))),
+        ("FARSHORE_NO_CACHE", global.no_cache.then(|| "1".into())),
+        ("FARSHORE_NEAR", text(global.near.as_ref().map(ToString::to_string))),
+        ("FARSHORE_LIMIT_UPLOAD", text(global.limit_upload.as_ref().map(ToString::to_string))),
+        ("FARSHORE_LIMIT_DOWNLOAD", text(global.limit_download.as_ref().map(ToString::to_string))),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Cli;
+    use clap::Parser as _;
+
+    #[test]
+    fn limits_of_an_agent_hold_for_its_backups() {
+        let cli = Cli::try_parse_from(["farshore", "--limit-upload", "2M", "agent", "status"]).unwrap();
+        assert!(variables(&cli.global).contains(&("FARSHORE_LIMIT_UPLOAD", Some("00:00=2097152B".into()))));
+    }
+}

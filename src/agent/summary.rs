@@ -1,0 +1,44 @@
+//! The periodic summary, by which silence can be told from a dead machine.
+
+use super::config::Job;
+use super::history::{History, Kind, Run};
+use super::schedule::local_offset_minutes as offset;
+use super::shared::Agent;
+use crate::output::text::{ago, count};
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::units::Bytes;
+use std::path::Path;
+use std::time::Duration;
+
+/// Owes the targets a summary if one has been due for this long.
+pub(super) fn prepare(agent: &Agent, delay: Duration) {
+    let (config, now) = (agent.config(), SystemClock.now_ms());
+    let Ok(Some(schedule)) = config.summary_schedule() else { return };
+    let is_due = |last| {
+        schedule.after(last, &offset).is_some_and(|at| at.saturating_add(delay.as_millis() as u64) <= now)
+    };
+    agent
+        .notifier
+        .summarize(is_due, || config.jobs.iter().map(|job| describe(&config.state, job, now)).collect());
+}
+
+fn describe(state: &Path, job: &Job, now_ms: u64) -> String {
+    let (history, since) =
+        (History::of(state, &job.name), |run: &Run| ago(now_ms.saturating_sub(run.started_ms)));
+    let backup = history.last(Kind::Backup).map_or("none yet".into(), |run| {
+        format!("{}, {}, {}, {}", run.result(), since(&run), count(run.files, "file"), Bytes(run.bytes))
+    });
+    let test = match history.last(Kind::Drill) {
+        None => "none yet".into(),
+        Some(run) if run.exit_code.is_none() => "running".into(),
+        Some(run) if run.has_failed() => {
+            format!("NOT passed, {}: {}", since(&run), run.cause.as_deref().unwrap_or_default())
+        }
+        Some(run) => format!("passed, {}", since(&run)),
+    };
+    format!(
+        "Job {}{}: last backup: {backup}. Restore test: {test}.",
+        job.name,
+        if job.paused { " (paused)" } else { "" }
+    )
+}

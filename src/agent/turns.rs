@@ -1,0 +1,109 @@
+//! Limits how many jobs run at once, without letting one that hangs hold up the others.
+
+use farshore_core::topology::Name;
+use std::cell::RefCell;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(200);
+/// A run without progress holds up other jobs for this long.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A run without progress for this long is reported. Jobs that both have hooks wait for each other until
+/// then, since they may use the same mount or file.
+const STALLED: Duration = Duration::from_secs(3_600);
+
+/// The jobs that run or wait to, in the order of their arrival.
+#[derive(Default)]
+pub(super) struct Turns(RefCell<Vec<Entry>>);
+
+struct Entry {
+    job: Name,
+    has_hooks: bool,
+    /// `None` while it waits.
+    progressed: Option<Instant>,
+    /// Whether it is in a step that has a time limit of its own.
+    is_bounded: bool,
+}
+
+/// A job's place. Dropping it makes way for the next job.
+pub(super) struct Turn<'a> {
+    turns: &'a Turns,
+    job: Name,
+}
+
+impl Turns {
+    /// Waits until fewer than `at_once` jobs hold this one up.
+    pub async fn take(&self, job: &Name, has_hooks: bool, at_once: usize) -> Turn<'_> {
+        self.0.borrow_mut().push(Entry { job: job.clone(), has_hooks, progressed: None, is_bounded: false });
+        let turn = Turn { turns: self, job: job.clone() };
+        if !self.is_next(job, at_once) {
+            tracing::info!(%job, "waiting for another job to finish");
+        }
+        while !self.is_next(job, at_once) {
+            sleep(POLL).await;
+        }
+        turn.progress(false);
+        turn
+    }
+
+    fn is_next(&self, job: &Name, at_once: usize) -> bool {
+        let all = self.0.borrow();
+        let may_start = |next: &&Entry| {
+            let holds_up = |other: &&Entry| {
+                let patience = if next.has_hooks && other.has_hooks { STALLED } else { PATIENCE };
+                other.progressed.is_some_and(|at| at.elapsed() < patience)
+            };
+            next.progressed.is_none() && all.iter().filter(holds_up).count() < at_once
+        };
+        all.iter().find(may_start).is_some_and(|next| next.job == *job)
+    }
+
+    pub fn running(&self) -> usize {
+        self.0.borrow().iter().filter(|entry| entry.progressed.is_some()).count()
+    }
+
+    /// For how long a job's run has made no progress, if that is too long.
+    pub fn stalled(&self, job: &Name) -> Option<Duration> {
+        let all = self.0.borrow();
+        let entry = all.iter().find(|entry| entry.job == *job && !entry.is_bounded)?;
+        Some(entry.progressed?.elapsed()).filter(|idle| *idle >= STALLED)
+    }
+}
+
+impl Turn<'_> {
+    /// Records progress. A bounded step has a time limit of its own, and so never counts as stalled.
+    pub fn progress(&self, is_bounded: bool) {
+        for entry in self.turns.0.borrow_mut().iter_mut().filter(|entry| entry.job == self.job) {
+            (entry.progressed, entry.is_bounded) = (Some(Instant::now()), is_bounded);
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.turns.0.borrow_mut().retain(|entry| entry.job != self.job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_waits_only_while_the_one_before_it_makes_progress() {
+        let [first, second]: [Name; 2] = ["a", "b"].map(|name| name.parse().unwrap());
+        for (has_hooks, patience) in [(false, PATIENCE), (true, STALLED)] {
+            let (turns, began) = (Turns::default(), Instant::now());
+            let hung = turns.take(&first, true, 1).await;
+            let works = async {
+                for _ in 0..100 {
+                    sleep(PATIENCE / 2).await;
+                    hung.progress(false);
+                }
+            };
+            tokio::join!(works, turns.take(&second, has_hooks, 1));
+            assert_eq!(began.elapsed().as_secs(), (50 * PATIENCE + patience).as_secs());
+            assert_eq!(turns.stalled(&first).is_some(), has_hooks);
+        }
+    }
+}

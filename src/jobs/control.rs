@@ -1,0 +1,116 @@
+//! Pauses, resumes, cancels and removes a job, and accepts its incomplete paths.
+
+use super::edit::{self, ACCEPT};
+use super::file::{JobsFile, path_text};
+use super::{environment, timer};
+use crate::agent::config::{ConfigFile, Job};
+use crate::agent::history::History;
+use crate::agent::lease::{cluster_name, send_report};
+use crate::agent::requests::Request;
+use crate::agent::{self, state};
+use crate::args::{BackupFlags, Global, JobArgs};
+use crate::context::paths;
+use crate::exit::Exit;
+use farshore_core::catalogue::JobReport;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// What the user should know about a change.
+#[derive(Default)]
+pub(crate) struct Notes {
+    pub info: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Starts the clock of a new job now, or has a running agent do that.
+pub(super) fn announce(config: &ConfigFile) -> Result<(), Exit> {
+    agent::open_state(config)?.map_or_else(|| Request::reload(&config.state).submit(), |_| Ok(()))
+}
+
+pub(crate) fn is_running(config: &ConfigFile, job: &Job) -> bool {
+    History::of(&config.state, &job.name).runs().next().is_some_and(|run| run.exit_code.is_none())
+}
+
+pub(crate) fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
+    let mut document = file.document()?;
+    edit::set_switch(edit::job(&mut document, name)?, "paused", is_paused);
+    file.write(&document).and_then(|()| announce(&file.config))
+}
+
+/// Ends a job's run, and waits for its last hook. Returns whether it was running or about to.
+pub(crate) async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
+    let was_requested = Request::run(&config.state, &job.name).take();
+    let history = History::of(&config.state, &job.name);
+    let running = || history.runs().next().filter(|run| run.exit_code.is_none()).map(|run| run.number);
+    let Some(number) = running() else { return Ok(was_requested) };
+    Request::cancel(&config.state, &job.name).submit()?;
+    while running() == Some(number) {
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(true)
+}
+
+/// Adds paths to a job's `--accept`, by default those that made its last backup incomplete. Returns them.
+pub(crate) fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<String>, Exit> {
+    let stored =
+        |path: &PathBuf| path_text(Path::new(OsStr::from_bytes(&paths::in_snapshot(path.as_os_str())?)));
+    let mut new: Vec<String> = given.iter().map(stored).collect::<Result<_, _>>()?;
+    if let Some(record) = state::peek(&file.config.state).get(&job.name).filter(|_| given.is_empty()) {
+        new.extend(record.results(&file.config.state, &job.name, 0).gaps.paths().cloned());
+    }
+    if new.is_empty() {
+        return Err(Exit::failure(format!(
+            "the last backup of job {} met no unreadable or changing path",
+            job.name
+        )));
+    }
+    let mut all = ACCEPT.values(&job.flags);
+    let patterns =
+        Vec::from_iter(new.iter().map(|path| literal(path)).filter(|pattern| !all.contains(pattern)));
+    all.extend(patterns);
+    let mut document = file.document()?;
+    edit::apply(
+        &mut document,
+        job.name.as_str(),
+        &JobArgs { backup: BackupFlags::only("accept", all), ..JobArgs::default() },
+    )?;
+    file.write(&document).and_then(|()| announce(&file.config))?;
+    Ok(new)
+}
+
+/// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
+fn literal(path: &str) -> String {
+    let escaped = path.chars().flat_map(|c| "*?[\\".contains(c).then_some('\\').into_iter().chain([c]));
+    let escaped: String = escaped.collect();
+    Vec::from_iter(escaped.split(char::REPLACEMENT_CHARACTER)).join("?*")
+}
+
+/// Removes a job, and the timer with the last one.
+pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<Notes, Exit> {
+    let (job, mut document, mut notes) = (file.config.job(name)?.clone(), file.document()?, Notes::default());
+    let was_killed =
+        state::peek(&file.config.state).get(&job.name).is_some_and(|record| record.memory.running);
+    if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
+        notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
+    }
+    edit::remove(&mut document, name)?;
+    file.write(&document)?;
+    announce(&file.config)?;
+    environment::remove(file, &job);
+    let global = file.config.global(global, &job);
+    if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
+        let name = cluster_name(&job, &global);
+        notes.warnings.push(format!(
+            "the cluster still expects the job ({}); run `farshore agent forget {name}`",
+            exit.message
+        ));
+    }
+    if file.config.jobs.is_empty() {
+        notes.info.push(timer::remove(&file.path).await?);
+    }
+    Ok(notes)
+}
