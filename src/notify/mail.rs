@@ -34,7 +34,7 @@ enum Security {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Mail {
     to: Vec<Address>,
-    from: Address,
+    from: Option<Address>,
     server: Url,
     security: Security,
     password_file: Option<PathBuf>,
@@ -101,7 +101,7 @@ impl Mail {
             _ => return Err(BAD_SERVER.into()),
         };
         // Most providers accept only the address that has logged in.
-        let from = from.or(address(server.username()).ok()).unwrap_or_else(|| to[0].clone());
+        let from = from.or(address(server.username()).ok());
         Ok(Mail { to, from, server, security, password_file, helo })
     }
 
@@ -111,13 +111,17 @@ impl Mail {
         several.map(|to| (to.as_ref(), Mail { to: vec![to.clone()], ..self.clone() })).collect()
     }
 
+    fn sender(&self) -> &Address {
+        self.from.as_ref().unwrap_or(&self.to[0])
+    }
+
     /// Relays refuse an address or a bare host name, which therefore gets the sender's domain.
     fn greeting(&self, host: &str) -> String {
         match &self.helo {
             Some(name) => name.clone(),
-            None if !is_domain(host) || host.starts_with("localhost") => self.from.domain().into(),
+            None if !is_domain(host) || host.starts_with("localhost") => self.sender().domain().into(),
             None if host.contains('.') => host.into(),
-            None => format!("{host}.{}", self.from.domain()),
+            None => format!("{host}.{}", self.sender().domain()),
         }
     }
 
@@ -149,9 +153,9 @@ impl Mail {
 
     pub async fn send(&self, message: &Message) -> Result<(), String> {
         let mail = lettre::Message::builder()
-            .from(Mailbox::new(Some("Farshore".into()), self.from.clone()))
+            .from(Mailbox::new(Some("Farshore".into()), self.sender().clone()))
             .subject(message.subject())
-            .message_id(Some(format!("<{}@{}>", hex(&random::<16>(&OsEntropy)), self.from.domain())))
+            .message_id(Some(format!("<{}@{}>", hex(&random::<16>(&OsEntropy)), self.sender().domain())))
             .header(lettre::message::header::MIME_VERSION_1_0)
             .header(ContentType::TEXT_PLAIN);
         let mail = self.to.iter().fold(mail, |mail, to| mail.to(to.clone().into()));
