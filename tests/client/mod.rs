@@ -12,7 +12,7 @@ mod import;
 mod in_place;
 mod keys;
 mod library;
-mod notifications;
+pub mod notifications;
 mod output;
 mod put_only;
 mod retention;

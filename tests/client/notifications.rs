@@ -13,13 +13,13 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 /// A webhook server that records the path and body of each request. The path selects its answer.
-struct Receiver {
-    url: String,
+pub struct Receiver {
+    pub url: String,
     requests: Arc<Mutex<Vec<(String, String)>>>,
 }
 
 impl Receiver {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
         let recorded = Arc::clone(&requests);
@@ -30,13 +30,13 @@ impl Receiver {
     }
 
     /// The bodies that were posted to a path.
-    fn bodies(&self, path: &str) -> Vec<String> {
+    pub fn bodies(&self, path: &str) -> Vec<String> {
         let requests = self.requests.lock().unwrap();
         requests.iter().filter(|request| request.0 == path).map(|request| request.1.clone()).collect()
     }
 
     /// The changes of one code that were posted to `/json`, each as its state and subject.
-    fn changes(&self, code: &str) -> Vec<String> {
+    pub fn changes(&self, code: &str) -> Vec<String> {
         let bodies =
             self.bodies("/json").into_iter().map(|body| serde_json::from_str::<Value>(&body).unwrap());
         let problems = bodies.flat_map(|body| body["problems"].as_array().unwrap().clone());
@@ -46,7 +46,7 @@ impl Receiver {
             .collect()
     }
 
-    fn wait_for(&self, code: &str, change: &str) {
+    pub fn wait_for(&self, code: &str, change: &str) {
         wait_for(&format!("{code}: {change}"), || {
             self.changes(code).iter().any(|said| said.starts_with(change))
         });
@@ -64,6 +64,7 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
     let mut requests = requests.lock().unwrap();
     let (status, answer) = match path {
         "/private" if !head.contains(&"authorization: Bearer a&b".into()) => ("401 Unauthorized", ""),
+        "/secret/bad" => ("400 Bad Request", "/secret/bad needs a topic"),
         "/secret/gone" => ("404 Not Found", path),
         "/secret/moved" => ("302 Found\r\nlocation: /json", ""),
         "/secret/unknown" => ("200 OK", "OK (not found)"),
@@ -106,6 +107,8 @@ fn the_test_command_reports_each_target_and_no_secret() {
         assert!(matches!(&hook.bodies(path)[..], [body] if body.contains("test notification")), "{path}");
     }
 
+    let said = test("@/secret/bad").ends(1, "1 of 1");
+    assert!(said.contains("needs a topic") && said.contains("another format"), "{said}");
     test("@/private").ends(1, "1 of 1");
     test("@/private#header=Authorization:Bearer%20a%26b&header=X-Key:secret").ends(0, "");
 

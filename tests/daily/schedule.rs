@@ -2,13 +2,12 @@
 
 use crate::client::console::Console;
 use crate::harness::bad_machine;
-use crate::harness::home::{Home, STORES};
+use crate::harness::home::{Home, JOBS, STORES};
 use crate::harness::smtp::Mailbox;
 use crate::harness::up::{failed, passed};
 use std::fs;
 use std::process::Command;
 
-const JOBS: &str = ".config/farshore/agent.toml";
 const CAUSE: &str = "pg_dump: connection refused";
 
 fn jobs(home: &Home) -> String {

@@ -21,7 +21,11 @@ exec unshare --map-user=1000 --map-group=1000 sh -c \"$0\"";
 fn regenerate(page: &str) -> Option<String> {
     let home = Home::empty();
     (0..28).for_each(|at| home.write(&format!("documents/{}/{at}.pdf", at % 4), noise(at, 90_000)));
-    home.install("systemctl", "echo Version=257");
+    let call_timer = "farshore agent run --once --quiet --config ~/.config/farshore/agent.toml";
+    home.install(
+        "systemctl",
+        &format!("case \"$*\" in *start*.service) {call_timer};; esac; echo Version=257"),
+    );
     home.install("loginctl", "echo yes");
     fs::copy(env!("CARGO_BIN_EXE_farshore"), home.path("bin/farshore")).unwrap();
     let run = |script: &str| {

@@ -1,7 +1,7 @@
 //! A user with an empty home and the environment of cron, whose cluster starts on demand.
 
 use super::up::passed;
-use super::{cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_up_to};
+use super::{bad_machine, cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_up_to};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 pub const STORES: [&str; 3] = ["a/x=./a", "b/x=./b", "c/x=./c"];
+pub const JOBS: &str = ".config/farshore/agent.toml";
 const PASSPHRASE: &str = "a long passphrase";
 
 pub struct Home(tempfile::TempDir);
@@ -77,6 +78,32 @@ impl Home {
         let mut command = self.enter(farshore());
         command.env("FARSHORE_PASSWORD", PASSPHRASE);
         command
+    }
+
+    /// A command in the environment of cron, on a clock that is this many hours ahead.
+    pub fn later(&self, hours: u64, args: &[&str]) -> Command {
+        let library = self.path("bin/bad_machine.so");
+        if !library.exists() {
+            bad_machine(&self.path("bin"));
+        }
+        let mut command = self.enter(farshore());
+        command
+            .env("PATH", "/usr/bin:/bin")
+            .env("LD_PRELOAD", library)
+            .env("BAD_CLOCK_S", (hours * 3_600).to_string());
+        command.args(args);
+        command
+    }
+
+    /// A call of the timer.
+    pub fn timer(&self, hours: u64) -> Command {
+        self.later(hours, &["agent", "run", "--once", "--quiet", "--config", JOBS])
+    }
+
+    /// The result of each of a job's runs, oldest first.
+    pub fn results(&self, job: &str) -> Vec<String> {
+        let runs = self.json(&["schedule", "history", job]);
+        runs.as_array().unwrap().iter().map(|run| run["result"].as_str().unwrap().into()).collect()
     }
 
     pub fn run(&self, args: &[&str]) -> Output {

@@ -40,7 +40,7 @@ fn serve(mut stream: &TcpStream, received: &Mutex<String>) -> io::Result<()> {
             let mail: String = (&mut lines).take_while(|line| line != ".").map(|line| line + "\n").collect();
             received.lock().unwrap().push_str(&mail);
         }
-        stream.write_all(b"250 ok\r\n")?;
+        stream.write_all(if line.contains("<gone@") { b"550 no such user\r\n" } else { b"250 ok\r\n" })?;
     }
     Ok(())
 }

@@ -1,0 +1,185 @@
+//! A job runs the same way wherever it is started, and beside other jobs and machines.
+
+use crate::client::notifications::Receiver;
+use crate::harness::home::{Home, JOBS, STORES};
+use crate::harness::objects::{Object, Objects};
+use crate::harness::smtp::Mailbox;
+use crate::harness::up::{failed, passed};
+use crate::harness::{Repo, wait_up_to};
+use std::fs;
+use std::process::Command;
+
+#[test]
+fn the_timer_and_a_trial_give_a_dump_the_same_directory_and_variables() {
+    let home = Home::set_up(&STORES);
+    home.install("dump", "pwd; env | grep -v ^FARSHORE_ | sort");
+    let variables = [("PGHOST", "db"), ("NAMED", "a 'b'"), ("OWN", "c"), ("TOKEN", "unrelated")];
+    let mut shell = home.command();
+    shell.envs(variables).current_dir(home.path("source"));
+    let job = ["--name=db", "--env=OWN", "--before=test -n \"$NAMED\"", "--stdin-from-command", "--", "dump"];
+    passed(shell.args(["schedule", "--limit-upload=9M", "--compression=max"]).args(job).output().unwrap());
+    let saved = fs::read_to_string(home.path(JOBS)).unwrap();
+    assert!(saved.contains("--limit-upload=9M") && saved.contains("--compression=max"), "{saved}");
+
+    passed(
+        home.command().env("PGHOST", "other").args(["schedule", "--name=db", "--at=02:30"]).output().unwrap(),
+    );
+    passed(home.command().env("ONLY_HERE", "1").args(["schedule", "run"]).output().unwrap());
+    let tried = home.ok(&["dump", "latest", "/stdin"]);
+    passed(home.timer(25).output().unwrap());
+    assert_eq!(
+        (home.results("db"), home.ok(&["dump", "latest", "/stdin"])),
+        (vec!["good".to_owned(); 2], tried.clone())
+    );
+    assert!(tried.starts_with(&format!("{}\n", home.path("source").display())), "{tried}");
+    assert!(["PGHOST=db", "NAMED=a 'b'", "OWN=c"].iter().all(|set| tried.contains(set)), "{tried}");
+    assert!(!tried.contains("TOKEN") && !tried.contains("ONLY_HERE"), "{tried}");
+}
+
+#[test]
+fn a_job_takes_the_flags_and_sources_of_a_backup() {
+    let (home, objects) = (Home::set_up(&STORES), Objects::start());
+    home.write("source/skipped", "x");
+    home.write("patterns", "skipped\n");
+    for (flag, says) in
+        [("--exclude-file=typo", "typo"), ("--compression=most", "most"), ("--files-from=-", "give a file")]
+    {
+        failed(home.run(&["schedule", "source", flag]), 1, says);
+    }
+    home.ok(&["schedule", "source", "-x", "--exclude-file=patterns", "--tag=mine"]);
+    home.ok(&["schedule", "run", "source"]);
+    assert!(!home.ok(&["ls", "latest", "--tag=mine"]).contains("skipped"));
+    home.ok(&["schedule", "source", "--one-file-system=false", "--exclude-file="]);
+    assert!(fs::read_to_string(home.path(JOBS)).unwrap().contains(r#"flags = ["--tag=mine"]"#));
+
+    objects.bucket().objects.insert("data/report".into(), Object::of("figures"));
+    passed(home.command().envs(objects.variables()).args(["schedule", "s3://b/data"]).output().unwrap());
+    assert!(!fs::read_to_string(home.path(JOBS)).unwrap().contains("AWS_"));
+    let variables = fs::read_to_string(home.path(".local/share/farshore/secrets/job.data.env")).unwrap();
+    assert!(
+        objects.variables().iter().all(|(name, value)| variables.contains(&format!("{name}='{value}'"))),
+        "{variables}"
+    );
+    home.ok(&["schedule", "run", "data"]);
+    assert!(home.ok(&["ls", "latest"]).contains("report"));
+}
+
+#[test]
+fn hooks_can_attach_and_detach_the_stores() {
+    let (home, hook) = (Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]), Receiver::start());
+    let detach = format!("--finally=flock -n {} true; mv nas off", home.cluster().join("lock").display());
+    home.ok(&[
+        "schedule",
+        "source",
+        "--at=weekly",
+        "--promised=",
+        "--summary",
+        "--before=mv off nas",
+        &detach,
+        "--notify",
+        &format!("{}/json", hook.url),
+    ]);
+    home.wait_until_stopped();
+    fs::rename(home.path("nas"), home.path("off")).unwrap();
+    home.ok(&["schedule", "run"]);
+    for days in [0, 2, 8] {
+        passed(home.timer(24 * days).output().unwrap());
+        assert!(!home.path("nas").exists());
+    }
+    assert!(home.results("source").iter().all(|result| result == "good"));
+    let sent = hook.bodies("/json");
+    assert!(sent.iter().all(|body| !body.contains("\"problem\"")), "{sent:?}");
+    assert!(
+        sent.iter().any(|body| body.contains("last backup: good") && body.contains("Restore test: passed")),
+        "{sent:?}"
+    );
+}
+
+#[test]
+fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
+    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    let notify = format!("--notify={}/json", hook.url);
+    home.ok(&[
+        "schedule",
+        "--name=hung",
+        "--promised=1s",
+        &notify,
+        "--finally=touch thawed",
+        "--stdin-from-command",
+        "--",
+        "sleep",
+        "900",
+    ]);
+    let mut timer = home.timer(25).spawn().unwrap();
+    hook.wait_for("RPO_MISSED", "new job hung");
+    home.ok(&["schedule", "source"]);
+    home.ok(&["schedule", "run", "source"]);
+    assert_eq!(home.results("hung"), ["running"]);
+    home.ok(&["schedule", "pause", "hung"]);
+    home.ok(&["schedule", "cancel", "hung"]);
+    assert!(home.path("thawed").exists() && home.text(&["schedule", "history"]).contains("it was cancelled"));
+    assert!(timer.wait().unwrap().success());
+
+    passed(home.timer(49).output().unwrap());
+    assert_eq!(home.results("hung"), ["failed"], "it is paused");
+    home.ok(&["schedule", "resume", "hung"]);
+    let mut timer = home.timer(49).spawn().unwrap();
+    wait_up_to(120, "the missed run starts", || home.results("hung").len() == 2);
+    home.ok(&["schedule", "remove", "hung"]);
+    timer.wait().unwrap();
+}
+
+#[test]
+fn the_watcher_reports_its_own_trouble() {
+    let (home, mailbox) = (Home::set_up(&STORES), Mailbox::start());
+    let status = |hours| passed(home.later(hours, &["status"]).output().unwrap()).replace("\n    ", " ");
+    home.ok(&[
+        "schedule",
+        "source",
+        "--keep-last=1",
+        "--notify",
+        &mailbox.target.replace("me@", "gone@example.org,me@"),
+    ]);
+    home.ok(&["schedule", "run"]);
+    assert!(status(0).contains("the timer has never called"), "{}", status(0));
+    passed(home.timer(0).output().unwrap());
+    assert!(!status(0).contains("the timer has"), "{}", status(0));
+    assert!(
+        status(1).contains("has stopped calling") || status(1).contains("no timer has started it"),
+        "{}",
+        status(1)
+    );
+
+    let valid = fs::read_to_string(home.path(JOBS)).unwrap();
+    home.write(JOBS, format!("{valid}\n[[job]\n"));
+    failed(home.timer(25).output().unwrap(), 1, "gone@");
+    mailbox.wait_for("a configuration cannot be used");
+    home.write(JOBS, valid);
+    assert_eq!((home.results("source").len(), home.json(&["snapshots"]).as_array().unwrap().len()), (2, 2));
+    assert!(status(0).contains("not delivered to mailto:gone@example.org"), "{}", status(0));
+}
+
+#[test]
+fn machines_with_the_same_line_have_their_own_jobs() {
+    let repo = Repo::shared();
+    let machine = |host: &str, before: &str| {
+        let home = Home::empty();
+        let run = |args: &[&str]| -> Command {
+            let mut command = home.command();
+            command.envs(repo.env()).env("FARSHORE_HOST", host).args(args);
+            command
+        };
+        passed(run(&["schedule", "source", "--before", before]).output().unwrap());
+        run(&["schedule", "run"]).output().unwrap().status.success()
+    };
+    assert_eq!([machine("db", "false | cat"), machine("web", "true")], [false, true]);
+    let jobs: Vec<serde_json::Value> =
+        serde_json::from_str(&repo.ok(&["agent", "status", "--json"])).unwrap();
+    let has_failed = |end: &str| {
+        jobs.iter().find(|job| job["job"].as_str().unwrap().ends_with(end)).unwrap()["failed"].is_object()
+    };
+    assert_eq!([has_failed(".db.source"), has_failed(".web.source")], [true, false]);
+    jobs.iter()
+        .filter(|job| job["repo"] == *repo.env()["FARSHORE_REPOSITORY"])
+        .for_each(|job| _ = repo.ok(&["agent", "forget", job["job"].as_str().unwrap()]));
+}

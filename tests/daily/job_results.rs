@@ -1,0 +1,134 @@
+//! Good, incomplete and failed runs: in the history, the snapshots, retention and the notifications.
+
+use crate::client::notifications::Receiver;
+use crate::harness::home::{Home, STORES};
+use crate::harness::noise;
+use crate::harness::up::failed;
+use farshore_client::testing::skip;
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+fn set_mode(home: &Home, dir: &str, mode: u32) {
+    fs::set_permissions(home.path(dir), Permissions::from_mode(mode)).unwrap();
+}
+
+fn snapshots(home: &Home) -> Vec<String> {
+    let all = home.json(&["snapshots"]);
+    all.as_array().unwrap().iter().map(|snapshot| snapshot["result"].as_str().unwrap().into()).collect()
+}
+
+#[test]
+fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
+    if rustix::process::geteuid().is_root() {
+        return skip("root can read everything");
+    }
+    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    ["source/a[1]/file", "source/b/file"].iter().for_each(|name| home.write(name, "x"));
+    home.ok(&[
+        "schedule",
+        "source",
+        "--no-timer",
+        "--keep-last=1",
+        "--notify",
+        &format!("{}/json", hook.url),
+    ]);
+    let run = || home.text(&["schedule", "run"]);
+    run();
+    set_mode(&home, "source/a[1]", 0);
+    assert!(run().contains("incomplete") && run().contains("a[1] could not be read"));
+    assert_eq!(
+        (snapshots(&home), hook.changes("JOB_INCOMPLETE").len()),
+        (vec!["good".into(), "incomplete".into()], 1)
+    );
+    let verdict = home.json(&["status"])["verdict"].as_str().unwrap().to_owned();
+    assert!(
+        verdict.contains("no good, recent backup") && home.text(&["doctor"]).contains(&verdict),
+        "{verdict}"
+    );
+
+    home.ok(&["schedule", "accept"]);
+    set_mode(&home, "source/b", 0);
+    assert!(run().contains("b could not be read"));
+    set_mode(&home, "source/b", 0o755);
+    run();
+    set_mode(&home, "source/a[1]", 0o755);
+    assert_eq!(home.results("source"), ["good", "incomplete", "incomplete", "incomplete", "good"]);
+    assert_eq!((snapshots(&home), hook.changes("JOB_INCOMPLETE").len()), (vec!["good".into()], 4));
+}
+
+#[test]
+fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
+    let home = Home::set_up(&STORES);
+    home.write("disk/file", "x");
+    home.ok(&["schedule", "source", "disk", "--name=j", "--keep-last=2"]);
+    let run_twice = || (0..2).for_each(|_| _ = home.run(&["schedule", "run"]));
+    run_twice();
+    home.ok(&["schedule", "--name=j", "--after=false; true"]);
+    failed(home.run(&["schedule", "run"]), 1, "the after hook failed");
+    home.ok(&["schedule", "--name=j", "--after="]);
+    fs::remove_file(home.path("disk/file")).unwrap();
+    run_twice();
+    assert_eq!(snapshots(&home), ["good", "good", "failed", "failed"]);
+
+    assert!(home.ok(&["schedule", "source", "--name=j"]).contains("disk is no longer backed up"));
+    run_twice();
+    assert_eq!(snapshots(&home), ["good", "failed", "good", "good"]);
+    assert!(home.ok(&["find", "file"]).contains("disk/file"));
+}
+
+/// The timer's clock runs a day ahead each night. A hook fails from the 10th to the 13th night, and a second
+/// folder is unreadable from the 20th to the 22nd.
+#[test]
+#[ignore = "takes two minutes"]
+fn a_month_of_an_ordinary_home_sends_few_messages() {
+    if rustix::process::geteuid().is_root() {
+        return skip("root can read everything");
+    }
+    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    let profile = ["places.sqlite", "storage/site-1/data.sqlite", "storage/site-2/data.sqlite"];
+    let profile = profile.map(|name| format!("source/.mozilla/firefox/default/{name}"));
+    profile
+        .iter()
+        .map(String::as_str)
+        .chain(["source/app.log"])
+        .for_each(|name| home.write(name, noise(name, 6 << 20)));
+    ["source/locked/file", "source/work/file"].iter().for_each(|name| home.write(name, "x"));
+    set_mode(&home, "source/locked", 0);
+    let notify = format!("--notify={}/json", hook.url);
+    home.ok(&["schedule", "source", "--keep-daily=7", "--before=test ! -e broken", &notify]);
+    let mut nights_with_mail = Vec::new();
+    for night in 1..=30 {
+        match night {
+            10 => home.write("broken", ""),
+            14 => fs::remove_file(home.path("broken")).unwrap(),
+            20 | 23 => set_mode(&home, "source/work", if night == 20 { 0 } else { 0o755 }),
+            _ => {}
+        }
+        let (is_over, before) = (AtomicBool::new(false), hook.bodies("/json").len());
+        let mut log = File::options().append(true).open(home.path("source/app.log")).unwrap();
+        let database =
+            profile.get(night % 5).map(|name| File::options().write(true).open(home.path(name)).unwrap());
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for write in (0u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    writeln!(log, "line {write}").unwrap();
+                    database.iter().for_each(|file| file.write_all_at(&write.to_le_bytes(), 100).unwrap());
+                    std::thread::sleep(Duration::from_micros(200));
+                }
+            });
+            home.timer(24 * night as u64).output().unwrap();
+            is_over.store(true, Ordering::Relaxed);
+        });
+        nights_with_mail.extend(hook.bodies("/json")[before..].iter().map(|_| night));
+    }
+    set_mode(&home, "source/locked", 0o755);
+    let history = home.text(&["schedule", "history"]);
+    assert!(history.contains("site-1/data.sqlite changed") && !history.contains("app.log"), "{history}");
+    let (failures, ordinary): (Vec<usize>, Vec<usize>) =
+        nights_with_mail.iter().partition(|night| **night >= 10);
+    println!("ordinary messages on nights {ordinary:?}; failures on {failures:?}");
+    assert!(ordinary.len() <= 3 && failures == [10, 14, 20, 23], "{:#?}", hook.bodies("/json"));
+}
