@@ -38,13 +38,15 @@ struct Oversight<'a> {
 pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
     let (agent, now) = (&scheduler.agent, Instant::now());
     let oversight = Oversight { scheduler, agent, idle_at: now.into(), retry_at: now.into() };
-    let mut config = agent.config.subscribe();
-    while agent.scope == Scope::Service {
-        let is_resident = is_resident(agent.scope, &config.borrow_and_update(), &agent.global);
-        tokio::select! {
-            _ = config.changed() => {}
-            () = oversight.stay_connected(), if is_resident => {}
-            () = oversight.check_now_and_then(), if !is_resident => {}
+    if agent.scope == Scope::Service {
+        let mut config = agent.config.subscribe();
+        loop {
+            let is_resident = is_resident(agent.scope, &config.borrow_and_update(), &agent.global);
+            tokio::select! {
+                _ = config.changed() => {}
+                () = oversight.stay_connected(), if is_resident => {}
+                () = oversight.check_now_and_then(), if !is_resident => {}
+            }
         }
     }
     let undelivered = oversight.check_when_idle().await;

@@ -70,7 +70,8 @@ impl<'a> Runner<'a> {
             while !run.was_cancelled.get() && !request.take() {
                 tokio::time::sleep(CANCEL_POLL).await;
             }
-            Some(run.was_cancelled.set(true))
+            run.was_cancelled.set(true);
+            Some(())
         };
         tokio::select! {
             () = self.agent.stopped() => {}
