@@ -101,7 +101,14 @@ pub struct Store {
     file: PathBuf,
     jobs: Mutex<BTreeMap<Name, Record>>,
     /// Keeps a second agent out of the directory.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Store {
+    /// Closing is not enough: a child process shares the lock between its fork and its exec.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
 }
 
 impl Store {
@@ -132,7 +139,7 @@ impl Store {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
         };
-        let store = Store { file, jobs: Mutex::new(known), _lock: lock };
+        let store = Store { file, jobs: Mutex::new(known), lock };
         store.set_jobs(names, now_ms);
         Ok(Some(store))
     }
@@ -238,6 +245,7 @@ mod tests {
         assert_eq!(store.get(&a).served_ms, 5);
         store.put(&a, Memory { served_ms: 7, failures: 2, ..Memory::default() });
         assert!(open(&[&a], 8).is_none(), "the directory is locked");
+        let _inherited_by_a_child = store.lock.try_clone().unwrap();
         drop(store);
         let store = open(&[&a, &b], 9).unwrap();
         assert_eq!((store.get(&a).served_ms, store.get(&a).failures, store.get(&b).served_ms), (7, 2, 9));

@@ -107,7 +107,7 @@ sso_session = company
     assert_eq!(signer(&[("AWS_PROFILE", "work"), ("AWS_REGION", "other")]), "named other");
     assert_eq!(signer(&[("AWS_PROFILE", "tool")]), "printed us-east-1");
     assert_eq!(signer(&KEYS), "from-env us-east-1");
-    assert!(diagnose(&cluster, &[("AWS_PROFILE", "typo")]).ends_with("it does not exist"));
+    assert!(diagnose(&cluster, &[("AWS_PROFILE", "typo")]).ends_with("it does not exist (STORE_DOWN)"));
     assert!(diagnose(&cluster, &[("AWS_PROFILE", "sso")]).contains("sso_session is not supported"));
 }
 
