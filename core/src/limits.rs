@@ -227,6 +227,14 @@ pub const SCAN_CALL_MS: u64 = 6 * 3_600_000;
 /// Deadline of a call that looks up hundreds of rows. That takes minutes on a heavily shared hard
 /// disk.
 pub const ROWS_CALL_MS: u64 = 600_000;
+/// How long a heartbeat of a new node waits for the leader's call back to that node.
+pub const CALL_BACK_WAIT_MS: u64 = 1_000;
+/// The status names a node that cannot be called back for this long after its last heartbeat.
+pub const CALL_BACK_REPORTED_MS: u64 = 30_000;
+/// A certificate is reported this many days before it expires.
+pub const CERTIFICATE_WARNING_DAYS: u64 = 120;
+/// A node reports the certificate of a client for this long after the client last connected.
+pub const CLIENT_CERTIFICATE_REPORTED_MS: u64 = 8 * 86_400_000;
 /// Deadline to open a connection, handshake included.
 pub const CONNECT_MS: u64 = 3_000;
 /// Size of the pieces in which a partial parity sum is read, computed and sent. A whole number of

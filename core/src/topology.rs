@@ -181,6 +181,10 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether both nodes are in one zone of one region, and so fail together.
+    pub fn shares_zone_with(&self, other: &NodeRecord) -> bool {
+        self.zone.is_some() && self.zone == other.zone && self.region == other.region
+    }
     /// Whether the node votes and replicates the catalogue, but stores no shards.
     pub fn is_witness(&self) -> bool {
         self.capacity == 0

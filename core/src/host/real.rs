@@ -17,11 +17,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::BufReader;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// The system clock.
 pub struct SystemClock;
@@ -48,12 +48,27 @@ impl Net for TcpNet {
         configure(first_to_answer(addresses(addr, resolve(addr.into())).await?).await?)
     }
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        let listener = TcpListener::bind(addr).await?;
+        let listener = match addr.strip_prefix("[::]:").and_then(|port| port.parse().ok()) {
+            Some(port) => bind_both_families(port).await?,
+            None => TcpListener::bind(addr).await?,
+        };
         let local = listener.local_addr()?.to_string();
         Ok(Box::new(TcpAccept { listener, local }))
     }
 }
 
+/// Listens on IPv6 and IPv4, whatever the system's default, or on IPv4 alone if there is no IPv6.
+async fn bind_both_families(port: u16) -> io::Result<TcpListener> {
+    let Ok(socket) = TcpSocket::new_v6() else {
+        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await;
+    };
+    rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.listen(LISTEN_BACKLOG)
+}
+
+const LISTEN_BACKLOG: u32 = 1_024;
 /// Delay before the next address of a host is tried in parallel.
 const DIAL_STEP: Duration = Duration::from_millis(250);
 /// How long to wait for DNS before falling back to cached addresses.
@@ -120,7 +135,7 @@ struct TcpAccept {
 impl Listener for TcpAccept {
     async fn accept(&mut self) -> io::Result<(Box<dyn ByteStream>, String)> {
         let (stream, peer) = self.listener.accept().await?;
-        Ok((configure(stream)?, peer.to_string()))
+        Ok((configure(stream)?, SocketAddr::new(peer.ip().to_canonical(), peer.port()).to_string()))
     }
     fn local_addr(&self) -> String {
         self.local.clone()
@@ -218,6 +233,14 @@ mod tests {
     use super::*;
     use crate::limits::CONNECT_MS;
     use tokio::time::timeout;
+
+    #[tokio::test]
+    async fn the_ipv6_wildcard_also_accepts_ipv4() {
+        let mut listener = TcpNet.listen("[::]:0").await.unwrap();
+        let port = listener.local_addr().parse::<SocketAddr>().unwrap().port();
+        let _dialled = TcpNet.dial(&format!("127.0.0.1:{port}")).await.unwrap();
+        assert!(listener.accept().await.unwrap().1.starts_with("127.0.0.1:"));
+    }
 
     /// An unrouted IPv6 address must not stop IPv4 from being tried.
     #[tokio::test]

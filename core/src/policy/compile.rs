@@ -6,6 +6,7 @@ use crate::erasure::{BadScheme, Scheme};
 use crate::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
 use crate::limits::{PROVIDER_SPREAD_MAX, STRIPE_WIDTH_DEFAULT};
 use crate::topology::{NodeRecord, NodeState};
+use std::collections::BTreeMap;
 
 /// Why a policy cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,8 +48,11 @@ pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<S
     if policy.survives_nothing() {
         return Err(PolicyError::Nothing);
     }
-    let search = Search { nodes: storage_nodes(nodes), limits_providers: level >= LEVEL_PROVIDERS };
-    match search.best(policy) {
+    let limits_providers = level >= LEVEL_PROVIDERS;
+    let by_zone = Search { nodes: storage_nodes(nodes), zones: zone_sizes(nodes), limits_providers };
+    let search = Search { nodes: storage_nodes(nodes), zones: Vec::new(), limits_providers };
+    // With too few zones, the data still survives the loss of single nodes.
+    match by_zone.best(policy).or_else(|| search.best(policy)) {
         Some(code) => Ok(code.scheme()?),
         None => Err(PolicyError::Impossible {
             goal: *policy,
@@ -110,9 +114,22 @@ fn count(number: usize, word: &str) -> String {
 
 /// The nodes that can hold shards, now or when they are back.
 fn storage_nodes(nodes: &[NodeRecord]) -> Domains<'_> {
-    let stays =
-        |node: &&NodeRecord| node.state.counts() && node.state != NodeState::Draining && !node.is_witness();
-    Domains::counting(nodes.iter().filter(stays).map(|node| &node.region))
+    Domains::counting(nodes.iter().filter(|node| stores_shards(node)).map(|node| &node.region))
+}
+
+fn stores_shards(node: &NodeRecord) -> bool {
+    node.state.counts() && node.state != NodeState::Draining && !node.is_witness()
+}
+
+/// The number of storage nodes in each zone, largest first.
+fn zone_sizes(nodes: &[NodeRecord]) -> Vec<usize> {
+    let mut zones = BTreeMap::<_, usize>::new();
+    for node in nodes.iter().filter(|node| stores_shards(node) && node.zone.is_some()) {
+        *zones.entry((&node.region, &node.zone)).or_default() += 1;
+    }
+    let mut sizes = Vec::from_iter(zones.into_values());
+    sizes.sort_unstable_by(|a, b| b.cmp(a));
+    sizes
 }
 
 /// A candidate for a scheme.
@@ -144,6 +161,8 @@ impl Code {
 /// The search for a code on some nodes.
 struct Search<'a> {
     nodes: Domains<'a>,
+    /// The nodes in each zone, largest first.
+    zones: Vec<usize>,
     /// Whether a scheme may limit the shards per provider.
     limits_providers: bool,
 }
@@ -169,7 +188,8 @@ impl Search<'_> {
     fn code_within(&self, limit: u8, spread: u8, policy: &Policy) -> Option<Code> {
         let (per_provider, spread) = (usize::from(limit), usize::from(spread));
         let n = self.nodes.slots(per_provider, spread).min(STRIPE_WIDTH_DEFAULT);
-        let code = Code::surviving(policy, n, spread, policy.loss_at_limits(per_provider, spread))?;
+        let lost = policy.loss_at_limits(per_provider, spread) + self.zone_loss(policy, spread);
+        let code = Code::surviving(policy, n, spread, lost)?;
         Some(Code { provider_spread: Some(limit), ..code })
     }
 
@@ -177,7 +197,12 @@ impl Search<'_> {
     fn code_of_width(&self, n: usize, policy: &Policy) -> Option<Code> {
         let spread = self.least_spread(n)?;
         let lost = self.nodes.worst_loss(policy.providers.into(), policy.regions.into(), n, spread);
-        Code::surviving(policy, n, spread, lost)
+        Code::surviving(policy, n, spread, lost + self.zone_loss(policy, spread))
+    }
+
+    /// The further shards that are lost if each node that the policy names fails with its whole zone.
+    fn zone_loss(&self, policy: &Policy, spread: usize) -> usize {
+        self.zones.iter().take(policy.nodes.into()).map(|size| spread.min(*size) - 1).sum()
     }
 
     /// The smallest limit per region that fits n shards, one per node.

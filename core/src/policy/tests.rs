@@ -109,6 +109,20 @@ fn nodes_that_leave_do_not_count_and_silent_ones_do() {
 }
 
 #[test]
+fn the_nodes_of_a_zone_fail_together() {
+    let zoned = |mut nodes: Vec<NodeRecord>, zones: usize| {
+        for (at, node) in nodes.iter_mut().enumerate() {
+            node.zone = format!("machine{}", at % zones).parse().ok();
+        }
+        nodes
+    };
+    assert_eq!(compiled("1 node", &zoned(even(1, 6), 3)), Ok((4, 2, 6)));
+    assert_eq!(compiled("2 nodes", &zoned(even(1, 6), 3)), Ok((2, 4, 6)));
+    assert_eq!(compiled("1 node", &zoned(even(1, 6), 1)), Ok((5, 1, 6)), "no code survives the only zone");
+    assert_eq!(compiled("1 region", &zoned(even(3, 2), 1)), Ok((4, 2, 2)));
+}
+
+#[test]
 fn refusals_name_reason_and_nearest_goal() {
     let nearest = |goal: &str, nodes: &[NodeRecord]| match compiled(goal, nodes) {
         Err(PolicyError::Impossible { nearest, reason, .. }) => (nearest.map(|p| p.to_string()), reason),
