@@ -27,6 +27,8 @@ pub mod profile;
 
 pub mod join;
 
+pub mod proxy;
+
 pub mod pki;
 
 pub mod tls;

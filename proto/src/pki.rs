@@ -105,6 +105,14 @@ pub fn public_key_of(cert_pem: &str) -> Result<Vec<u8>, PkiError> {
     info.last_chunk::<POINT_BYTES>().map(|point| point.to_vec()).ok_or_else(|| bad(&"its key is too short"))
 }
 
+/// The cluster of a CA certificate, for when its key is lost.
+pub fn cluster_of_authority(ca_cert_pem: &str) -> Result<ClusterId, PkiError> {
+    let bad = |e: &dyn std::fmt::Display| PkiError::Authority(format!("certificate: {e}"));
+    let der = CertificateDer::from_pem_slice(ca_cert_pem.as_bytes()).map_err(|e| bad(&e))?;
+    let parsed = webpki::EndEntityCert::try_from(&der).map_err(|e| bad(&e))?;
+    parsed.valid_uri_names().find_map(cluster_of).ok_or_else(|| bad(&NO_CLUSTER))
+}
+
 /// A public key received from a joiner.
 struct ReceivedKey(Vec<u8>);
 
@@ -133,6 +141,10 @@ pub struct Authority {
     cluster: ClusterId,
     cert_pem: String,
     issuer: Issuer<'static, KeyPair>,
+    /// The end of its own certificate, in Unix milliseconds.
+    ends_ms: u64,
+    /// False for an intermediate of another PKI.
+    is_root: bool,
 }
 
 impl Authority {
@@ -142,7 +154,8 @@ impl Authority {
         let mut params = authority_params(cluster)?;
         set_validity(&mut params, validity);
         let cert_pem = params.self_signed(&key).map_err(issue)?.pem();
-        Ok(Authority { cluster, cert_pem, issuer: Issuer::new(params, key) })
+        let (issuer, ends_ms) = (Issuer::new(params, key), validity.not_after_ms);
+        Ok(Authority { cluster, cert_pem, issuer, ends_ms, is_root: true })
     }
 
     /// Loads a CA from the output of [`Authority::ca_cert_pem`] and [`Authority::ca_key_pem`].
@@ -162,7 +175,30 @@ impl Authority {
         // The distinguished name is derived from the cluster id, so the issuer can be
         // reconstructed.
         let issuer = Issuer::new(authority_params(cluster)?, key);
-        Ok(Authority { cluster, cert_pem: ca_cert_pem.into(), issuer })
+        let der = own.der();
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|e| bad("certificate", &e))?;
+        let ends_ms = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0) * 1_000;
+        let is_root = parsed.issuer() == parsed.subject();
+        Ok(Authority { cluster, cert_pem: ca_cert_pem.into(), issuer, ends_ms, is_root })
+    }
+
+    /// The part of a period in which the CA is valid too. A later date would not be true.
+    pub fn limit(&self, validity: Validity) -> Validity {
+        Validity { not_after_ms: validity.not_after_ms.min(self.ends_ms), ..validity }
+    }
+
+    /// The same CA, with a new certificate for its key unless the old one lasts that long or is an
+    /// intermediate's. What either has signed is valid under both.
+    pub fn extended(&self, validity: Validity) -> Result<Self, PkiError> {
+        if !self.is_root || self.ends_ms >= validity.not_after_ms {
+            return Authority::load(&self.cert_pem, &self.ca_key_pem());
+        }
+        let mut params = authority_params(self.cluster)?;
+        set_validity(&mut params, validity);
+        let (own, key) = (params.self_signed(self.issuer.key()).map_err(issue)?.pem(), self.ca_key_pem());
+        let others = pem_blocks(&self.cert_pem).filter(|block| Authority::load(block, &key).is_err());
+        let trusted = others.fold(own, |all, block| format!("{all}{block}\n"));
+        Authority::load(&trusted, &key)
     }
 
     /// The cluster that it signs for.
@@ -250,6 +286,12 @@ impl Authority {
         set_validity(&mut params, validity);
         Ok(params.signed_by(key, &self.issuer).map_err(issue)?.pem())
     }
+}
+
+/// The certificates in a PEM text, one by one.
+pub fn pem_blocks(pem: &str) -> impl Iterator<Item = &str> {
+    const END: &str = "-----END CERTIFICATE-----";
+    pem.split_inclusive(END).filter(|block| block.ends_with(END)).map(str::trim)
 }
 
 const NO_CLUSTER: &str = "it does not name a Farshore cluster";

@@ -5,6 +5,9 @@
 //! authenticates both sides. This module only wraps streams that the caller has opened. The names
 //! in certificates are specified in docs/reference/format/wire.md.
 
+mod expiry;
+
+use expiry::ExpiringClients;
 use farshore_core::host::{ByteStream, WallClock};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::limits::{CLIENT_HTTP2_FRAME_BYTES, TLS_WRITE_BYTES};
@@ -15,6 +18,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -23,6 +27,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 #[doc(hidden)]
 pub use crate::aliases::tls::*;
+pub use expiry::{Expiry, days_left};
 
 /// What a node or client needs to authenticate itself and its peers.
 #[derive(Clone)]
@@ -129,6 +134,7 @@ pub struct Tls {
     clock: Arc<dyn WallClock>,
     /// Each connection clones these, so that renewal does not affect open connections.
     configs: RwLock<Configs>,
+    expiring_clients: ExpiringClients,
 }
 
 #[derive(Clone)]
@@ -142,7 +148,8 @@ impl Tls {
     /// Validates the credentials and builds the client and server configurations.
     pub fn new(credentials: &Credentials, clock: Arc<dyn WallClock>) -> Result<Tls, TlsError> {
         let (own, configs) = Self::prepare(credentials, clock.clone())?;
-        Ok(Tls { cluster: credentials.cluster, own, clock, configs: RwLock::new(configs) })
+        let (cluster, configs) = (credentials.cluster, RwLock::new(configs));
+        Ok(Tls { cluster, own, clock, configs, expiring_clients: ExpiringClients::default() })
     }
 
     /// Switches to renewed certificates of the same holder. Open connections keep the old ones.
@@ -161,6 +168,17 @@ impl Tls {
     /// Whole days until the current certificate expires; 0 if it is not valid.
     pub fn days_left(&self) -> u64 {
         days_left(&self.configs().public, self.clock.now_ms()).ok().flatten().unwrap_or(0)
+    }
+
+    /// When the current certificate and its CA expire. `None` if no trusted CA has signed it.
+    pub fn expiry(&self) -> Option<Expiry> {
+        Expiry::of(&self.configs().public).ok().flatten()
+    }
+
+    /// The clients that have lately connected with a certificate that expires soon, and its end in Unix
+    /// milliseconds.
+    pub fn expiring_clients(&self) -> BTreeMap<String, u64> {
+        self.expiring_clients.list(self.clock.now_ms())
     }
 
     fn configs(&self) -> Configs {
@@ -275,7 +293,11 @@ impl Tls {
             .accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_WRITE_BYTES)))
             .await
             .map_err(handshake_error)?;
-        let who = peer(stream.get_ref().1.peer_certificates(), self.cluster)?;
+        let chain = stream.get_ref().1.peer_certificates();
+        let who = peer(chain, self.cluster)?;
+        if let (Caller::Client(name), Some([leaf, ..])) = (&who, chain) {
+            self.expiring_clients.note(name, leaf, self.clock.now_ms());
+        }
         Ok((Box::new(stream), who))
     }
 }
@@ -310,34 +332,6 @@ pub async fn connect_guest(
         .with_no_client_auth();
     let name = ServerName::try_from(name).map_err(|e| TlsError::Identity(e.to_string()))?;
     Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(handshake_error)?))
-}
-
-/// Whole days until the certificate expires, capped at a century. `None` if it is not valid now or
-/// was not signed by one of the CA certificates.
-pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, TlsError> {
-    let authorities = certificates(&credentials.ca_pem, "authority certificate")?;
-    let anchors: Vec<_> =
-        authorities.iter().filter_map(|der| webpki::anchor_from_trusted_cert(der).ok()).collect();
-    let chain = certificates(&credentials.cert_pem, "own certificate")?;
-    let leaf =
-        webpki::EndEntityCert::try_from(&chain[0]).map_err(|e| TlsError::Credentials(e.to_string()))?;
-    let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-    let (algorithms, usage) = (&[webpki::ring::ECDSA_P256_SHA256][..], webpki::KeyUsage::client_auth());
-    if leaf.verify_for_usage(algorithms, &anchors, &[], now, usage, None, None).is_err() {
-        return Ok(None);
-    }
-    let seconds_left = not_after(&chain[0])?.saturating_sub(now.as_secs());
-    Ok(Some((seconds_left / 86_400).min(DAYS_LEFT_MAX)))
-}
-
-/// The cap on [`days_left`]: a century.
-const DAYS_LEFT_MAX: u64 = 36_524;
-
-/// The end of a certificate's validity, in Unix seconds.
-fn not_after(certificate: &CertificateDer<'_>) -> Result<u64, TlsError> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-        .map_err(|e| TlsError::Credentials(format!("own certificate: {e}")))?;
-    Ok(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0))
 }
 
 /// The identity of a PEM certificate's holder. Does not verify the signature.

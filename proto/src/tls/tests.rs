@@ -2,7 +2,7 @@
 
 use crate::pki::{Authority, PkiError, Validity};
 use crate::testing::{FixedClock, NOW_MS, World};
-use crate::tls::{Caller, Credentials, DAYS_LEFT_MAX, Expect, Tls, TlsError, days_left};
+use crate::tls::{Caller, Credentials, Expect, Tls, TlsError, days_left};
 use farshore_core::id::{ClusterId, NodeId};
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
@@ -179,5 +179,32 @@ fn days_left_counts_whole_days_of_a_valid_certificate() {
     assert_eq!(left(&world, 30, NOW_MS + 30 * DAY_MS + 1_000), None, "expired");
     assert_eq!(left(&world, 30, NOW_MS - 2 * DAY_MS), None, "not valid yet");
     assert_eq!(left(&other, 30, NOW_MS), None, "signed by another CA");
-    assert_eq!(left(&world, 100_000, NOW_MS), Some(DAYS_LEFT_MAX));
+    assert_eq!(left(&world, 100_000, NOW_MS), Some(3_653), "the CA ends first");
+}
+
+#[tokio::test]
+async fn the_earlier_date_of_a_certificate_and_its_authority_counts() {
+    let (cluster, days) = (ClusterId([1; 16]), |days| Validity::days(NOW_MS, days));
+    let authority = Authority::create(cluster, days(50)).unwrap();
+    let with =
+        |ca_pem: &str, cert_pem, key_pem| Credentials { cluster, ca_pem: ca_pem.into(), cert_pem, key_pem };
+    let node = authority.issue_node(days(900)).unwrap();
+    let node = with(authority.ca_cert_pem(), node.cert_pem, node.key_pem);
+    assert_eq!(days_left(&node, NOW_MS), Ok(Some(50)));
+
+    assert_eq!(authority.limit(days(900)), days(50));
+
+    let extended = authority.extended(days(2_000)).unwrap();
+    let renewed = Credentials { ca_pem: extended.ca_cert_pem().into(), ..node.clone() };
+    assert_eq!(days_left(&renewed, NOW_MS), Ok(Some(900)));
+
+    // A node that still has the old CA certificate accepts new certificates, and notes those that end soon.
+    let tls = |credentials: &Credentials| Tls::new(credentials, Arc::new(FixedClock(NOW_MS))).unwrap();
+    let node = tls(&node);
+    for (lifetime, reported) in [(100, 1), (900, 0)] {
+        let client = extended.issue_client(&"web".parse().unwrap(), days(lifetime)).unwrap();
+        let client = tls(&with(extended.ca_cert_pem(), client.cert_pem, client.key_pem));
+        assert!(handshake(&client, &node, Expect::AnyNode).await.0.is_ok());
+        assert_eq!(node.expiring_clients().len(), reported);
+    }
 }
