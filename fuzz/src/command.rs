@@ -4,8 +4,9 @@
 use super::sample::node;
 use super::{Target, joined, pieces};
 use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, link_of, open_blob, parse_index,
-    parse_key, parse_node, parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
+    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, is_valid_machine, link_of,
+    open_blob, parse_index, parse_key, parse_node, parse_snapshots, parse_store, parse_time, parse_tree,
+    parse_variables, report,
 };
 use farshore_bucket::{original_header, saved_header};
 use farshore_client::api::ClusterStatus;
@@ -102,6 +103,7 @@ fn settings(bytes: &[u8]) {
         _ => drop((
             parse_time(text),
             parse_node(text),
+            is_valid_machine(text),
             parse_store(text).map(drop),
             ObjectUrl::parse(text),
             ObjectUrl::stored_pattern(text.as_bytes(), b"/s3"),

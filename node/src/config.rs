@@ -229,10 +229,11 @@ struct RawConfig {
     name: String,
     /// The node's failure domain as `provider/region`, such as `aws/eu-west-1`.
     region: String,
-    /// A smaller failure domain inside the region.
+    /// Nodes of a region with the same zone fail together, such as the disks of one machine. A policy
+    /// that names a node then survives the loss of its whole zone, if there are enough zones.
     /// Default: none.
     zone: Option<String>,
-    /// `host:port` to listen on. Port 0 picks a free port.
+    /// `host:port` to listen on. `[::]` stands for all IPv6 and IPv4 addresses. Port 0 picks a free port.
     listen: String,
     /// `host:port` at which others reach the node. Required if `listen` is a wildcard address. If
     /// the name has several addresses, the first that answers is used.
@@ -262,6 +263,11 @@ struct RawConfig {
     /// Default: `[]`.
     #[serde(default)]
     admins: Vec<String>,
+    /// Where the cluster reports its problems and those of all jobs. Use the same targets on every
+    /// node. See [Notifications](../how-to/notifications.md).
+    /// Default: `[]`.
+    #[serde(default)]
+    notify: Vec<String>,
     /// Optional. Stores the shards in a bucket instead of `data_dir`. The bucket's credentials
     /// never go in this file. See [Object storage](../how-to/object-storage.md).
     store: Option<RawStore>,
@@ -436,6 +442,10 @@ impl RawConfig {
         let credentials = self.credentials;
         if self.advertise.is_none() && is_wildcard(&self.listen) {
             return Err(value("advertise", "is required, because `listen` is a wildcard address"));
+        }
+        // The program that runs the node parses the targets, and sends the messages.
+        if self.notify.iter().any(String::is_empty) {
+            return Err(value("notify", "a target is empty"));
         }
         Ok(Config {
             cluster: read("cluster", &self.cluster)?,

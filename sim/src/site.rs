@@ -35,7 +35,7 @@ impl Site {
     pub async fn new(nodes_per_region: usize, timing: Timing) -> Self {
         let (world, mut rng) = (World::new(1, None), Rng::new(1, 1));
         let files = tree::grow(&mut rng, 0, now_secs(&world));
-        let layout = Layout { regions: vec![nodes_per_region; 3], providers: vec![0, 1, 2] };
+        let layout = Layout { regions: vec![nodes_per_region; 3], providers: vec![0, 1, 2, 3] };
         let mut cluster = Cluster::new(world, &layout, Settings { timing, ..Settings::default() }).unwrap();
         (0..layout.nodes()).for_each(|at| cluster.start(at));
         let agent = Agent::create(&mut cluster, layout.nodes(), WAIT_MAX).await.unwrap();
@@ -70,6 +70,12 @@ impl Site {
             }
         }
         self.agent.client().operator().unwrap().set_upkeep(upkeep).await.unwrap();
+    }
+
+    /// Adds a machine of a fourth provider, without starting it.
+    #[cfg(test)]
+    pub(crate) fn add_provider(&mut self) -> usize {
+        self.cluster.add(3).unwrap()
     }
 
     pub fn kill(&mut self, machines: &[usize]) {

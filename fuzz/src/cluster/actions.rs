@@ -209,6 +209,8 @@ impl Harness {
         let like = self.client.topology().await?.nodes.pop();
         let added = like.map(|like| NodeRecord { id: NodeId(1), name: name(), ..like });
         operator.plan(&[Change::Drain(self.last())], true, added.as_slice()).await?;
+        operator.plan_recoding(&[Change::Drain(self.last())], added.as_slice()).await?;
+        operator.last_backups().await?;
         operator.plan_migration(&from, &to).await.map(drop)
     }
 

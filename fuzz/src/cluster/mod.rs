@@ -79,6 +79,8 @@ const OF_CLIENTS: Calls = &[
     ("Catalogue/CommitLivePart", Action::Backup),
     ("Observer/ProbeSnapshot", Action::Backup),
     ("Observer/GetFacts", Action::Status),
+    ("Observer/PlanRecoding", Action::Plan),
+    ("Observer/ListLastBackups", Action::Plan),
     ("Catalogue/GetClock", Action::Operate),
     ("Catalogue/ConfirmTime", Action::Operate),
     ("Catalogue/UseDefaultPolicy", Action::Operate),

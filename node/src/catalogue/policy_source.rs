@@ -4,7 +4,7 @@ use super::error::CatalogueError;
 use super::read::Read;
 use super::tables::{PolicySource, PolicySources, Recodings};
 use super::view::View;
-use farshore_core::catalogue::{Act, AuditRecord};
+use farshore_core::catalogue::{Act, AuditRecord, Recoding};
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{DEFAULTS, Policy, adapted_default, member_regions, widest_default};
@@ -23,6 +23,11 @@ impl View {
     /// `None` for a repository from before level 10 that the leader has not classified yet.
     pub(crate) fn policy_source(&self, repo: RepoId) -> Result<Option<PolicySource>, CatalogueError> {
         self.get::<PolicySources>(&repo)
+    }
+
+    /// The last change of a repository's policy or scheme.
+    pub(crate) fn recoding(&self, repo: RepoId) -> Result<Option<Recoding>, CatalogueError> {
+        self.get::<Recodings>(&repo)
     }
 
     /// The policy that each repository would have on these nodes.

@@ -356,6 +356,14 @@ impl View {
     ) -> Result<Page<SnapshotRecord, SnapshotId>, CatalogueError> {
         self.records::<Snapshots>(repo, after, limit, with_live)
     }
+    /// One snapshot without its live set.
+    pub(crate) fn snapshot_row(
+        &self,
+        repo: RepoId,
+        id: SnapshotId,
+    ) -> Result<Option<SnapshotRecord>, CatalogueError> {
+        self.get::<Snapshots>(&(repo, id))
+    }
     /// One snapshot with its live set.
     pub fn snapshot(&self, repo: RepoId, id: SnapshotId) -> Result<Option<SnapshotRecord>, CatalogueError> {
         let Some(row) = self.get::<Snapshots>(&(repo, id))? else { return Ok(None) };

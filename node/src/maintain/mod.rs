@@ -195,7 +195,7 @@ impl Shared {
             health: self.health.clone(),
             peer_health: self.peer_health(),
             requests: self.collecting.clone(),
-            budgets: self.repairs.budgets(),
+            repairs: self.repairs.clone(),
             exports: self.exports.clone(),
         })
     }

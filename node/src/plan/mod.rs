@@ -7,6 +7,8 @@ pub mod explain;
 
 pub mod preview;
 
+pub(crate) mod recoding;
+
 pub mod scan;
 
 pub mod repair;

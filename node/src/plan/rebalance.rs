@@ -111,7 +111,10 @@ fn plan_move(view: &PlanView, pack: &PackRecord, from: &NodeRecord, to: &NodeRec
     }
     let index = (0u8..).zip(&stripe.shards).find(|(_, shard)| shard.node == Some(from.id))?.0;
     let shard = ShardId { stripe: stripe.id, index };
-    if view.condemned.contains(&Condemned { node: to.id, shard }) {
+    let held = Vec::from_iter(stripe.shards.iter().map(|shard| shard.node));
+    if view.condemned.contains(&Condemned { node: to.id, shard })
+        || view.overfills_zone(pack, &held, to.id, index)
+    {
         return None;
     }
     Some(Rebuild {

@@ -158,11 +158,14 @@ impl PlanView {
         let held = held_of(pack, good);
         let candidates = self.candidates(good);
         let per_node = per_node(&self.policies, pack);
-        let place = |routed: bool| {
+        let place = |routed: bool, zoned: bool| {
             let strays =
                 |node, index: u8| self.routes.leads_elsewhere(&self.nodes, held[usize::from(index)], node);
-            let barred =
-                |node, index| self.is_barred(pack, &held, node, index) || (routed && strays(node, index));
+            let barred = |node, index| {
+                self.is_barred(pack, &held, node, index)
+                    || (routed && strays(node, index))
+                    || (zoned && self.overfills_zone(pack, &held, node, index))
+            };
             explain(pack.stripe.id, pack.stripe.scheme, per_node, &candidates, &held, &barred)
         };
         let stays = |id: NodeId| candidates.iter().any(|candidate| candidate.id == id);
@@ -171,7 +174,29 @@ impl PlanView {
             let moves = moves.filter(|(_, held)| held.is_some_and(stays)).count();
             (*level, choices.iter().any(|choice| choice.node.is_none()), moves)
         };
-        self.routes.prefer(cost, place)
+        let found = self.routes.prefer(cost, |routed| place(routed, false));
+        let overfills = |choice: &Choice| {
+            choice.node.is_some_and(|node| self.overfills_zone(pack, &held, node, choice.index))
+        };
+        let zoned =
+            found.1.iter().any(overfills).then(|| self.routes.prefer(cost, |routed| place(routed, true)));
+        zoned.filter(|zoned| cost(zoned) <= cost(&found)).unwrap_or(found)
+    }
+
+    /// Whether moving a shard to this node would give its zone more shards than the stripe can lose.
+    pub(super) fn overfills_zone(
+        &self,
+        pack: &PackRecord,
+        held: &[Option<NodeId>],
+        to: NodeId,
+        index: u8,
+    ) -> bool {
+        let Some(to) = self.nodes.get(&to).filter(|to| to.zone.is_some()) else { return false };
+        let is_beside = |holder: &&Option<NodeId>| {
+            holder.and_then(|id| self.nodes.get(&id)).is_some_and(|holder| holder.shares_zone_with(to))
+        };
+        let stays_in_zone = held.get(usize::from(index)).filter(is_beside).is_some();
+        !stays_in_zone && held.iter().filter(is_beside).count() >= pack.stripe.scheme.m()
     }
 
     fn is_barred(&self, pack: &PackRecord, held: &[Option<NodeId>], node: NodeId, index: u8) -> bool {

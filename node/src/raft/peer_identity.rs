@@ -35,7 +35,8 @@ const WIPED: &str = "the cluster knows this node with another data directory. Ch
                      (docs/runbooks/lost-disk.md)";
 
 /// The message with which a retired node stops.
-pub const RETIRED: &str = "the cluster has retired this node; its data directory is not needed any more";
+pub const RETIRED: &str =
+    "the cluster has retired this node; keep its data directory until `farshore check` passes";
 
 /// The kind of a call, which decides how the bootstrap id is checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -95,6 +95,8 @@ pub const RULES: &[(&str, Who)] = &[
     ("Observer/ProbeSnapshot", Clients(Add)),
     ("Observer/ProbeShards", Nodes),
     ("Observer/GetTransfer", Both(List)),
+    ("Observer/PlanRecoding", Clients(Inspect)),
+    ("Observer/ListLastBackups", Clients(List)),
     ("Rewrite/ListDates", Clients(List)),
     ("Rewrite/CommitRevision", Asked),
     ("Rewrite/CompactAll", Both(Govern)),

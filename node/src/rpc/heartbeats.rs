@@ -2,6 +2,7 @@
 
 use super::internal;
 use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::membership::call_back::uncallable;
 use crate::maintain::membership::failure_detector::{FailureDetector, Load};
 use crate::maintain::membership::slow_nodes::Latency;
 use crate::raft::membership::MembershipError;
@@ -36,15 +37,24 @@ impl HeartbeatSink for Heartbeats {
         }
         // A node that accepts no connections can neither replicate nor serve shards. Accept its
         // heartbeat only if it reports a new address, which the catalogue cannot learn otherwise.
-        let is_unreachable = ctx.consensus.note_incoming_call(from);
-        if is_unreachable && ctx.peers.addr(from).as_ref() == Some(&beat.node.addr) {
-            let why = format!("node {from} cannot be called: is its port open, its name right?");
-            return Err(ApiError::Unreachable(why));
+        let is_unreachable =
+            ctx.consensus.note_incoming_call(from) && ctx.peers.addr(from).as_ref() == Some(&beat.node.addr);
+        let known = ctx.view().and_then(|view| view.node(from)).map_err(internal)?;
+        // The initial voters have already answered the node that founded the cluster.
+        let failure = if known.is_some() || ctx.consensus.status().voters.contains(&from) {
+            let failure = is_unreachable.then(|| uncallable(&beat.node.addr, "its connections fail"));
+            self.health.call_backs.note_member(&beat.node, failure.clone());
+            failure
+        } else {
+            self.health.call_backs.check(ctx, &beat.node).await.err()
+        };
+        if let Some(why) = failure {
+            let name = &beat.node.name;
+            return Err(ApiError::Unreachable(format!("node {name} is not counted, because {why}")));
         }
         let incarnation = ctx.consensus.peer_identity().known(from).unwrap_or(0);
         let view = ctx.view().map_err(internal)?;
         let feature_level = view.level();
-        let known = view.node(from).map_err(internal)?;
         let retired = known.is_some_and(|node| node.state == NodeState::Retired);
         let able = beat.level >= feature_level;
         // A node votes without its store, so catalogue time needs its clock in any case.

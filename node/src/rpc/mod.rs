@@ -94,8 +94,12 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         Heartbeats { ctx: ctx.clone(), health: shared.health.clone(), peer_health: shared.peer_health() };
     let raft = raft::RaftService::new(ctx.consensus.clone(), Arc::new(heartbeats));
     let access = access::AccessService::from_parts(ctx.clone(), shared.refused.clone());
-    let observer =
-        observer::ObserverService::new(ctx.clone(), shared.refused.clone(), shared.reports.clone());
+    let observer = observer::ObserverService::new(
+        ctx.clone(),
+        shared.refused.clone(),
+        shared.reports.clone(),
+        shared.health.call_backs.clone(),
+    );
     let gate = Gate::from_parts(&ctx, shared.refused.clone());
     let history = history::HistoryService { ctx: ctx.clone(), gate, exports: shared.exports.clone() };
     let gate = Gate::from_parts(&ctx, shared.refused.clone());

@@ -228,6 +228,12 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(observer.probe_snapshot(request).await)
         }
         "Observer/GetTransfer" => refused(observer.get_transfer(wire::GetTransferRequest::default()).await),
+        "Observer/PlanRecoding" => {
+            refused(observer.plan_recoding(wire::PlanRecodingRequest::default()).await)
+        }
+        "Observer/ListLastBackups" => {
+            refused(observer.list_last_backups(wire::GetFactsRequest::default()).await)
+        }
         "Observer/ProbeShards" => refused(observer.probe_shards(wire::ProbeShardsRequest::default()).await),
         "History/GetHistory" => refused(history.get_history(wire::GetHistoryRequest::default()).await),
         "History/DiscardHistory" => {

@@ -10,6 +10,8 @@ mod process;
 #[cfg(test)]
 mod away_test;
 #[cfg(test)]
+mod growth_test;
+#[cfg(test)]
 mod line_test;
 #[cfg(test)]
 mod outages_test;

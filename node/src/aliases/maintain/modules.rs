@@ -61,9 +61,16 @@ pub mod compact {
     ) -> Result<u64, WorkFailed> {
         let (health, peer_health, requests) = (&shared.health, &shared.reached, &shared.collecting);
         let ctx = shared.context();
-        gc::compact::Compactor { ctx: &ctx, health, peer_health, requests, budgets: None }
-            .run(of, sparse, earned, until)
-            .await
+        gc::compact::Compactor {
+            ctx: &ctx,
+            health,
+            peer_health,
+            requests,
+            repairs: &shared.repairs,
+            is_widening: false,
+        }
+        .run(of, sparse, earned, until)
+        .await
     }
 }
 

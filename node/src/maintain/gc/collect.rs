@@ -12,7 +12,7 @@ use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{GcRequests, work_time};
 use crate::maintain::gc::widen::narrow_packs;
 use crate::maintain::membership::failure_detector::FailureDetector;
-use crate::maintain::repair::budget::SharedBudgets;
+use crate::maintain::repair::status::Repairs;
 use std::collections::BTreeSet;
 
 use crate::maintain::gc::retention::forget;
@@ -65,7 +65,7 @@ pub(crate) struct Collector {
     pub health: FailureDetector,
     pub peer_health: PeerHealth,
     pub requests: GcRequests,
-    pub budgets: SharedBudgets,
+    pub repairs: Repairs,
     pub exports: Exports,
 }
 
@@ -141,10 +141,11 @@ impl Collector {
                 health: &self.health,
                 peer_health: &self.peer_health,
                 requests: &self.requests,
-                budgets: None,
+                repairs: &self.repairs,
+                is_widening: false,
             };
             done.compacted = compactor.run(&of, &due, extended_until, until).await?;
-            let widener = Compactor { budgets: Some(&self.budgets), ..compactor };
+            let widener = Compactor { is_widening: true, ..compactor };
             done.compacted += widener.run(&of, &narrow, extended_until, until).await?;
             done.copying = began.elapsed();
         }

@@ -11,8 +11,10 @@ use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
-use crate::maintain::repair::budget::{SharedBudgets, Traffic};
+use crate::maintain::repair::budget::Traffic;
+use crate::maintain::repair::status::Repairs;
 use crate::plan::concurrency::compactions_at_once;
+use crate::plan::recoding::Recoder;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord, Upkeep};
@@ -34,7 +36,7 @@ use farshore_core::shard::file_len;
 use farshore_core::stripe::{Coding, Miscoded, Stripe, encode};
 use farshore_core::topology::NodeRecord;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,7 +46,7 @@ pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 /// Timeout for storing the shards of a new pack, in garbage collection intervals.
 pub const STORE_TIMEOUT_PASSES: u32 = 5;
 
-/// How often widening checks a rate budget.
+/// How often re-encoding checks a rate budget.
 const BUDGET_POLL: Duration = Duration::from_millis(200);
 
 /// Compacts packs on behalf of one round of garbage collection.
@@ -53,8 +55,10 @@ pub(crate) struct Compactor<'a> {
     pub health: &'a FailureDetector,
     pub peer_health: &'a NodeHealth,
     pub requests: &'a GcRequests,
-    /// Set for widening, which nobody waits for.
-    pub budgets: Option<&'a SharedBudgets>,
+    /// Re-encoding shares the budgets and the traffic counters of repair.
+    pub repairs: &'a Repairs,
+    /// Whether the packs are only narrow. Nobody waits for those.
+    pub is_widening: bool,
 }
 
 impl Compactor<'_> {
@@ -68,7 +72,8 @@ impl Compactor<'_> {
         extended_until: Instant,
         until: Instant,
     ) -> Result<u64, WorkFailed> {
-        let mut groups = groups(sparse);
+        let recoded = sparse.iter().filter(|pack| self.is_widening || pack.other_code).map(|pack| pack.no);
+        let (mut groups, recoded) = (groups(sparse), &BTreeSet::from_iter(recoded));
         // Start at a random group, so that groups that always fail do not starve the others.
         let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
         groups.rotate_left(first);
@@ -81,7 +86,7 @@ impl Compactor<'_> {
             }
             let has_waiting = self.requests.has_waiting();
             let is_over = self.ctx.leading().is_none()
-                || (self.budgets.is_some() && tally.skipped >= COMPACTIONS_PER_ROUND)
+                || (self.is_widening && tally.skipped >= COMPACTIONS_PER_ROUND)
                 || tally.failed >= COMPACTIONS_PER_ROUND;
             // A round's quota grows with the concurrency.
             let done = (tally.written + running.len()) / at_once;
@@ -101,7 +106,7 @@ impl Compactor<'_> {
             }
             at_once = compactions_at_once(nodes.iter().filter(|node| node.takes_shards()).count());
             running.push(async move {
-                let copied = self.copy_group(&view, of, &repo, &group).await;
+                let copied = self.copy_group(&view, of, &repo, &group, recoded).await;
                 copied.inspect_err(|error| tracing::warn!(packs = ?group, %error, "packs not compacted"))
             });
         }
@@ -112,13 +117,14 @@ impl Compactor<'_> {
     }
 
     /// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
-    /// Returns the number of packs copied.
+    /// Returns the number of packs copied. The `recoded` ones keep to the budgets.
     async fn copy_group(
         &self,
         view: &View,
         of: &RepoUse,
         repo: &RepoRecord,
         group: &[PackNo],
+        recoded: &BTreeSet<PackNo>,
     ) -> Result<u64, WorkFailed> {
         let (nodes, upkeep) = (view.nodes()?, view.upkeep()?);
         let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
@@ -145,10 +151,15 @@ impl Compactor<'_> {
                 tracing::debug!(pack = no.0, "too little free space to copy the pack");
                 continue;
             }
-            if !self.admit(&upkeep, || self.traffic(&pack, bytes as u64, scheme, &nodes, &upkeep)).await {
-                break;
+            let recoder = Recoder { leader: &self.ctx.own.region, nodes: &nodes, upkeep: &upkeep };
+            if recoded.contains(no) {
+                // Each target writes one shard, so this node's rate budget stands for theirs.
+                let (to, links) = (self.ctx.own.id, recoder.links(&pack, bytes as u64, scheme));
+                if !self.admit(&upkeep, Traffic { to, bytes: scheme.shard_len(bytes as u64), links }).await {
+                    break;
+                }
             }
-            let cost = |id| self.read_cost(id, &nodes, &upkeep);
+            let cost = |id| recoder.read_cost(id);
             for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed, &cost).await?) {
                 sums.push(checksum((*id, &sealed)));
                 builder.add(*id, &sealed);
@@ -198,7 +209,7 @@ impl Compactor<'_> {
                 "nodes became unreachable; compaction is postponed until they return".into(),
             ));
         }
-        if scattered.level > Level::Shared && (scattered.full.is_empty() || self.budgets.is_some()) {
+        if scattered.level > Level::Shared && (scattered.full.is_empty() || self.is_widening) {
             return Err(WorkFailed("the new pack would survive fewer losses than the old ones".into()));
         }
         let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
@@ -209,50 +220,17 @@ impl Compactor<'_> {
         }
     }
 
-    /// Charges the budgets, if they apply. It waits a while for a rate, but not for the next day.
-    async fn admit(&self, limits: &Upkeep, traffic: impl FnOnce() -> Traffic) -> bool {
-        let Some(budgets) = self.budgets else { return true };
-        let (traffic, until) = (traffic(), Instant::now() + self.ctx.timing.collect_every);
-        while let Err(exceeded) = budgets.admit(limits, &traffic) {
+    /// Charges the budgets and counts the traffic. It waits a while for a rate, but not for the next day.
+    async fn admit(&self, limits: &Upkeep, traffic: Traffic) -> bool {
+        let until = Instant::now() + self.ctx.timing.collect_every;
+        while let Err(exceeded) = self.repairs.budgets().admit(limits, &traffic) {
             if !exceeded.is_short() || Instant::now() >= until || self.requests.has_waiting() {
                 return false;
             }
             tokio::time::sleep(BUDGET_POLL).await;
         }
+        self.repairs.record_recoding(traffic);
         true
-    }
-
-    /// Estimates the traffic of copying `len` bytes of a pack. Each target writes one shard, so this node's
-    /// rate budget stands for theirs.
-    fn traffic(
-        &self,
-        pack: &PackRecord,
-        len: u64,
-        scheme: Scheme,
-        nodes: &[NodeRecord],
-        upkeep: &Upkeep,
-    ) -> Traffic {
-        let (own, old) = (&self.ctx.own, pack.stripe.scheme);
-        let region = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.region.clone());
-        let mut sources = Vec::from_iter(pack.stripe.shards.iter().filter_map(|shard| shard.node));
-        sources.sort_by_key(|id| self.read_cost(*id, nodes, upkeep));
-        let targets = assign(pack.stripe.id, scheme, 1, &candidates(nodes), &[], &|_, _| false).nodes;
-        let mut links = BTreeMap::<_, u64>::new();
-        for from in sources.into_iter().take(old.k()).filter_map(region) {
-            *links.entry((from, own.region.clone())).or_default() += old.shard_len(len);
-        }
-        for to in targets.into_iter().flatten().filter_map(region) {
-            *links.entry((own.region.clone(), to)).or_default() += scheme.shard_len(len);
-        }
-        links.retain(|(from, to), _| from != to);
-        Traffic { to: own.id, bytes: scheme.shard_len(len), links }
-    }
-
-    /// Ranks the sources by their price, and then by their distance.
-    fn read_cost(&self, id: NodeId, nodes: &[NodeRecord], upkeep: &Upkeep) -> u64 {
-        nodes.iter().find(|node| node.id == id).map_or(u64::MAX, |node| {
-            upkeep.read_price(&node.region).saturating_mul(2) | u64::from(node.region != self.ctx.own.region)
-        })
     }
 
     /// Reads the encrypted chunks, verified against the hashes of their shards.

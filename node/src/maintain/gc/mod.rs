@@ -17,7 +17,7 @@ pub mod retention;
 pub mod schedule;
 pub(crate) mod stronger;
 pub mod sweep;
-mod widen;
+pub(crate) mod widen;
 
 #[cfg(test)]
 mod orphans_test;

@@ -4,10 +4,10 @@
 use super::compact::FreeSpace;
 use crate::catalogue::{CatalogueError, PackUse, PolicySource, RepoUse, View};
 use farshore_core::erasure::Scheme;
-use farshore_core::id::PackNo;
+use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
 use farshore_core::policy::{Policy, can_place, compile_at};
-use farshore_core::topology::NodeState;
+use farshore_core::topology::{NodeRecord, NodeState};
 
 /// The live packs that take more space than they would now.
 pub(super) async fn narrow_packs(
@@ -18,7 +18,7 @@ pub(super) async fn narrow_packs(
     let (mut found, mut next) = (Vec::new(), Some(PackNo(0)));
     let Some(policy) = view.repo(of.repo)?.map(|repo| repo.policy) else { return Ok(found) };
     let (Some(possible), Some(usual)) =
-        (possible_scheme(view, &policy, free)?, usual_scheme(view, of, &policy)?)
+        (possible_scheme(view, &policy, free)?, usual_scheme(view, of.repo, &policy, view.nodes()?)?)
     else {
         return Ok(found);
     };
@@ -49,20 +49,24 @@ fn possible_scheme(view: &View, policy: &Policy, free: &FreeSpace) -> Result<Opt
 
 /// The scheme that the repository's packs are meant to have. Without this bound, a new region would have
 /// all data re-encoded although nobody asked for that.
-fn usual_scheme(view: &View, of: &RepoUse, policy: &Policy) -> Result<Option<Scheme>, CatalogueError> {
-    Ok(match (view.policy_source(of.repo)?, of.recoding) {
+pub(crate) fn usual_scheme(
+    view: &View,
+    repo: RepoId,
+    policy: &Policy,
+    mut nodes: Vec<NodeRecord>,
+) -> Result<Option<Scheme>, CatalogueError> {
+    Ok(match (view.policy_source(repo)?, view.recoding(repo)?) {
         (Some(PolicySource::Default { regions, .. }), _) if policy.names_domains() => {
-            let mut nodes = view.nodes()?;
             nodes.retain(|node| regions.contains(&node.region));
             compile_at(view.level(), policy, &nodes).ok()
         }
-        (_, Some((recoding, _))) => Some(recoding.scheme),
-        _ => view.packs(of.repo, PackNo(0), 1)?.rows.pop().map(|oldest| oldest.stripe.scheme),
+        (_, Some(recoding)) => Some(recoding.scheme),
+        _ => view.packs(repo, PackNo(0), 1)?.rows.pop().map(|oldest| oldest.stripe.scheme),
     })
 }
 
 /// Whether a scheme has more overhead than `wide`, and spans fewer failure domains.
-fn is_narrower(policy: &Policy, scheme: Scheme, wide: Scheme) -> bool {
+pub(crate) fn is_narrower(policy: &Policy, scheme: Scheme, wide: Scheme) -> bool {
     let domains = |scheme: Scheme| {
         let each =
             if policy.names_domains() { scheme.provider_spread().unwrap_or(scheme.spread()) } else { 1 };

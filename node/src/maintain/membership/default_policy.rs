@@ -1,12 +1,15 @@
 //! The leader adapts default policies when regions join or leave. Compaction then re-encodes the
-//! packs, as after any change of policy.
+//! packs, as after any change of policy. If that would only save space, an operator must ask for it.
 
 use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Operation;
+use farshore_core::id::RepoId;
 use farshore_core::level::LEVEL_OPERATIONS;
-use farshore_core::policy::{adapted_default, compile_at, member_regions};
+use farshore_core::policy::{Policy, adapted_default, compile_at, member_regions};
+use farshore_core::topology::{NodeRecord, Region};
+use std::collections::BTreeSet;
 
 /// Operations in one pass, so that many repositories do not delay failure detection.
 const OPERATIONS_MAX: usize = 4;
@@ -42,22 +45,43 @@ impl DefaultPolicies {
 }
 
 fn plan(view: &View) -> Result<Vec<Operation>, CatalogueError> {
-    let (nodes, leaving) = (view.nodes()?, view.intent()?.leaving);
-    let (regions, mut due) = (member_regions(&nodes, &leaving), Vec::new());
+    let (nodes, mut due) = (view.nodes()?, Vec::new());
     for (repo, current) in view.policies()? {
         match view.policy_source(repo)? {
             _ if due.len() == OPERATIONS_MAX => break,
             None => due.push(Operation::ClassifyPolicy { repo, default_for: view.infer_default(repo)? }),
-            Some(PolicySource::Chosen) => {}
-            Some(PolicySource::Default { initial, regions: before }) => {
-                let policy = adapted_default(initial, current, &nodes, &leaving);
-                if (policy != current || regions != before)
-                    && let Ok(scheme) = compile_at(view.level(), &policy, &nodes)
-                {
-                    due.push(Operation::AdaptPolicy { repo, policy, scheme, regions: regions.clone() });
-                }
-            }
+            Some(_) => due.extend(adaptation(view, repo, current, &nodes)?),
         }
     }
     Ok(due)
+}
+
+/// The operation that adapts a repository's default policy to these nodes, if its packs need that.
+pub(crate) fn adaptation(
+    view: &View,
+    repo: RepoId,
+    current: Policy,
+    nodes: &[NodeRecord],
+) -> Result<Option<Operation>, CatalogueError> {
+    let Some(PolicySource::Default { initial, regions: before }) = view.policy_source(repo)? else {
+        return Ok(None);
+    };
+    let leaving = view.intent()?.leaving;
+    let (policy, regions) =
+        (adapted_default(initial, current, nodes, &leaving), member_regions(nodes, &leaving));
+    let Ok(scheme) = compile_at(view.level(), &policy, nodes) else { return Ok(None) };
+    let is_due = policy != current || !before.is_subset(&regions) || has_too_wide_pack(view, repo, &regions)?;
+    Ok(is_due.then_some(Operation::AdaptPolicy { repo, policy, scheme, regions }))
+}
+
+/// Whether a pack needs a region that has joined and left since the last adaptation.
+fn has_too_wide_pack(view: &View, repo: RepoId, regions: &BTreeSet<Region>) -> Result<bool, CatalogueError> {
+    let (adapted, providers) =
+        (view.recoding(repo)?, BTreeSet::from_iter(regions.iter().map(Region::provider)));
+    view.any_degraded(|pack| {
+        let scheme = pack.stripe.scheme;
+        let slots =
+            (regions.len() * usize::from(scheme.spread())).min(providers.len() * scheme.per_provider());
+        Ok(pack.repo == repo && scheme.n() > slots && adapted.is_none_or(|adapted| pack.no >= adapted.before))
+    })
 }

@@ -5,6 +5,7 @@
 use crate::catalogue::{CatalogueError, View};
 use crate::config::Timing;
 use crate::maintain::context::NodeContext;
+use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::membership::slow_nodes::{Latency, find_slow_nodes};
 use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
@@ -61,6 +62,7 @@ pub struct FailureDetector {
     table: Arc<Mutex<Table>>,
     /// How long each of some nodes is expected to stay away.
     absences: Arc<OnceLock<BTreeMap<NodeId, Duration>>>,
+    pub(crate) call_backs: CallBacks,
 }
 
 struct Table {
@@ -114,6 +116,7 @@ impl FailureDetector {
         FailureDetector {
             timing,
             absences: Arc::default(),
+            call_backs: CallBacks::default(),
             table: Arc::new(Mutex::new(Table::since(None, Instant::now()))),
         }
     }

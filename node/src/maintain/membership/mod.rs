@@ -1,7 +1,8 @@
 //! Cluster membership: heartbeats, detection of failed and slow nodes, and the completion of drains
 //! and upgrades.
 
-mod default_policy;
+pub(crate) mod call_back;
+pub(crate) mod default_policy;
 pub mod failure_detector;
 pub mod feature_level;
 pub mod heartbeat;

@@ -1,6 +1,6 @@
-//! Traffic budgets for repair, drains and migrations: bytes per second per node and per link, bytes
-//! per day per link, and cost per day. The leader keeps them in memory, so a new leader starts a
-//! new day.
+//! Traffic budgets for repair, drains, migrations and re-encoding: bytes per second per node and per
+//! link, bytes per day per link, and cost per day. The leader keeps them in memory, so a new
+//! leader starts a new day.
 //!
 //! A task is charged its expected traffic when it starts and corrected when it ends. A limit is
 //! therefore exceeded by at most one second's allowance plus one task.
@@ -62,7 +62,7 @@ pub struct Budgets {
     spent_micros: u64,
 }
 
-/// The budgets that repair and widening share.
+/// The budgets that repair and re-encoding share.
 #[derive(Clone)]
 pub(crate) struct SharedBudgets(Arc<Mutex<Budgets>>);
 

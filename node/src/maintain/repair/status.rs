@@ -1,7 +1,7 @@
 //! The repair status that the scheduler publishes for the status call and for metrics.
 
 use crate::maintain::repair::admission::BudgetGate;
-use crate::maintain::repair::budget::SharedBudgets;
+use crate::maintain::repair::budget::{SharedBudgets, Traffic};
 use crate::maintain::repair::executor::Moved;
 use crate::maintain::repair::throughput::Throughput;
 use crate::plan::{Priority, Rebuild};
@@ -112,6 +112,15 @@ impl Repairs {
         state.liars.extend(moved.liars);
         for (from, bytes) in moved.crossed {
             *state.links.entry((from, moved.to.clone())).or_default() += bytes;
+        }
+    }
+
+    /// Re-encoding sends whole shards, so it saves nothing over naive repair.
+    pub(crate) fn record_recoding(&self, traffic: Traffic) {
+        let mut state = self.state();
+        for (link, bytes) in traffic.links {
+            *state.links.entry(link).or_default() += bytes;
+            state.singly += bytes;
         }
     }
 

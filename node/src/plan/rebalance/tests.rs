@@ -136,3 +136,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_move_gives_a_machine_more_shards_than_a_stripe_can_lose() {
+    // One region. Node 4 is a second disk in the machine of node 1.
+    let nodes = [(1, "a"), (2, "b"), (3, "c"), (4, "a")]
+        .map(|(id, zone)| NodeRecord { zone: zone.parse().ok(), ..node(id, 0, 100 * SHARD) });
+    let mut pack = pack(0, [1, 2, 3]);
+    pack.stripe.scheme = Scheme::new(2, 1, 3).unwrap();
+    let view =
+        PlanView { nodes: nodes.iter().map(|node| (node.id, node.clone())).collect(), ..PlanView::default() };
+    let may_move = [0, 1, 2].map(|from| plan_move(&view, &pack, &nodes[from], &nodes[3]).is_some());
+    assert_eq!(may_move, [true, false, false]);
+}

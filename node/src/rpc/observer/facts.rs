@@ -4,6 +4,7 @@
 use super::locks::Coverage;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
+use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::scrub::status::observations;
 use crate::plan::export::{chain_keeps, is_chain_durable};
 use crate::rpc::internal;
@@ -19,12 +20,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The facts of every node that answers in time.
-pub(super) async fn of_cluster(ctx: &NodeContext, coverage: &Coverage) -> Result<ClusterFacts, ApiError> {
+pub(super) async fn of_cluster(
+    ctx: &NodeContext,
+    call_backs: &CallBacks,
+    coverage: &Coverage,
+) -> Result<ClusterFacts, ApiError> {
     let mut others = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
     others.retain(|node| node.state.answers() && node.id != ctx.own.id);
     let answers = join_all(others.iter().map(|node| of_peer(ctx, node.id))).await;
     let mut facts = ClusterFacts::default();
-    facts.nodes = answers.into_iter().flatten().chain([of_this_node(ctx)?]).collect();
+    facts.nodes = answers.into_iter().flatten().chain([of_this_node(ctx, call_backs)?]).collect();
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
     if let Some(own) = facts.nodes.last_mut().filter(|_| !locked.is_empty()) {
@@ -39,7 +44,7 @@ async fn of_peer(ctx: &NodeContext, node: NodeId) -> Option<NodeFacts> {
     Some(tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS), call).await.ok()?.ok()?.into_inner())
 }
 
-pub(super) fn of_this_node(ctx: &NodeContext) -> Result<NodeFacts, ApiError> {
+pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<NodeFacts, ApiError> {
     let view = ctx.view().map_err(internal)?;
     let mut facts = NodeFacts::default();
     facts.node = ctx.own.id.0;
@@ -62,6 +67,16 @@ pub(super) fn of_this_node(ctx: &NodeContext) -> Result<NodeFacts, ApiError> {
     facts.lock_period_ms = locks.period_ms;
     facts.locked_until_ms = locks.until_ms.filter(|until_ms| *until_ms > server_ms);
     facts.lock_problem = lock_problem(locks, server_ms);
+    let expiry = ctx.peers.tls().expiry().map(|dates| (dates.ends_ms, dates.authority_ends_ms));
+    (facts.certificate_ends_ms, facts.authority_ends_ms) = expiry.unzip();
+    for (name, ends_ms) in ctx.peers.tls().expiring_clients() {
+        let client = facts.expiring_clients.push_mut(Default::default());
+        (client.name, client.ends_ms) = (name, ends_ms);
+    }
+    for (name, why) in call_backs.failures() {
+        let node = facts.uncallable.push_mut(Default::default());
+        (node.name, node.why) = (name.into(), why);
+    }
     Ok(facts)
 }
 

@@ -1,14 +1,17 @@
 //! The Observer service: what nodes see in their stores. `facts` completes the status, and
 //! `snapshot` tells a backup whether its snapshot can be restored.
 
+mod backups;
 mod facts;
 mod locks;
+mod recoding;
 mod snapshot;
 
-use super::answer;
 use super::auth::Gate;
+use super::{answer, internal};
 use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
+use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::scrub::suspects::Reports;
 use farshore_core::catalogue::Reach;
 use farshore_core::id::{RepoId, ShardId, SnapshotId};
@@ -27,12 +30,19 @@ pub(super) struct ObserverService {
     ctx: Arc<NodeContext>,
     gate: Gate,
     reports: Arc<Reports>,
+    call_backs: CallBacks,
     coverage: locks::Coverage,
 }
 
 impl ObserverService {
-    pub(super) fn new(ctx: Arc<NodeContext>, denials: Arc<Denials>, reports: Arc<Reports>) -> Self {
-        ObserverService { gate: Gate::from_parts(&ctx, denials), ctx, reports, coverage: Default::default() }
+    pub(super) fn new(
+        ctx: Arc<NodeContext>,
+        denials: Arc<Denials>,
+        reports: Arc<Reports>,
+        call_backs: CallBacks,
+    ) -> Self {
+        let gate = Gate::from_parts(&ctx, denials);
+        ObserverService { gate, ctx, reports, call_backs, coverage: Default::default() }
     }
 }
 
@@ -43,7 +53,7 @@ impl observer_server::Observer for ObserverService {
         request: Request<wire::GetFactsRequest>,
     ) -> Result<Response<wire::ClusterFacts>, Status> {
         self.gate.allow(&request, Reach::Anywhere).await?;
-        answer(facts::of_cluster(&self.ctx, &self.coverage).await)
+        answer(facts::of_cluster(&self.ctx, &self.call_backs, &self.coverage).await)
     }
 
     async fn get_node_facts(
@@ -51,7 +61,24 @@ impl observer_server::Observer for ObserverService {
         request: Request<wire::GetFactsRequest>,
     ) -> Result<Response<wire::NodeFacts>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        answer(facts::of_this_node(&self.ctx))
+        answer(facts::of_this_node(&self.ctx, &self.call_backs))
+    }
+
+    async fn plan_recoding(
+        &self,
+        request: Request<wire::PlanRecodingRequest>,
+    ) -> Result<Response<wire::RecodingPlan>, Status> {
+        self.gate.allow(&request, Reach::Cluster).await?;
+        answer(recoding::predict(&self.ctx, request.into_inner()).await)
+    }
+
+    async fn list_last_backups(
+        &self,
+        request: Request<wire::GetFactsRequest>,
+    ) -> Result<Response<wire::LastBackups>, Status> {
+        self.gate.allow(&request, Reach::Cluster).await?;
+        self.ctx.consensus.read_index().await.map_err(ApiError::from)?;
+        answer(backups::list(&self.ctx.view().map_err(internal)?).await.map_err(internal))
     }
 
     async fn probe_snapshot(

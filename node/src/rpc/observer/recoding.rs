@@ -1,0 +1,101 @@
+//! Predicts the re-encoding that follows from a change of the topology.
+
+use crate::catalogue::{CatalogueError, View};
+use crate::maintain::context::NodeContext;
+use crate::maintain::gc::widen::{is_narrower, usual_scheme};
+use crate::maintain::membership::default_policy::adaptation;
+use crate::plan::preview::nodes_after;
+use crate::plan::recoding::Recoder;
+use crate::rpc::internal;
+use farshore_core::catalogue::PackRecord;
+use farshore_core::erasure::Scheme;
+use farshore_core::id::{PackNo, RepoId};
+use farshore_core::limits::{PAGE_ROWS_MAX, TOPOLOGY_CHANGES_MAX};
+use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::topology::{Change, NodeRecord};
+use farshore_proto::convert::list;
+use farshore_proto::status::ApiError;
+use farshore_proto::wire::{PlanRecodingRequest, RecodingCost, RecodingPlan};
+use std::collections::BTreeMap;
+
+pub(super) async fn predict(
+    ctx: &NodeContext,
+    request: PlanRecodingRequest,
+) -> Result<RecodingPlan, ApiError> {
+    let changes = list(request.changes, TOPOLOGY_CHANGES_MAX, "changes", Change::try_from)?;
+    let added = list(request.added, TOPOLOGY_CHANGES_MAX, "hypothetical nodes", NodeRecord::try_from)?;
+    ctx.consensus.read_index().await?;
+    scan(ctx, &changes, &added).await.map_err(internal)
+}
+
+async fn scan(
+    ctx: &NodeContext,
+    changes: &[Change],
+    added: &[NodeRecord],
+) -> Result<RecodingPlan, CatalogueError> {
+    let view = ctx.view()?;
+    let (nodes, upkeep) = (nodes_after(&view.nodes()?, changes, added), view.upkeep()?);
+    let leader = nodes.iter().find(|node| Some(node.id) == ctx.consensus.leader()).unwrap_or(&ctx.own);
+    let (recoder, targets) =
+        (Recoder { leader: &leader.region, nodes: &nodes, upkeep: &upkeep }, targets(&view, &nodes)?);
+    let (mut automatic, mut on_request, mut next) =
+        (RecodingCost::default(), RecodingCost::default(), Some(PackNo(0)));
+    while let Some(from) = next {
+        let page = view.all_packs(from, PAGE_ROWS_MAX)?;
+        for pack in &page.rows {
+            let Some(target) = targets.get(&pack.repo) else { continue };
+            let (old, new) = (pack.stripe.scheme, target.scheme);
+            if old == new || view.is_condemned_pack(pack.repo, pack.no)? {
+                continue;
+            }
+            let mut holders = pack.stripe.shards.iter().filter_map(|shard| shard.node);
+            let is_drained = holders.any(|id| changes.contains(&Change::Drain(id)));
+            let is_narrow = target.usual.is_some_and(|usual| {
+                [usual, new].into_iter().all(|wide| is_narrower(&target.policy, old, wide))
+            });
+            if target.is_adapted || is_narrow || (is_drained && !can_place(old, &nodes)) {
+                add(&mut automatic, &recoder, pack, new);
+            } else if old.n() * new.k() > new.n() * old.k() {
+                add(&mut on_request, &recoder, pack, new);
+            }
+        }
+        next = page.next;
+        tokio::task::yield_now().await;
+    }
+    let mut plan = RecodingPlan::default();
+    (plan.automatic, plan.on_request) = (Some(automatic), Some(on_request));
+    Ok(plan)
+}
+
+/// What a repository would have on the changed nodes.
+struct Target {
+    policy: Policy,
+    scheme: Scheme,
+    /// Narrower packs are widened.
+    usual: Option<Scheme>,
+    /// Whether the leader would re-encode all its packs.
+    is_adapted: bool,
+}
+
+fn targets(view: &View, nodes: &[NodeRecord]) -> Result<BTreeMap<RepoId, Target>, CatalogueError> {
+    let (mut targets, after) = (BTreeMap::new(), view.policies_on(nodes)?);
+    for ((repo, current), policy) in view.policies()?.into_iter().zip(after.into_values()) {
+        if let Ok(scheme) = compile_at(view.level(), &policy, nodes) {
+            let usual = usual_scheme(view, repo, &policy, nodes.to_vec())?;
+            let is_adapted = adaptation(view, repo, current, nodes)?.is_some();
+            targets.insert(repo, Target { policy, scheme, usual, is_adapted });
+        }
+    }
+    Ok(targets)
+}
+
+fn add(cost: &mut RecodingCost, recoder: &Recoder<'_>, pack: &PackRecord, scheme: Scheme) {
+    let stored = |scheme: Scheme| scheme.shard_len(pack.len) * scheme.n() as u64;
+    cost.packs += 1;
+    cost.bytes += pack.len;
+    cost.saved_bytes += stored(pack.stripe.scheme).saturating_sub(stored(scheme));
+    for ((from, to), bytes) in recoder.links(pack, pack.len, scheme) {
+        cost.traffic_bytes += bytes;
+        cost.price_micros = cost.price_micros.saturating_add(recoder.upkeep.price_micros(&from, &to, bytes));
+    }
+}
