@@ -335,6 +335,14 @@ pub struct NodeFacts {
     pub lock_problem: Option<String>,
     /// Packs and export parts that the locked stores alone cannot restore. Only one node counts them.
     pub unprotected_stripes: Option<u64>,
+    /// When its certificate expires, in Unix milliseconds; `None` from an earlier release.
+    pub certificate_ends_ms: Option<u64>,
+    /// When the certificate of its CA expires.
+    pub authority_ends_ms: Option<u64>,
+    /// The clients that have lately shown it a certificate that expires soon, and when that is.
+    pub expiring_clients: BTreeMap<String, u64>,
+    /// The nodes that send it heartbeats but cannot be called, by name, with the reason.
+    pub uncallable: BTreeMap<String, String>,
 }
 
 /// What the nodes found when they looked for the shards of a snapshot.

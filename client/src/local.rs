@@ -11,6 +11,7 @@ use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
 use farshore_core::units::Bytes;
 use farshore_proto::profile::{Profile, up_dir};
+use farshore_proto::proxy::ProxyNet;
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, reset_system_time_zone_cache};
 use std::ffi::OsStr;
@@ -31,11 +32,21 @@ pub fn profile_and_host(path: &Path) -> Result<(Profile, Host)> {
     let text = read_text(path);
     let text = text.map_err(|e| Error::local(format!("cannot read profile {}", path.display()), e))?;
     let profile = Profile::parse(&text).map_err(|e| Error::Credential(format!("{}: {e}", path.display())))?;
-    let mut host = real::client_host();
-    if let Some(dir) = up_dir(&text) {
-        host.net = Arc::new(LocalNet::new(&dir, []));
-    }
+    let host = match up_dir(&text) {
+        Some(dir) => Host { net: Arc::new(LocalNet::new(&dir, [])), ..real::client_host() },
+        None => host_with_proxy()?,
+    };
     Ok((profile, host))
+}
+
+/// The host of a client, which connects through the HTTP proxy in `FARSHORE_PROXY` if that is set. The usual
+/// variables do not count, because they are often set for buckets or package managers.
+pub fn host_with_proxy() -> Result<Host> {
+    let host = real::client_host();
+    let Some(url) = std::env::var_os("FARSHORE_PROXY").filter(|url| !url.is_empty()) else { return Ok(host) };
+    let proxy = url.to_str().and_then(|url| ProxyNet::new(host.net.clone(), url));
+    let invalid = || Error::Invalid("FARSHORE_PROXY must be http://[USER:PASSWORD@]HOST:PORT".into());
+    Ok(Host { net: Arc::new(proxy.ok_or_else(invalid)?), ..host })
 }
 
 /// Reads a file that a person wrote, in any form that [`farshore_core::text`] accepts.

@@ -70,6 +70,12 @@ impl Client {
         Ok((client, SealedRepository(record?)))
     }
 
+    /// The addresses of the nodes, as last learnt from the cluster. A program that saves them, and adds
+    /// them to its profile's endpoints, still connects after all nodes of that profile have been replaced.
+    pub fn learnt_endpoints(&self) -> Vec<String> {
+        self.0.direct.as_ref().map(|direct| direct.connection.listed()).unwrap_or_default()
+    }
+
     /// Opens connections to the storage nodes in the background, so that the first transfer does
     /// not wait for them. Does nothing in a large cluster, where a transfer needs few of them.
     pub fn warm_up(&self) {

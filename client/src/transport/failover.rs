@@ -55,6 +55,8 @@ struct Ring {
     current: usize,
     /// Number of leading endpoints that were configured at the start. They are never skipped.
     own: usize,
+    /// The addresses in the last topology.
+    listed: Vec<String>,
 }
 
 impl Ring {
@@ -105,7 +107,7 @@ impl FailoverConnection {
             tls,
             entropy,
             expect,
-            ring: Mutex::new(Ring { own: endpoints.len(), endpoints, current: 0 }),
+            ring: Mutex::new(Ring { own: endpoints.len(), endpoints, current: 0, listed: Vec::new() }),
             answered: AtomicBool::new(false),
             began: Instant::now(),
             outages: OutageGuard::default(),
@@ -147,16 +149,22 @@ impl FailoverConnection {
             others.learn(topology);
         }
         let mut ring = self.ring();
-        let Ring { endpoints, own, .. } = &mut *ring;
+        let Ring { endpoints, own, listed, .. } = &mut *ring;
         // Mark instead of removing, because running calls refer to endpoints by index.
         endpoints.iter_mut().skip(*own).for_each(|endpoint| endpoint.gone = true);
         let there = topology.nodes.iter().filter(|n| n.state.counts() && !n.addr.is_empty());
+        *listed = there.clone().map(|node| node.addr.clone()).collect();
         for node in there.filter(|n| self.expect != Expect::AnyNodeBut(n.id)) {
             match endpoints.iter_mut().find(|endpoint| endpoint.addr == node.addr) {
                 Some(endpoint) => endpoint.gone = false,
                 None => endpoints.push(Endpoint::at(&node.addr)),
             }
         }
+    }
+
+    /// The addresses in the last topology.
+    pub(crate) fn listed(&self) -> Vec<String> {
+        self.ring().listed.clone()
     }
 
     /// Makes one call with failover. Tries the next node immediately and backs off after each full

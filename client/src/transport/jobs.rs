@@ -48,11 +48,17 @@ impl Operator {
             let request = request.clone();
             async move { catalogue(channel).list_jobs(request).await }
         });
-        let each = |known: wire::KnownJob| {
-            let job = known.job.ok_or_else(|| ApiError::Invalid("a job is missing".into()))?.try_into()?;
-            let repo = RepoId::from_slice(&known.repo)?;
-            Ok(KnownJob { repo, repo_name: known.repo_name, job, late_ms: known.late_ms })
-        };
-        list(reply.await?.jobs, JOBS_MAX, "jobs", each).map_err(|e| Error::Protocol(e.to_string()))
+        jobs_of(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
+}
+
+/// Converts the reply of `ListJobs`.
+#[doc(hidden)]
+pub fn jobs_of(reply: wire::ListJobsReply) -> Result<Vec<KnownJob>, ApiError> {
+    let each = |known: wire::KnownJob| {
+        let job = known.job.ok_or_else(|| ApiError::Invalid("a job is missing".into()))?.try_into()?;
+        let repo = RepoId::from_slice(&known.repo)?;
+        Ok(KnownJob { repo, repo_name: known.repo_name, job, late_ms: known.late_ms })
+    };
+    list(reply.jobs, JOBS_MAX, "jobs", each)
 }

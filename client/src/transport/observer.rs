@@ -1,15 +1,47 @@
 //! Calls of the Observer service, which nodes of earlier releases lack.
 
 use super::failover::FailoverConnection;
+use super::topology::Operator;
 use crate::api::{NodeFacts, SnapshotProbe};
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use farshore_core::id::{NodeId, PackId, RepoId, SnapshotId};
-use farshore_core::level::LEVEL_OPERATIONS;
+use farshore_core::level::{LEVEL_FIRST, LEVEL_OPERATIONS};
+use farshore_core::topology::{Change, NodeRecord};
 use farshore_proto::channel::observer;
 use farshore_proto::wire;
 use std::collections::BTreeMap;
 use tonic::{Code, Response, Status};
+
+impl Operator {
+    /// Predicts the re-encoding that follows from these changes and hypothetical new nodes. `None` if the
+    /// node that answers runs an earlier release.
+    pub async fn plan_recoding(
+        &self,
+        changes: &[Change],
+        added: &[NodeRecord],
+    ) -> Result<Option<wire::RecodingPlan>> {
+        let reply = self.connection.call_long(|channel| async move {
+            let mut request = wire::PlanRecodingRequest::default();
+            request.changes = changes.iter().copied().map(Into::into).collect();
+            request.added = added.iter().cloned().map(Into::into).collect();
+            if_served(LEVEL_FIRST, observer(channel).plan_recoding(request).await)
+        });
+        Ok(reply.await?)
+    }
+
+    /// Lists the last good backup of each job, and of each repository without jobs. `None` if the node that
+    /// answers runs an earlier release.
+    pub async fn last_backups(&self) -> Result<Option<Vec<wire::LastBackup>>> {
+        let reply = self.connection.call(|channel| async move {
+            if_served(
+                LEVEL_FIRST,
+                observer(channel).list_last_backups(wire::GetFactsRequest::default()).await,
+            )
+        });
+        Ok(reply.await?.map(|listed| listed.backups))
+    }
+}
 
 /// Fetches the facts of all nodes. `level` is the cluster's feature level.
 pub(super) async fn facts(
@@ -75,6 +107,14 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         locked_until_ms: facts.locked_until_ms,
         lock_problem: facts.lock_problem,
         unprotected_stripes: facts.unprotected_stripes,
+        certificate_ends_ms: facts.certificate_ends_ms,
+        authority_ends_ms: facts.authority_ends_ms,
+        expiring_clients: facts
+            .expiring_clients
+            .into_iter()
+            .map(|client| (client.name, client.ends_ms))
+            .collect(),
+        uncallable: facts.uncallable.into_iter().map(|node| (node.name, node.why)).collect(),
     };
     reply.nodes.into_iter().map(|facts| (NodeId(facts.node), convert(facts))).collect()
 }
