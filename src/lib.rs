@@ -37,14 +37,16 @@ mod commands;
 mod ui;
 
 mod jobs;
+mod machines;
 
 mod admin;
 mod agent;
 mod sandbox;
 mod up;
 
-mod notify;
 mod provision;
+
+mod notify;
 
 mod http;
 
@@ -75,6 +77,7 @@ pub mod readers {
         open_blob, parse_index, parse_key, parse_snapshots, parse_tree,
     };
     pub use crate::commands::plan::site::Site;
+    pub use crate::context::ssh::is_valid_machine;
     pub use crate::context::store::{parse as parse_store, parse_variables};
     pub use crate::health::report::{detailed_report, report};
     pub use crate::output::zone::parse_time;
@@ -113,7 +116,7 @@ pub fn main() -> ExitCode {
     );
     let is_quiet_timer = cli.global.quiet
         && matches!(&cli.command, Command::Agent(args::AgentCommand::Run(args)) if args.once);
-    let hosts_nodes = matches!(cli.command, Command::Up(_) | Command::Setup(_));
+    let hosts_nodes = matches!(cli.command, Command::Up(_) | Command::Setup { .. });
     let trace_guard = match trace::start(cli.global.verbose, is_service && !is_quiet_timer, hosts_nodes) {
         Ok(trace_guard) => trace_guard,
         Err(exit) => return fail(&exit, json),

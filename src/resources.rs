@@ -26,7 +26,7 @@ fn processors() -> usize {
 /// Creates the runtime for a command.
 pub fn runtime(command: &Command) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
-    if let Command::Up(_) | Command::Setup(_) = command {
+    if let Command::Up(_) | Command::Setup { .. } = command {
         builder.worker_threads(processors().max(UP_THREADS_MIN));
         builder.max_blocking_threads(HUNG_NODES_MAX * DISK_THREADS_MAX);
     }

@@ -9,11 +9,13 @@ use crate::provision::enrol::authority;
 use crate::up::state::State;
 use farshore_client::Client;
 use farshore_core::catalogue::{Act, ActOutcome, AuditEntry, AuditFault, AuditRecord};
-use farshore_core::host::{Entropy, Listener, real};
+use farshore_core::host::real::{self, SystemClock};
+use farshore_core::host::{Entropy, Listener, WallClock};
 use farshore_core::topology::{Name, NodeState};
 use farshore_core::units::{parse_duration, rfc3339};
 use farshore_proto::join::{Guest, JoinCode, JoinError, admit};
 use farshore_proto::pki::{Authority, Validity};
+use farshore_proto::tls::Caller;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
@@ -49,31 +51,9 @@ impl<'a> Invitation<'a> {
         client: &Client,
         global: &Global,
     ) -> Result<Self, Exit> {
-        let (authority, topology) = (authority(dir)?, client.topology().await?);
         let ttl = parse_duration(&args.ttl).map_err(|e| Exit::failure(format!("--ttl: {e}")))?;
-        if topology.cluster != authority.cluster() {
-            return Err(Exit::failure("the CA in --dir and the profile belong to different clusters"));
-        }
         let is_for_here = is_loopback(&args.listen) || args.advertise.as_deref().is_some_and(is_loopback);
-        let mut members = topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
-        let up = local_cluster::up(global).map(|dir| format!("farshore up{}", local_cluster::dir_flag(&dir)));
-        if !is_for_here && members.all(|node| is_loopback(&node.addr)) {
-            let advice = up
-                .map(|up| format!("Run it with `{up} --advertise HOST`, and invite again. "))
-                .unwrap_or_default();
-            return Err(Exit::failure(format!(
-                "the cluster listens on loopback only, so no other machine can reach it. {advice}For a guest on this \
-                 machine, add --listen 127.0.0.1:7499"
-            )));
-        }
-        if let Some(up) = up.filter(|_| on_demand::maintained_ms(dir).is_some()) {
-            warn(
-                global,
-                &format!(
-                    "another machine can back up only while this cluster runs; keep it running with `{up}`"
-                ),
-            );
-        }
+        let authority = check(dir, is_for_here, client, global).await?;
         let listener = real::client_host().net.listen(&args.listen).await;
         let listener =
             listener.map_err(|e| Exit::failure(format!("cannot listen on {}: {e}", args.listen)))?;
@@ -83,8 +63,8 @@ impl<'a> Invitation<'a> {
         Ok(Invitation { authority, args, host_name, ttl, listener })
     }
 
-    /// Prints the command `farshore VERB CODE`, and waits until a machine has run it.
-    pub async fn admit(self, guest: &Guest, verb: &str, extra: &str) -> Result<(), Exit> {
+    /// Prints the command `farshore VERB CODE`, and returns the identity of the machine that has run it.
+    pub async fn admit(self, guest: &Guest, verb: &str, extra: &str) -> Result<Caller, Exit> {
         let (Invitation { authority, args, host_name, ttl, mut listener }, host) =
             (self, real::client_host());
         let bound = listener.local_addr();
@@ -100,8 +80,7 @@ impl<'a> Invitation<'a> {
                 Ok(Err(error)) => return Err(Exit::failure(format!("cannot accept a connection: {error}"))),
                 Err(_) => return Err(Exit::failure("the code expired unused; run the command again")),
             };
-            let validity = Validity::days(host.clock.now_ms(), args.days);
-            match admit(stream, &authority, &code, guest, extra, validity).await {
+            match admit(stream, &authority, &code, guest, extra, validity(&authority, args)).await {
                 Ok(who) => break who,
                 Err(error) => {
                     eprintln!("farshore: {from} was refused: {error}");
@@ -115,9 +94,44 @@ impl<'a> Invitation<'a> {
                 ));
             }
         };
-        println!("{who} has joined; the code is used up");
-        Ok(())
+        Ok(who)
     }
+}
+
+/// Refuses a cluster that the guest could not use, and returns its CA.
+pub(crate) async fn check(
+    dir: &Path,
+    is_for_here: bool,
+    client: &Client,
+    global: &Global,
+) -> Result<Authority, Exit> {
+    let (authority, topology) = (authority(dir)?, client.topology().await?);
+    if topology.cluster != authority.cluster() {
+        return Err(Exit::failure("the CA in --dir and the profile belong to different clusters"));
+    }
+    let mut members = topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
+    let up = local_cluster::up(global).map(|dir| format!("farshore up{}", local_cluster::dir_flag(&dir)));
+    if !is_for_here && members.all(|node| is_loopback(&node.addr)) {
+        let advice = up
+            .map(|up| format!("Run it with `{up} --advertise HOST`, and invite again. "))
+            .unwrap_or_default();
+        return Err(Exit::failure(format!(
+            "the cluster listens on loopback only, so no other machine can reach it. {advice}For a guest on this \
+                 machine, add --listen 127.0.0.1:7499"
+        )));
+    }
+    if let Some(up) = up.filter(|_| on_demand::maintained_ms(dir).is_some()) {
+        warn(
+            global,
+            &format!("another machine can back up only while this cluster runs; keep it running with `{up}`"),
+        );
+    }
+    Ok(authority)
+}
+
+/// The period of a guest's certificate. Nothing renews it by itself, so by default it lasts as long as the CA.
+pub(crate) fn validity(authority: &Authority, args: &InvitationArgs) -> Validity {
+    authority.limit(Validity::days(SystemClock.now_ms(), args.days.unwrap_or(u64::MAX)))
 }
 
 /// Refuses to invite a revoked name. A client is identified by the name in its certificate, and

@@ -3,7 +3,9 @@
 pub mod drill;
 pub mod garbage;
 pub mod grants;
+pub(crate) mod growth;
 pub(crate) mod invitation;
+pub(crate) mod joining;
 pub mod outage;
 pub(crate) mod repository;
 pub(crate) mod rewriting;

@@ -29,7 +29,8 @@ pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
     }
 }
 
-/// A machine whose name changes with its network gives its jobs `--host`.
+/// A machine whose name changes with its network gives its jobs `--host`. The usual parser would also read
+/// `FARSHORE_HOST`, and the job's name would then depend on who asks.
 fn host(job: &Job) -> String {
     let flags = job.flags.iter().take_while(|flag| *flag != "--");
     let given =

@@ -11,9 +11,15 @@ pub enum NodeCommand {
     /// Run a storage node until it is stopped
     #[command(after_help = "Examples:\n  farshore node run --config /etc/farshore/node.toml")]
     Run(NodeRunArgs),
-    /// Get this machine's certificate and configuration with a code from `farshore cluster invite`
-    #[command(after_help = "Examples:\n  farshore node join\n  farshore node join --write /srv/farshore/etc")]
-    Join(JoinArgs),
+    /// Make this machine a node, with a code from `cluster invite` or a bundle from `cluster init`
+    ///
+    /// With --store, --witness or --bundle, it installs the node's systemd unit and starts it. Otherwise
+    /// it writes only the certificate and the configuration.
+    #[command(after_help = "Examples:
+  farshore node join --store /srv/farshore
+  farshore node join --bundle a1.json
+  farshore node join --write /srv/farshore/etc")]
+    Join(NodeJoinArgs),
     /// Check that the node on this machine is ready, for use as a readiness probe
     #[command(after_help = "Examples:\n  farshore node ready --config /etc/farshore/node.toml")]
     Ready(NodeReadyArgs),
@@ -348,9 +354,9 @@ pub struct WhatIfArgs {
 
 #[derive(Args, Debug)]
 pub struct InviteArgs {
-    /// Directory written by `farshore cluster init`, which holds the CA key
+    /// Directory of the cluster's CA key [default: that of the profile]
     #[arg(long, value_name = "DIR")]
-    pub dir: PathBuf,
+    pub dir: Option<PathBuf>,
     /// Invite a node with this name, region and address
     #[arg(long, value_name = "NAME=PROVIDER/REGION=HOST:PORT", conflicts_with = "client")]
     pub node: Option<String>,
@@ -369,16 +375,35 @@ pub struct JoinArgs {
     /// The code from `farshore cluster invite`; omit it to be prompted, since other users can read
     /// arguments
     pub code: Option<String>,
-    /// Where to write the client's profile [profile.toml] or the node's directory [/etc/farshore]
+    /// Where to write the client's profile [default: profile.toml]
+    #[arg(long, value_name = "PATH")]
+    pub write: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+pub struct NodeJoinArgs {
+    /// The code from `farshore cluster invite`; omit it to be prompted, since other users can read
+    /// arguments
+    pub code: Option<String>,
+    /// The node's data directory or bucket; ?capacity=SIZE replaces nine tenths of the free space
+    #[arg(long = "store", value_name = "URL-OR-DIR")]
+    pub stores: Vec<String>,
+    /// The node only votes, and stores no shards
+    #[arg(long, conflicts_with = "stores")]
+    pub witness: bool,
+    /// The node's bundle or directory from `farshore cluster init`, or `-` for standard input
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["code", "write"])]
+    pub bundle: Option<PathBuf>,
+    /// Only write the node's files into this directory [default: /etc/farshore]
     #[arg(long, value_name = "PATH")]
     pub write: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub struct RenewArgs {
-    /// Directory written by `farshore cluster init`, which holds the CA key
+    /// Directory of the cluster's CA key [default: that of the profile]
     #[arg(long, value_name = "DIR")]
-    pub dir: PathBuf,
+    pub dir: Option<PathBuf>,
     /// How many days the new certificates are valid
     #[arg(long, value_name = "DAYS", default_value_t = 3_653)]
     pub days: u64,

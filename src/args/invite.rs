@@ -2,11 +2,18 @@
 
 use clap::Args;
 use farshore_core::topology::Name;
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct InviteMachineArgs {
     /// Name of the machine, and of its repository
     pub name: Name,
+    /// Set the machine up through your own ssh, instead of printing a code
+    #[arg(long, value_name = "[USER@]HOST", conflicts_with_all = ["listen", "advertise", "ttl"])]
+    pub ssh: Option<String>,
+    /// Directory of the cluster's CA key [default: that of the profile]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
     #[command(flatten)]
     pub invitation: InvitationArgs,
 }
@@ -14,7 +21,7 @@ pub struct InviteMachineArgs {
 #[derive(Args, Debug)]
 pub struct InvitationArgs {
     /// Address on which to wait for the new machine
-    #[arg(long, value_name = "HOST:PORT", default_value = "0.0.0.0:7499")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "[::]:7499")]
     pub listen: String,
     /// Address at which the new machine reaches this one [default: this host's name]
     #[arg(long, value_name = "HOST:PORT")]
@@ -22,9 +29,9 @@ pub struct InvitationArgs {
     /// How long the code is valid
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     pub ttl: String,
-    /// How many days the certificate is valid
-    #[arg(long, value_name = "DAYS", default_value_t = 825)]
-    pub days: u64,
+    /// How many days the certificate is valid [default: as long as the CA]
+    #[arg(long, value_name = "DAYS")]
+    pub days: Option<u64>,
 }
 
 #[derive(Args, Debug)]

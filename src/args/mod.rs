@@ -232,16 +232,24 @@ fn parse_from(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Err
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Set up backups on this machine, over your buckets and directories
+    /// Set up backups over your buckets and directories, or over other machines
     ///
     /// Tests the stores, creates a cluster and the repository `main`, makes both the default, and
     /// writes a recovery sheet to print. Nothing keeps running: any command starts the cluster.
     /// Without arguments it asks for the stores. Run it again to add, replace or remove one.
+    ///
+    /// Given machines, it installs and starts a node on each, through your own ssh.
     #[command(after_help = "Examples:
   farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
+  farshore setup aws/eu=node://root@a/srv/x gcp/eu=node://root@b/srv/x home/nas=node://nas/tank/x
   farshore setup --remove home/nas home/usb=/mnt/usb/x
   farshore setup --recover aws/eu=s3://bucket/x b2/eu=rclone:b2:x")]
-    Setup(SetupArgs),
+    Setup {
+        #[command(flatten)]
+        cluster: SetupArgs,
+        #[command(flatten)]
+        machines: MachinesArgs,
+    },
     /// Create, change, list and run scheduled backups
     ///
     /// With paths, it creates the job for them or changes it, and starts a systemd timer. Without
@@ -272,7 +280,8 @@ pub enum Command {
     /// Prints the command to run there, and waits. That machine gets a key to the repository NAME
     /// and no access to others. Your passphrase opens its repository too.
     #[command(after_help = "Examples:
-  farshore invite laptop")]
+  farshore invite laptop
+  farshore invite web1 --ssh root@web1")]
     Invite(InviteMachineArgs),
     /// Join a cluster with a code from `farshore invite`, and make it the default
     #[command(after_help = "Examples:
@@ -569,6 +578,9 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore unlock")]
     Unlock,
+    /// Answer the requests that `setup` and `invite` send through SSH
+    #[command(hide = true, after_help = "Examples:\n  farshore remote")]
+    Remote,
     /// Run the fault-injection simulator
     ///
     /// Passes its arguments to farshore-sim, which must be installed next to this program.

@@ -1,5 +1,6 @@
 //! Flags of `farshore up` and `farshore setup`.
 
+use crate::exit::Exit;
 use clap::Args;
 use farshore_core::topology::Region;
 use std::path::PathBuf;
@@ -34,11 +35,16 @@ pub struct SetupArgs {
     /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, away, connections, class, lock, prices
     /// such as egress_price, and credentials, which names a file of the provider's environment variables.
     /// Without that file, the variables that are set now are saved in DIR.
+    ///
+    /// `setup` also takes machines, as PROVIDER/REGION=node://[USER@]HOST[:SSH-PORT]/DIRECTORY. Their
+    /// options are advertise, port, capacity and role.
     #[arg(value_name = "STORE")]
     pub labelled_stores: Vec<String>,
-    /// Move the shards out of a store and stop using it; repeatable
+    /// Move the shards out of a store or a machine and stop using it; repeatable
+    ///
+    /// For machines, it can also be the name of one node.
     #[arg(long, value_name = "PROVIDER/REGION")]
-    pub remove: Vec<Region>,
+    pub remove: Vec<String>,
     /// Remove a store that is gone for good, even if some data cannot be read without it
     #[arg(long, requires = "remove")]
     pub accept_loss: bool,
@@ -46,7 +52,7 @@ pub struct SetupArgs {
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed
     /// instead if it starts and the stores have nothing newer. With --as-of, the stores are first rolled
-    /// back to that time.
+    /// back to that time. With machines, it regains the control of their running cluster.
     #[arg(long, conflicts_with = "remove")]
     pub recover: bool,
     /// Recover even if some data or a later catalogue may be in stores that are not given
@@ -68,4 +74,27 @@ pub struct SetupArgs {
     /// An empty VALUE returns to the default.
     #[arg(long = "set", value_name = "TABLE.KEY=VALUE")]
     pub settings: Vec<String>,
+}
+
+impl SetupArgs {
+    /// The labels of the stores to remove.
+    pub fn removed_labels(&self) -> Result<Vec<Region>, Exit> {
+        self.remove
+            .iter()
+            .map(|text| text.parse().map_err(|why| Exit::failure(format!("--remove: {why}"))))
+            .collect()
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct MachinesArgs {
+    /// Install this program on the nodes' machines, and restart one node at a time
+    #[arg(long, conflicts_with = "recover")]
+    pub upgrade: bool,
+    /// Check the machines and show the plan, without changing anything
+    #[arg(long, conflicts_with = "recover")]
+    pub dry_run: bool,
+    /// Do not ask whether to go on with the plan
+    #[arg(long)]
+    pub yes: bool,
 }

@@ -2,7 +2,7 @@
 //! connectivity, and gives advice for each problem.
 
 use crate::args::{DoctorArgs, Global};
-use crate::context::profile::{DAYS_FEW, connect, read_profile};
+use crate::context::profile::{connect, read_profile};
 use crate::context::{files, local_cluster};
 use crate::exit::{self, Exit};
 use crate::health::checks::SKEW_MS;
@@ -16,20 +16,21 @@ use crate::output::json;
 use crate::output::text::period;
 use crate::provision::local_node;
 use farshore_bucket::environment::Environment;
-use farshore_client::local::read_text;
-use farshore_core::host::{Disk, Net, WallClock, real};
+use farshore_client::local::{host_with_proxy, read_text};
+use farshore_core::host::{Disk, WallClock, real};
+use farshore_core::limits::CERTIFICATE_WARNING_DAYS;
 use farshore_core::units::{Bytes, rfc3339};
 use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
-use farshore_proto::tls::{Credentials, days_left};
+use farshore_proto::tls::{Credentials, Expect, Tls, days_left};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Timeout for opening a TCP connection.
+/// Timeout for a connection and its handshake.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The output of `farshore doctor --json`: one line for each check.
@@ -214,11 +215,13 @@ async fn bundle(file: &Path, args: &DoctorArgs, lines: &[Output], global: &Globa
         }
     }
     if let Some(config) = &args.config {
-        // A valid configuration names credentials only by path. Any other file, and comments, could
-        // contain secrets.
+        // A valid configuration names credentials only by path. Any other file, comments and the targets
+        // of notifications could contain secrets.
         let text = read_text(config).unwrap_or_default();
         if farshore_node::config::Config::parse(&text).is_ok() {
-            bundle.node = Some(toml::from_str::<toml::Table>(&text).unwrap_or_default().to_string());
+            let mut table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
+            table.remove("notify");
+            bundle.node = Some(table.to_string());
         }
     }
     let text = format!("{:#}", json::to_value(&bundle));
@@ -233,9 +236,11 @@ async fn bundle(file: &Path, args: &DoctorArgs, lines: &[Output], global: &Globa
 }
 
 fn certificate(what: &str, credentials: &Credentials, checks: &mut Checks) {
-    let next = "`farshore cluster renew`, or a new code from `farshore cluster invite`";
+    let next = "`farshore cluster renew` where the CA key is, or invite this machine again";
     match days_left(credentials, real::SystemClock.now_ms()) {
-        Ok(Some(days)) if days >= DAYS_FEW => checks.pass(what, format!("valid for {days} days")),
+        Ok(Some(days)) if days >= CERTIFICATE_WARNING_DAYS => {
+            checks.pass(what, format!("valid for {days} days"))
+        }
         Ok(Some(days)) => {
             checks.fail(Code::CertificateExpiring, what, format!("expires in {days} days"), next)
         }
@@ -249,14 +254,16 @@ fn certificate(what: &str, credentials: &Credentials, checks: &mut Checks) {
     }
 }
 
-/// Opens a TCP connection and returns how long that took.
-async fn dial(addr: &str) -> Result<Duration, String> {
-    let began = Instant::now();
-    match tokio::time::timeout(TIMEOUT, real::TcpNet.dial(addr)).await {
-        Ok(Ok(_)) => Ok(began.elapsed()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
-    }
+/// Connects to a node, completes the TLS handshake, and returns how long that took.
+async fn dial(addr: &str, credentials: &Credentials, expect: Expect) -> Result<Duration, String> {
+    let (began, host) = (Instant::now(), host_with_proxy().map_err(|e| e.to_string())?);
+    let tls = Tls::new(credentials, host.clock.clone()).map_err(|e| e.to_string())?;
+    let handshake = async {
+        let stream = host.net.dial(addr).await.map_err(|e| e.to_string())?;
+        tls.connect(stream, expect).await.map_err(|e| format!("the port is open, but: {e}"))
+    };
+    let late = |_| format!("no answer within {} s", TIMEOUT.as_secs());
+    tokio::time::timeout(TIMEOUT, handshake).await.map_err(late)?.map(|_| began.elapsed())
 }
 
 async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
@@ -269,7 +276,7 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
         }
         Err(error) => {
             for addr in &profile.endpoints {
-                match dial(addr).await {
+                match dial(addr, &profile.credentials(), Expect::AnyNode).await {
                     Ok(took) => checks.pass(format!("port {addr}"), format!("open, {} ms", took.as_millis())),
                     Err(why) => checks.fail(Code::ClusterUnreachable, format!("port {addr}"), why, advice),
                 }
@@ -302,7 +309,7 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
     }
     for node in report.members().filter(|_| stores.is_empty()) {
         let what = format!("connection to {} in {}", node.node.name, node.node.region);
-        match dial(&node.node.addr).await {
+        match dial(&node.node.addr, &profile.credentials(), Expect::Node(node.node.id)).await {
             Ok(took) => checks.pass(what, format!("{:.1} ms", took.as_secs_f64() * 1e3)),
             Err(why) => checks.fail(Code::NodeUnreachable, what, why, advice),
         }
@@ -329,12 +336,13 @@ async fn node(path: &Path, checks: &mut Checks) {
         Err(why) => return checks.fail(Code::ConfigInvalid, name, why, "see docs/reference/node-config.md"),
     };
     checks.pass(name, "valid");
-    match local_node::credentials(path, &config) {
-        Ok(credentials) => certificate("certificate of the node", &credentials, checks),
+    let credentials = local_node::credentials(path, &config);
+    match &credentials {
+        Ok(credentials) => certificate("certificate of the node", credentials, checks),
         Err(error) => checks.fail(
             Code::ConfigInvalid,
             "certificate of the node",
-            error.message,
+            &error.message,
             "`farshore node join CODE`",
         ),
     }
@@ -364,7 +372,8 @@ async fn node(path: &Path, checks: &mut Checks) {
         }
     }
     let advertised = config.advertise.as_deref().unwrap_or(&config.listen);
-    match dial(advertised).await {
+    let Ok(credentials) = credentials else { return };
+    match dial(advertised, &credentials, Expect::AnyNode).await {
         Ok(_) => checks.pass(format!("address {advertised}"), "answers"),
         Err(why) => checks.fail(
             Code::NodeUnreachable,

@@ -1,11 +1,14 @@
 //! `farshore invite`: admits a machine, and gives it a repository and a key of its own.
 
-use crate::admin::invitation::{Invitation, Welcome, endpoints, refuse_revoked};
+use crate::admin::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
 use crate::admin::repository;
 use crate::args::{Global, InviteMachineArgs, LayoutArgs};
 use crate::context::signals::stop_signal;
+use crate::context::ssh::Login;
 use crate::context::{layout, local_cluster, profile, secret};
 use crate::exit::{self, Exit};
+use crate::http::is_loopback;
+use crate::machines::clients::{self, Newcomer};
 use crate::output::json;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
@@ -14,46 +17,76 @@ use farshore_core::catalogue::Role;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::topology::Name;
 use farshore_proto::join::Guest;
+use farshore_proto::pki::Authority;
+
+/// How the new machine gets its certificate.
+enum Way<'a> {
+    Code(Invitation<'a>),
+    Ssh(Box<Newcomer>, Authority),
+}
 
 /// Runs `farshore invite`.
-pub async fn run(
-    InviteMachineArgs { name, invitation }: &InviteMachineArgs,
-    global: &Global,
-) -> Result<u8, Exit> {
+pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> {
+    let (name, dir) = (&args.name, local_cluster::given_or_with_authority(args.dir.as_deref(), global)?);
+    let login = args
+        .ssh
+        .as_deref()
+        .map(str::parse::<Login>)
+        .transpose()
+        .map_err(|why| Exit::failure(format!("--ssh: {why}")))?;
     let client = profile::connect(global).await?;
-    let elsewhere = || {
-        Exit::failure(
-            "this cluster is not on this machine; use `farshore cluster invite` where its CA key is",
-        )
-    };
-    let invitation =
-        Invitation::open(&local_cluster::dir(global).ok_or_else(elsewhere)?, invitation, &client, global)
-            .await?;
     refuse_revoked(&client, name).await?;
     refuse_taken(&client, name, global).await?;
+    let way = match &login {
+        Some(login) => {
+            let is_for_here = is_loopback(&format!("{}:22", login.host));
+            let authority = invitation::check(&dir, is_for_here, &client, global).await?;
+            Way::Ssh(Newcomer::reach(login, global).await?.into(), authority)
+        }
+        None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
+    };
     let repository = open_or_create(&client, name, global).await?;
     let endpoints = endpoints(&client).await?.lines().map(String::from).collect();
     let (secret, key) = Secret::new_key_file(&OsEntropy);
     let note = secret::note(None, Some(name.to_string()));
     let slot = repository.add_key(&NewKey { secret, kdf: KdfParams::default(), note }).await?;
-    let welcome =
-        json::to_value(&Welcome { endpoints, repository: name.to_string(), key: key.to_vec() }).to_string();
-    let guest = Guest::Client(name.clone());
-    let admitted = tokio::select! {
+    let welcome = Welcome { endpoints, repository: name.to_string(), key: key.to_vec() };
+    let grant =
+        async || Ok::<_, Exit>(client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?);
+    match way {
+        Way::Code(invitation) => {
+            if let Err(exit) = wait_for_guest(invitation, name, &welcome).await {
+                // Nobody has this key, so it does no harm if it stays.
+                let _ = repository.remove_key(&slot.id.to_string()).await;
+                return Err(exit);
+            }
+            grant().await?;
+        }
+        // After a failure the machine may have its key, which must then keep working.
+        Way::Ssh(newcomer, authority) => {
+            grant().await?;
+            let validity = invitation::validity(&authority, &args.invitation);
+            newcomer.enrol(name, &authority, validity, welcome, global).await?;
+        }
+    }
+    println!(
+        "{name} has joined. It can use the repository {name}, and no other. Your passphrase opens that too:\n  \
+         farshore -r {name} snapshots"
+    );
+    if let Some(login) = &login {
+        clients::record(&dir, name, login, global).await?;
+        println!("Next, on that machine:\n  farshore schedule PATH --at daily --keep-daily 7");
+    }
+    Ok(exit::OK)
+}
+
+async fn wait_for_guest(invitation: Invitation<'_>, name: &Name, welcome: &Welcome) -> Result<(), Exit> {
+    let (guest, welcome) = (Guest::Client(name.clone()), json::to_value(welcome).to_string());
+    tokio::select! {
         biased;
         _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; no machine has joined")),
-        admitted = invitation.admit(&guest, "join", &welcome) => admitted,
-    };
-    if admitted.is_err() {
-        // Nobody has this key, so it does no harm if it stays.
-        let _ = repository.remove_key(&slot.id.to_string()).await;
+        admitted = invitation.admit(&guest, "join", &welcome) => admitted.map(drop),
     }
-    admitted?;
-    client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?;
-    println!(
-        "It can use the repository {name}, and no other. Your passphrase opens it too:\n  farshore -r {name} snapshots"
-    );
-    Ok(exit::OK)
 }
 
 /// A certificate has all the roles of its name.

@@ -51,7 +51,7 @@ mod up;
 mod version;
 mod versions;
 
-use crate::args::{Cli, ClusterCommand, Command};
+use crate::args::{Cli, ClusterCommand, Command, NodeCommand};
 use crate::context::home::Defaults;
 use crate::context::offline::as_of;
 use crate::context::{local_cluster, profile, signals};
@@ -74,9 +74,11 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
     // SIGUSR1 must not end a command that has no progress to report.
     let _status_requests = signals::listen_for_status_request()?;
-    // `cluster init` has a `--store` of its own.
-    let is_offline =
-        !global.stores.is_empty() && !matches!(cli.command, Command::Cluster(ClusterCommand::Init(_)));
+    let has_own_store_flag = matches!(
+        cli.command,
+        Command::Cluster(ClusterCommand::Init(_)) | Command::Node(NodeCommand::Join(_))
+    );
+    let is_offline = !global.stores.is_empty() && !has_own_store_flag;
     if (global.stale || is_offline)
         && !is_read_only(&cli.command)
         && !matches!(cli.command, Command::Timeline)
@@ -88,7 +90,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
     let reads_stores = match &cli.command {
         Command::Up(args) => args.cluster.recover,
-        Command::Setup(args) => args.recover,
+        Command::Setup { cluster, .. } => cluster.recover,
         Command::Copy(args) => !args.from_stores.is_empty(),
         command => is_offline || matches!(command, Command::Cluster(ClusterCommand::RebuildCatalogue(_))),
     };
@@ -102,7 +104,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
-        Command::Setup(args) => Box::pin(setup::run(args, &global)).await,
+        Command::Setup { cluster, machines } => Box::pin(setup::run(cluster, &machines, &global)).await,
         Command::Schedule(args) => Box::pin(schedule::run(args, &global)).await,
         Command::Status => status::run(&global).await,
         Command::Maintain => maintain::run(&global).await,
@@ -150,6 +152,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Bench(args) => bench::run(args, &global).await,
         Command::Completion(args) => completion::run(args),
         Command::Version => Ok(version::run(&global)),
+        Command::Remote => crate::machines::remote::serve(&global).await,
         Command::Unlock => Ok(exit::OK),
         Command::Sim { args } => sim::run(args),
     };

@@ -2,14 +2,15 @@
 
 use crate::agent::config::ConfigFile;
 use crate::args::{Global, NotifyCommand, NotifyTestArgs};
-use crate::context::files;
+use crate::context::local_cluster::UP_FILE;
 use crate::exit::{self, Exit};
-use crate::notify::{Message, Target, parse_toml, send};
+use crate::notify::{Message, Target, send, targets_in};
 use crate::output::json;
 use crate::output::text::count;
+use crate::provision::roster;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::path::Path;
 
 /// Runs the sub-command.
@@ -40,10 +41,9 @@ fn targets(args: &NotifyTestArgs) -> Result<Vec<Target>, Exit> {
     if let Some(file) = &args.config {
         targets.extend(at_least_one(ConfigFile::read(file)?.notify, file)?);
     }
-    if let Some(file) = args.dir.as_ref().map(|dir| dir.join("up.toml")) {
-        let up: UpFile = parse_toml(&files::read(&file)?)
-            .map_err(|why| Exit::failure(format!("{}: {}", file.display(), why.trim())))?;
-        targets.extend(at_least_one(up.notify, &file)?);
+    if let Some(dir) = &args.dir {
+        let file = dir.join(if dir.join(UP_FILE).exists() { UP_FILE } else { roster::FILE });
+        targets.extend(at_least_one(targets_in(&file)?, &file)?);
     }
     Ok(Target::recipients(targets))
 }
@@ -54,13 +54,6 @@ fn at_least_one(targets: Vec<Target>, file: &Path) -> Result<Vec<Target>, Exit> 
         return Err(Exit::failure(format!("{file} has no notify targets; see docs/how-to/notifications.md")));
     }
     Ok(targets)
-}
-
-/// The part of `up.toml` that names the targets.
-#[derive(Deserialize)]
-struct UpFile {
-    #[serde(default)]
-    notify: Vec<Target>,
 }
 
 /// The output of `farshore notify test --json`: the result for each target, in the order given.

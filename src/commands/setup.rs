@@ -1,13 +1,16 @@
-//! `farshore setup`: creates a cluster that runs on demand, and its first repository.
+//! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
-use crate::admin::repository;
-use crate::args::{Global, LayoutArgs, SetupArgs};
+use crate::admin::{growth, repository};
+use crate::args::{Global, LayoutArgs, MachinesArgs, SetupArgs};
 use crate::context::home::Defaults;
-use crate::context::on_demand::Settings;
+use crate::context::on_demand::{self, Settings};
+use crate::context::ssh::GivenNode;
 use crate::context::{files, layout, local_cluster, profile, secret, spawn, store};
 use crate::exit::{self, Exit};
+use crate::machines;
 use crate::output::json;
 use crate::output::terminal::{print_info, warn};
+use crate::provision::roster::{self, Roster};
 use crate::up::run::{self, Mode};
 use crate::up::sheet;
 use crate::up::state::State;
@@ -18,7 +21,7 @@ use farshore_core::topology::{Name, Region};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io::{IsTerminal, stdin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long a new cluster may take to reach its feature level, which decides the repository's format.
@@ -30,13 +33,15 @@ may be lost. Each is PROVIDER/REGION=ADDRESS, where you choose the label:
   aws/eu=s3://bucket/farshore    b2/eu=rclone:b2:farshore    home/nas=/mnt/nas/farshore";
 
 /// Runs `farshore setup`. After an interruption it can be run again.
-pub async fn run(mut args: SetupArgs, global: &Global) -> Result<u8, Exit> {
+pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
-    let (before, mut settings) = (State::load(&args.dir)?, Settings::load(&args.dir)?);
+    let (before, roster) = (State::load(&args.dir)?, Roster::load(&args.dir)?);
+    let mut repository = roster.repository.clone().unwrap_or(Settings::load(&args.dir)?.repository);
     if let Some(name) = global.repo.as_ref().filter(|_| global.repo_typed) {
-        settings.repository = name.parse::<Name>().map_err(Exit::failure)?.into();
+        repository = name.parse::<Name>().map_err(Exit::failure)?.into();
     }
-    if before.is_none() && args.labelled_stores.is_empty() && stdin().is_terminal() {
+    let exists = before.is_some() || args.dir.join(roster::FILE).exists();
+    if !exists && args.labelled_stores.is_empty() && !flags.upgrade && stdin().is_terminal() {
         args.labelled_stores = ask_for_stores()?;
     }
     // The key that another cluster gave this machine is no secret for a new one.
@@ -46,41 +51,91 @@ pub async fn run(mut args: SetupArgs, global: &Global) -> Result<u8, Exit> {
         ..global.clone()
     };
     // A prompt comes after the tests of the stores, and any other source before them.
-    let is_new = before.is_none() && !args.recover && !args.labelled_stores.is_empty();
+    let is_new =
+        !exists && !roster.is_founded && !args.recover && !args.labelled_stores.is_empty() && !flags.dry_run;
     let is_unattended = secret::is_given(global) || !stdin().is_terminal();
     let secret = (is_new && is_unattended).then(|| secret::for_new_repository(global)).transpose()?;
     let old_sheet = files::read(&args.dir.join(sheet::FILE)).ok();
 
-    let dir = run::run(&args, Mode::Setup, global).await?;
-    settings.environment = spawn::inherited(&Environment::of_process());
-    settings.save(&dir)?;
+    let dir = if machines::is_meant(&args, flags)? {
+        if !machines::setup(&args, flags, global).await? {
+            return Ok(exit::OK);
+        }
+        args.dir.canonicalize().map_err(Exit::failure)?
+    } else {
+        set_up_stores(&args, flags, before.as_ref().filter(|_| old_sheet.is_some()), &repository, global)
+            .await?
+    };
     let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
     let client = profile::connect(&own).await?;
     if !global.repo_typed {
-        settings.repository = existing_or(&client, settings.repository).await?;
-        settings.save(&dir)?;
+        repository = existing_or(&client, repository).await?;
     }
-    let is_created = create_if_missing(&client, &settings.repository, secret, global).await?;
-    let state = State::load(&dir)?
-        .ok_or_else(|| Exit::failure(format!("{} was removed meanwhile", dir.display())))?;
-    sheet::refresh(&dir, &state)?;
-    make_default(&dir, &settings.repository, global)?;
+    save_repository(&dir, &repository)?;
+    let is_created = create_if_missing(&client, &repository, secret, global).await?;
+    sheet::write(&dir)?;
+    make_default(&dir, &repository, global)?;
 
     let path = dir.join(sheet::FILE);
     if global.json {
         let (dir, recovery_sheet) = (dir.display().to_string(), path.display().to_string());
-        json::print(&Output { dir, repository: settings.repository, recovery_sheet });
+        json::print(&Output { dir, repository, recovery_sheet });
     } else if !is_created && old_sheet == files::read(&path).ok() {
         print_info(
             global,
             &format!("Backups are set up. The recovery sheet is unchanged:\n  {}", path.display()),
         );
     } else {
-        let next = if is_created { "backup PATH" } else { "status" };
+        let has_stores = State::load(&dir)?.is_some();
+        if before.is_some_and(|before| adds_store(&args, &before)) {
+            let recoding = growth::predict(&client, &[], &[]).await?;
+            growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| print_info(global, line));
+        }
+        let next = match (is_created, has_stores) {
+            (true, true) => "backup PATH",
+            (true, false) => "invite NAME --ssh USER@HOST",
+            (false, _) => "status",
+        };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
         print_info(global, &format!("{advice}\n  {}\nNext: farshore {next}", path.display()));
     }
     Ok(exit::OK)
+}
+
+/// Creates or changes a cluster that runs on demand. `printed` is the state that has a recovery sheet.
+async fn set_up_stores(
+    args: &SetupArgs,
+    flags: &MachinesArgs,
+    printed: Option<&State>,
+    repository: &str,
+    global: &Global,
+) -> Result<PathBuf, Exit> {
+    if flags.dry_run {
+        return Err(Exit::failure(
+            "--dry-run is for machines; `farshore cluster plan` previews other changes",
+        ));
+    }
+    if printed.is_some_and(|state| !args.recover && (!args.remove.is_empty() || adds_store(args, state))) {
+        print_info(global, growth::VOIDS_SHEET);
+    }
+    let settings = Settings::load(&args.dir)?;
+    let (dir, environment) =
+        (run::run(args, Mode::Setup, global).await?, spawn::inherited(&Environment::of_process()));
+    Settings { repository: repository.into(), environment, ..settings }.save(&dir).map(|()| dir)
+}
+
+fn adds_store(args: &SetupArgs, state: &State) -> bool {
+    let mut given = args.labelled_stores.iter().filter_map(|text| store::parse(text).ok());
+    given.any(|(_, store)| state.stores.iter().all(|member| member.store.location != store.location))
+}
+
+fn save_repository(dir: &Path, repository: &str) -> Result<(), Exit> {
+    if on_demand::is_enabled(dir) {
+        return Settings { repository: repository.into(), ..Settings::load(dir)? }.save(dir);
+    }
+    let mut roster = Roster::load(dir)?;
+    roster.repository = Some(repository.into());
+    roster.save(dir)
 }
 
 fn ask_for_stores() -> Result<Vec<String>, Exit> {
@@ -95,6 +150,7 @@ fn ask_for_stores() -> Result<Vec<String>, Exit> {
         let line = line.trim().trim_matches(['\'', '"']);
         match store::parse(line) {
             _ if line.is_empty() => return Ok(stores),
+            _ if GivenNode::is_meant(line) => stores.push(line.into()),
             Ok((Some(label), _)) if label.parse::<Region>().is_ok() => stores.push(line.into()),
             Ok((_, store)) => eprintln!("It needs a label of two parts, such as home/nas={store}"),
             Err(exit) => eprintln!("{}", exit.message),

@@ -4,21 +4,18 @@ use crate::args::Global;
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::health::finding::Finding;
-use crate::health::jobs::row;
 use crate::health::json::severities;
 use crate::health::text::problem_lines;
 use crate::jobs::assessment::Assessment;
+use crate::jobs::machines::MachineBackup;
 use crate::jobs::view::{self, JobView};
 use crate::output::json::{self, Time};
-use crate::output::table::{Table, left};
-use crate::output::text::{ago, count};
+use crate::output::table::{Table, left, right};
+use crate::output::text::ago;
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
 use schemars::JsonSchema;
 use serde::Serialize;
-
-/// More jobs of other machines do not fit a screen.
-const OTHER_JOBS_MAX: usize = 8;
 
 /// Runs `farshore status`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {
@@ -30,19 +27,20 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     if global.json {
         json::print(&Output::new(all));
     } else {
-        print!("{}", text(&all));
+        print!("{}", text(&all, global));
     }
     Ok(exit::OK)
 }
 
-fn text(all: &Assessment) -> String {
+fn text(all: &Assessment, global: &Global) -> String {
     let (report, now) = (&all.report, SystemClock.now_ms());
     let last = match all.last_backup_ms.clone() {
         Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
         Ok(None) => "never; make the first with `farshore backup PATH`".into(),
         Err(exit) => format!("unknown ({})", exit.message),
     };
-    let mut out = format!("{}\nLast backup: {last}\n", all.verdict);
+    let mut out = format!("{}\n", all.verdict);
+    out.extend((!all.only_operates).then(|| format!("Last backup: {last}\n")));
     out.extend(report.protection().describe().map(|[verdict, _]| format!("Object Lock: {verdict}\n")));
     if !all.findings.is_empty() {
         out += "\nNeeds attention\n";
@@ -51,24 +49,30 @@ fn text(all: &Assessment) -> String {
     if !report.stores().is_empty() {
         out += &format!("\nStores\n{}", report.store_table(false));
     }
-    let others = all.other_jobs();
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
         out += &match all.timer_called_ms {
             Some(at) => format!("  The timer last called {}.\n", ago(now.saturating_sub(at))),
             None => "  No timer has ever called.\n".into(),
         };
-    } else {
+    } else if !all.only_operates || all.machines.is_empty() {
         out += "\nNo backup is scheduled here; `farshore schedule PATH` sets up a nightly one.\n";
     }
-    if others.len() > OTHER_JOBS_MAX {
-        out += &format!("\n`farshore agent status` lists {}.\n", count(others.len() as u64, "other job"));
-    } else if !others.is_empty() {
-        let mut table = Table::new(["  JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left));
-        for [job, repository, state, saved, ..] in others.iter().map(|known| row(known, now)) {
-            table.row([format!("  {job}"), repository, state, saved]);
+    if all.has_other_machines(global) {
+        let titles = ["  MACHINE", "JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left);
+        let mut table = Table::new(titles.into_iter().chain([right("SIZE")]));
+        for backup in &all.machines {
+            let (machine, job) = (format!("  {}", backup.machine), backup.job.as_deref().unwrap_or("-"));
+            table.row([
+                &machine,
+                job,
+                &backup.repository,
+                &backup.state,
+                &backup.last_good(now),
+                &backup.size(),
+            ]);
         }
-        out += &format!("\nJobs of other agents\n{table}\n");
+        out += &format!("\nMachines\n{table}\n");
     }
     out
 }
@@ -89,6 +93,8 @@ struct Output {
     stores: Vec<Store>,
     /// This user's jobs.
     jobs: Vec<JobView>,
+    /// The jobs of all machines, as far as this client may list them.
+    machines: Vec<MachineBackup>,
     /// When a timer, cron or a service last looked for due jobs; null if none ever has.
     timer_called: Option<Time>,
 }
@@ -140,6 +146,7 @@ impl Output {
             problems: all.findings.into_iter().map(Problem::from).collect(),
             stores: stores.collect(),
             jobs: all.own_jobs,
+            machines: all.machines,
         }
     }
 }

@@ -39,6 +39,11 @@ pub(crate) fn bitmaps_dir() -> Result<PathBuf, Exit> {
     Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/bitmaps"))
 }
 
+/// The addresses that this user has learnt from each cluster.
+pub(crate) fn known_nodes_dir() -> Result<PathBuf, Exit> {
+    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/nodes"))
+}
+
 /// The state and the history of jobs. Backups leave it out.
 pub(crate) fn state_dir() -> Result<PathBuf, Exit> {
     Ok(base(JOBS.variable, JOBS.in_home)?.join(JOBS.name))

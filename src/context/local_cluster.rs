@@ -44,6 +44,27 @@ fn dir_of(path: &Path) -> Option<PathBuf> {
     path.parent().into_iter().chain(named.as_deref()).find(is_cluster).map(Path::to_owned)
 }
 
+/// The directory with the CA of the profile's cluster, of whatever kind that is.
+pub(crate) fn with_authority(global: &Global) -> Option<PathBuf> {
+    authority_dir_of(global.profile.as_ref()?)
+}
+
+fn authority_dir_of(profile: &Path) -> Option<PathBuf> {
+    let beside =
+        || Some(profile.canonicalize().ok()?.parent()?.to_owned()).filter(|dir| dir.join("pki").exists());
+    dir_of(profile).or_else(beside)
+}
+
+/// The directory of `--dir`, or else of the profile, for a command that needs the CA key.
+pub(crate) fn given_or_with_authority(given: Option<&Path>, global: &Global) -> Result<PathBuf, Exit> {
+    let elsewhere = || {
+        Exit::failure(
+            "this needs the cluster's CA key; run it where that is, or name its directory with --dir",
+        )
+    };
+    given.map(Path::to_owned).or_else(|| with_authority(global)).ok_or_else(elsewhere)
+}
+
 /// Like [`dir`], but only for a cluster of `up` or `setup`.
 pub(crate) fn up(global: &Global) -> Option<PathBuf> {
     dir(global).filter(|dir| dir.join(UP_FILE).exists())
@@ -71,7 +92,9 @@ pub(crate) fn absent_stores(global: &Global) -> usize {
 
 /// The directory for `up` and `setup` without `--dir`.
 pub(crate) fn default_dir() -> Result<PathBuf, Exit> {
-    Defaults::load()?.and_then(|defaults| dir_of(&defaults.profile)).map_or_else(home::cluster_dir, Ok)
+    Defaults::load()?
+        .and_then(|defaults| authority_dir_of(&defaults.profile))
+        .map_or_else(home::cluster_dir, Ok)
 }
 
 /// ` --dir DIR` for a command in a message, unless that is the default.

@@ -2,7 +2,7 @@
 
 use crate::args::Global;
 use crate::context::offline::{self, Need};
-use crate::context::{cache, files, local_cluster, on_demand, secret};
+use crate::context::{cache, files, known_nodes, local_cluster, on_demand, secret};
 use crate::exit::{self, Exit};
 use crate::health::status::name_of;
 use crate::output::{progress, terminal, text};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A certificate that expires in fewer days than this causes a warning.
-pub const DAYS_FEW: u64 = 30;
+const DAYS_FEW: u64 = 30;
 
 /// Timeout for what a command can do without: node names for an error message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,8 +34,10 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
         return Ok(find(global, Need::Data).await?.0);
     }
     let (profile, host) = prepare(global).await?;
+    let cluster = profile.cluster;
     let client =
         Client::connect_as(host, profile, freshness(global)).await.map_err(|why| explain(why, global))?;
+    known_nodes::remember(cluster, &client);
     configure(client, global).await
 }
 
@@ -48,9 +50,11 @@ async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository),
         return Ok((client, sealed));
     }
     let (name, (profile, host)) = (repo_name(global)?, prepare(global).await?);
+    let cluster = profile.cluster;
     let (client, sealed) = Client::connect_and_find(host, profile, freshness(global), name)
         .await
         .map_err(|why| explain(why, global))?;
+    known_nodes::remember(cluster, &client);
     Ok((configure(client, global).await?, sealed))
 }
 
@@ -68,7 +72,8 @@ async fn prepare(global: &Global) -> Result<(Profile, Host), Exit> {
     {
         on_demand::hold(&dir, global.job_environment.as_deref()).await?;
     }
-    let (profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
+    let (mut profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
+    known_nodes::recall(&mut profile);
     if !global.quiet
         && let Ok(Some(days @ ..DAYS_FEW)) = days_left(&profile.credentials(), real::SystemClock.now_ms())
     {

@@ -11,8 +11,8 @@ use std::process::Stdio;
 use std::sync::OnceLock;
 use tokio::process::Command;
 
-/// The variables without which a store that passed its test could fail under cron or systemd.
-const INHERITED: [&str; 8] = [
+/// The variables without which a store or a node that passed its test could fail under cron or systemd.
+const INHERITED: [&str; 9] = [
     "PATH",
     "XDG_CONFIG_HOME",
     "SSL_CERT_FILE",
@@ -21,6 +21,7 @@ const INHERITED: [&str; 8] = [
     "HTTPS_PROXY",
     "ALL_PROXY",
     "NO_PROXY",
+    "FARSHORE_PROXY",
 ];
 
 /// The variables to save for a later start.

@@ -6,15 +6,16 @@ use super::machine::Machine;
 use super::protection::{Protection, date};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
-use super::{facts, jobs, repair};
+use super::{certificates, facts, jobs, repair};
 use crate::output::text::{count, period, span};
 use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
+use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An export is late after this many export intervals at most.
 const EXPORT_LATE_INTERVALS: u64 = 30;
@@ -53,13 +54,17 @@ pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Mac
             check_listing(details, node),
             check_locks(details, node),
             check_latency(node),
-            check_flapping(node),
+            // Without a quorum, a leader misses its own heartbeats.
+            check_flapping(node).filter(|_| !status.stale),
             check_clock(status, node),
         ];
         findings.extend(
             of_node.into_iter().flatten().map(|found| found.about(Subject::Node(node.node.name.to_string()))),
         );
     }
+    findings.extend(check_uncallable(details));
+    findings.extend(check_shared_hosts(status));
+    findings.extend(certificates::check(status, details, SystemClock.now_ms()));
     findings.extend(check_degraded(status));
     findings.extend(check_fatal_domains(status));
     findings.extend(check_voter_placement(status, details));
@@ -81,8 +86,8 @@ pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Mac
 
 fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
     status.stale.then(|| {
-        let is_missing =
-            |n: &NodeStatus| n.voter && (n.node.state != NodeState::Up || n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let is_silent = |n: &NodeStatus| n.node.state != NodeState::Up || n.silent_ms > HEARTBEAT_OVERDUE_MS;
+        let is_missing = |n: &NodeStatus| n.voter && n.node.id != status.answering && is_silent(n);
         let text = format!(
             "no leader confirmed this status, so it may be out of date; voters that {} cannot reach: {}",
             name_of(status, status.answering),
@@ -122,6 +127,7 @@ fn check_store(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
 fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
     let (label, elapsed) = (label(node), period(node.silent_ms));
     match node.node.state {
+        _ if status.stale && node.node.id == status.answering => None,
         NodeState::Suspect | NodeState::Down if status.stale => {
             let text = format!("{label} was unreachable when the cluster last had a leader");
             Some(Finding::new(Code::NodeDown, text, "start the node: without a quorum no shard is rebuilt"))
@@ -165,6 +171,36 @@ fn lost_node(status: &ClusterStatus, node: &NodeStatus) -> Finding {
         node.node.name
     );
     Finding::new(Code::NodeLost, format!("{} is lost; {progress}", label(node)), next)
+}
+
+fn check_uncallable(details: &StatusDetails) -> Vec<Finding> {
+    let next = "open its port to all nodes and clients, or correct `advertise` in its node.toml";
+    let finding = |(name, why): (&String, &String)| {
+        let text = format!("node {name} is running, but {why}");
+        Finding::new(Code::NodeUnreachable, text, next).about(Subject::Node(name.clone()))
+    };
+    BTreeMap::from_iter(details.facts.values().flat_map(|facts| &facts.uncallable))
+        .into_iter()
+        .map(finding)
+        .collect()
+}
+
+/// One machine, or the hub of a tunnel, takes all its nodes with it. A cluster on one host promises no more.
+fn check_shared_hosts(status: &ClusterStatus) -> Vec<Finding> {
+    let mut hosts = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for node in
+        status.nodes.iter().map(|known| &known.node).filter(|node| node.state.counts() && !node.is_witness())
+    {
+        let host = node.addr.rsplit_once(':').map_or("", |(host, _)| host);
+        hosts.entry(host).or_default().insert(node.region.as_str());
+    }
+    let finding = |(host, regions): (&&str, &BTreeSet<&str>)| {
+        let regions = Vec::from_iter(regions.iter().copied()).join(", ");
+        let text = format!("the nodes of {regions} are all reached through {host}, and fail with it");
+        let next = "give each region an address of its own; see docs/how-to/networks.md";
+        Finding { instance: (*host).into(), ..Finding::new(Code::StoresShared, text, next) }
+    };
+    hosts.iter().filter(|(_, regions)| hosts.len() > 1 && regions.len() > 1).map(finding).collect()
 }
 
 /// Several nodes may report the same fork.

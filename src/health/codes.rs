@@ -53,6 +53,7 @@ pub enum Code {
     CertificateExpiring,
     MaintenanceLate,
     StoresShared,
+    CertificateExpired,
 }
 
 /// The fixed description of a code.
@@ -94,8 +95,8 @@ impl Severity {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 42] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 42], 0);
+    pub const ALL: [Code; 43] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 43], 0);
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");
@@ -114,7 +115,7 @@ impl Code {
         TABLE[self as usize].about
     }
 
-    /// The codes that follow from a cluster's status. Only a job's machine or `doctor` can find the others.
+    /// The codes that follow from the fields of `cluster status --json`, and so have metrics.
     pub(crate) fn of_cluster() -> impl Iterator<Item = Code> {
         Code::ALL.into_iter().filter(|code| !code.about().metrics.is_empty())
     }

@@ -17,6 +17,7 @@ pub mod status;
 pub(crate) mod stores;
 
 mod away;
+mod certificates;
 pub mod survival;
 #[cfg(test)]
 mod testing;

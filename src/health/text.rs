@@ -198,11 +198,9 @@ impl Report {
             format!("repair\n  {running} running, {queued} queued, {rebuilt} rebuilt, {bad} found bad\n");
         if !repair.links.is_empty() {
             let (moved, naive) = (total(repair.links.iter().map(|(.., bytes)| *bytes)), repair.singly_bytes);
-            out += &format!(
-                "  {} sent between regions ({} without partial parity)\n",
-                Bytes(moved),
-                Bytes(naive)
-            );
+            // Moved and re-encoded shards have no naive counterpart.
+            let saving = (naive > moved).then(|| format!(" ({} without partial parity)", Bytes(naive)));
+            out += &format!("  {} sent between regions{}\n", Bytes(moved), saving.unwrap_or_default());
         }
         for (from, to, bytes) in &repair.links {
             out += &format!("    {from} -> {to}   {}\n", Bytes(*bytes));

@@ -21,7 +21,10 @@ impl Report {
     pub(crate) fn verdict_with(&self, more: &[Finding]) -> (Severity, String) {
         let (status, all) = (self.status(), || self.findings().iter().chain(more));
         let is_behind = all().any(|finding| finding.is_of_job() || finding.code == Code::ConfigInvalid);
-        let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let overdue = names(status, |n| match n.node.state {
+            NodeState::Up => n.silent_ms > HEARTBEAT_OVERDUE_MS,
+            state => matches!(state, NodeState::Suspect | NodeState::Down),
+        });
         let (severity, sentence) = if let Some((severity, sentence)) = self.verdict_while_away() {
             (severity, if is_behind { format!("{sentence} But {BEHIND}.") } else { sentence })
         } else if status.unreadable > 0 {
@@ -34,6 +37,8 @@ impl Report {
             )
         } else if self.has(Code::HistoryForked) {
             (Severity::Error, "The stores hold snapshots that this cluster does not know.".into())
+        } else if self.has(Code::CertificateExpired) {
+            (Severity::Error, "A certificate has expired, so backups and restores may fail.".into())
         } else if self.has(Code::ShardsMissing) {
             (Severity::Warn, "Your data may be at risk: shards are missing from a store.".into())
         } else if status.packs == 0 {
@@ -81,12 +86,13 @@ mod tests {
     use crate::health::finding::Subject;
     use crate::health::report::{report, sample};
     use farshore_client::api::ClusterStatus;
+    use farshore_core::topology::NodeState;
 
     #[test]
     fn the_data_is_called_safe_only_if_nothing_speaks_against_it() {
         let mut good = ClusterStatus { packs: 9, survives_region: true, stale: false, ..sample() };
         (good.unreadable, good.endangered, good.under_target) = (0, 0, 0);
-        good.nodes.iter_mut().for_each(|node| node.silent_ms = 0);
+        good.nodes.iter_mut().for_each(|node| (node.silent_ms, node.node.state) = (0, NodeState::Up));
         good.late_jobs.clear();
         good.promised_fatal = None;
         let says = |change: fn(&mut ClusterStatus)| {
@@ -101,6 +107,7 @@ mod tests {
         assert!(says(|s| s.endangered = 1).contains("at risk"));
         assert!(says(|s| s.under_target = 1).contains("less redundancy"));
         assert!(says(|s| s.nodes[0].silent_ms = 9_000).contains("no heartbeat"));
+        assert!(says(|s| s.nodes[0].node.state = NodeState::Suspect).contains("no heartbeat"));
         assert!(says(|s| s.promised_fatal = Some(vec!["aws".into()])).contains("the loss of aws"));
         assert!(says(|s| s.survives_region = false).contains("would not survive"));
         // Another warning must not hide a job.

@@ -9,6 +9,7 @@ use crate::output::json::to_value;
 use axum::http::StatusCode;
 use farshore_client::api::NodeFacts;
 use farshore_client::transport::grpc::detailed_status_of;
+use farshore_client::transport::jobs::{KnownJob, jobs_of};
 use farshore_client::transport::observer::facts_of;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::CATALOGUE_CALL_MS;
@@ -167,7 +168,11 @@ impl Handler {
         Ok(facts_of(observer.get_facts(wire::GetFactsRequest::default()).await?.into_inner()))
     }
 
-    async fn report(&self) -> Result<Report, HttpError> {
+    pub async fn known_jobs(&self) -> Result<Vec<KnownJob>, HttpError> {
+        Ok(jobs_of(self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?.into_inner())?)
+    }
+
+    pub async fn report(&self) -> Result<Report, HttpError> {
         let facts = self.facts().await?;
         let reply = self.admin().status(StatusRequest {}).await?.into_inner();
         let (status, mut details) = detailed_status_of(reply)?;

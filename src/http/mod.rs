@@ -13,6 +13,7 @@ mod openapi;
 
 use crate::exit::Exit;
 use crate::output::json::to_value;
+pub(crate) use api::Handler;
 use api::{Api, ROUTES, Reply, Route};
 use axum::Router;
 use axum::body::Body;
@@ -42,6 +43,12 @@ pub async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let (routes, tls) = (rpc::routes(shared), Some(node.tls().clone()));
     let api = Api { routes, node: node.id(), tls, local: is_loopback(addr) };
     Ok(start(listener, door, router(api)))
+}
+
+/// The node's own access to its services.
+pub(crate) fn own_handler(node: &Node) -> Handler {
+    let api = Api { routes: rpc::routes(node.shared()), node: node.id(), tls: None, local: true };
+    api.handler_for(Caller::Node(node.id()))
 }
 
 pub fn is_loopback(addr: &str) -> bool {

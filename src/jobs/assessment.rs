@@ -1,6 +1,7 @@
 //! Joins the cluster's health and this machine's jobs into one verdict, for `status`, `doctor` and the console.
 
 use super::file::JobsFile;
+use super::machines::MachineBackup;
 use super::view::{self, JobView};
 use crate::agent::shared::invalid_config;
 use crate::args::Global;
@@ -13,11 +14,13 @@ use crate::health::jobs;
 use crate::health::report::Report;
 use crate::notify::{STATE_FILE, undelivered};
 use crate::output::text::span;
+use crate::provision::roster;
 use crate::up::local;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::DAY_MS;
+use farshore_proto::wire::LastBackup;
 
 /// Short runs that have not finished the maintenance for this long do not keep up with it.
 const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
@@ -33,15 +36,23 @@ pub(crate) struct Assessment {
     pub timer_called_ms: Option<u64>,
     /// All jobs that the cluster has heard of, as far as this client may list them.
     pub known_jobs: Result<Vec<KnownJob>, Exit>,
+    pub machines: Vec<MachineBackup>,
+    /// Whether this machine runs `setup` for others, and has no backup of its own.
+    pub only_operates: bool,
 }
 
 impl Assessment {
     pub async fn load(client: &Client, global: &Global) -> Result<Self, Exit> {
         let report = local_cluster::report(client, global).await?;
-        let known_jobs = match report.status().stale {
+        let listed = match report.status().stale {
             true => Err(Exit::failure("jobs cannot be listed without a quorum")),
             false => known_jobs(client, global).await,
         };
+        // Catalogue time stands still while nothing is written.
+        let now_ms = report.status().catalogue_ms.max(SystemClock.now_ms());
+        let mut machines =
+            listed.as_ref().map_or(Vec::new(), |(jobs, backups)| MachineBackup::list(jobs, backups, now_ms));
+        let known_jobs = listed.map(|(jobs, _)| jobs);
         let last_backup_ms = last_backup_ms(client, global).await;
         let file = JobsFile::read(None);
         let own_jobs = file.as_ref().map(|file| JobView::of_cluster(file, global)).unwrap_or_default();
@@ -50,9 +61,17 @@ impl Assessment {
             .map_or_else(|error| vec![invalid_config(error)], |file| view::findings(file, &own_jobs));
         let mut findings = merge(&report, known_jobs.as_deref().unwrap_or_default(), &own_jobs, own);
         findings.extend(of_local_cluster(&report, global));
+        let has_roster =
+            local_cluster::with_authority(global).is_some_and(|dir| dir.join(roster::FILE).exists());
+        let only_operates = has_roster && own_jobs.is_empty() && matches!(last_backup_ms, Ok(None));
+        if only_operates {
+            machines
+                .retain(|backup| backup.job.is_some() || Some(&backup.repository) != global.repo.as_ref());
+            findings.extend(machines.iter().filter_map(MachineBackup::never_begun));
+        }
         let (mut severity, mut verdict) = report.verdict_with(&findings);
         // Other repositories may have data.
-        if matches!(last_backup_ms, Ok(None)) && severity < Severity::Error {
+        if matches!(last_backup_ms, Ok(None)) && !only_operates && severity < Severity::Error {
             (severity, verdict) = (Severity::Warn, "Nothing is backed up yet.".into());
         }
         let timer_called_ms = file.as_ref().ok().and_then(view::timer_called_ms);
@@ -65,13 +84,17 @@ impl Assessment {
             own_jobs,
             timer_called_ms,
             known_jobs,
+            machines,
+            only_operates,
         })
     }
 
-    /// The jobs of other machines and other files.
-    pub fn other_jobs(&self) -> Vec<KnownJob> {
-        let is_own = |known: &&KnownJob| self.own_jobs.iter().any(|own| is_same(own, known));
-        self.known_jobs.iter().flatten().filter(|known| !is_own(known)).cloned().collect()
+    /// Whether there is more to list than this machine's own jobs and repository.
+    pub fn has_other_machines(&self, global: &Global) -> bool {
+        self.machines.iter().any(|backup| match &backup.known {
+            Some(known) => !self.own_jobs.iter().any(|own| is_same(own, known)),
+            None => Some(&backup.repository) != global.repo.as_ref(),
+        })
     }
 }
 
@@ -124,11 +147,12 @@ async fn last_backup_ms(client: &Client, global: &Global) -> Result<Option<u64>,
 }
 
 /// A client may have the right to list only the jobs of its repository.
-async fn known_jobs(client: &Client, global: &Global) -> Result<Vec<KnownJob>, Exit> {
-    match (client.operator()?.jobs(None).await, &global.repo) {
+async fn known_jobs(client: &Client, global: &Global) -> Result<(Vec<KnownJob>, Vec<LastBackup>), Exit> {
+    let operator = client.operator()?;
+    match (operator.jobs(None).await, &global.repo) {
         (Err(_), Some(name)) => {
-            Ok(client.operator()?.jobs(Some(client.find_repository(name).await?.id())).await?)
+            Ok((operator.jobs(Some(client.find_repository(name).await?.id())).await?, Vec::new()))
         }
-        (all, _) => Ok(all?),
+        (all, _) => Ok((all?, operator.last_backups().await?.unwrap_or_default())),
     }
 }

@@ -16,8 +16,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const POLL: Duration = Duration::from_millis(100);
+/// An agent takes a request within this time. The last hook may then take as long as it needs.
+const CANCEL_WAIT: Duration = Duration::from_secs(30);
 
 /// What the user should know about a change.
 #[derive(Default)]
@@ -32,7 +35,16 @@ pub(super) fn announce(config: &ConfigFile) -> Result<(), Exit> {
 }
 
 pub(crate) fn is_running(config: &ConfigFile, job: &Job) -> bool {
-    History::of(&config.state, &job.name).runs().next().is_some_and(|run| run.exit_code.is_none())
+    running(config, job).is_some()
+}
+
+/// The number of the job's current run.
+fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
+    History::of(&config.state, &job.name)
+        .runs()
+        .next()
+        .filter(|run| run.exit_code.is_none())
+        .map(|run| run.number)
 }
 
 pub(crate) fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
@@ -44,11 +56,16 @@ pub(crate) fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Re
 /// Ends a job's run, and waits for its last hook. Returns whether it was running or about to.
 pub(crate) async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
     let was_requested = Request::run(&config.state, &job.name).take();
-    let history = History::of(&config.state, &job.name);
-    let running = || history.runs().next().filter(|run| run.exit_code.is_none()).map(|run| run.number);
-    let Some(number) = running() else { return Ok(was_requested) };
-    Request::cancel(&config.state, &job.name).submit()?;
-    while running() == Some(number) {
+    let Some(number) = running(config, job) else { return Ok(was_requested) };
+    let (request, began) = (Request::cancel(&config.state, &job.name), Instant::now());
+    request.submit()?;
+    while running(config, job) == Some(number) {
+        if request.is_pending() && began.elapsed() > CANCEL_WAIT {
+            return Err(Exit::failure(format!(
+                "the agent that runs job {} does not answer; it may be stopped. The run ends when it continues",
+                job.name
+            )));
+        }
         tokio::time::sleep(POLL).await;
     }
     Ok(true)
@@ -100,7 +117,7 @@ pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> 
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
-    environment::remove(file, &job);
+    notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
         let name = cluster_name(&job, &global);

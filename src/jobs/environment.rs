@@ -146,7 +146,7 @@ pub(super) fn pin(
         Some(users) => return Err(Exit::failure(format!("add variables to your own {}", users.display()))),
         None => edit::set(table, "environment_file", Some(path_text(&path)?.into())),
     }
-    let mut variables = saved_environment(job).ok().flatten().unwrap_or_default();
+    let mut variables = if path.exists() { saved_environment(job)? } else { None }.unwrap_or_default();
     let takes_all = change >= Change::AddsSource
         || variables.0.is_empty()
         || config.password_command != file.config.password_command;
@@ -284,6 +284,12 @@ impl Saved {
 }
 
 /// Deletes the variables of a removed job.
-pub(super) fn remove(file: &JobsFile, job: &Job) {
-    own_path(file, job).into_iter().for_each(|path| drop(std::fs::remove_file(path)));
+pub(super) fn remove(file: &JobsFile, job: &Job) -> Result<(), Exit> {
+    let path = own_path(file, job)?;
+    match std::fs::remove_file(&path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(Exit::failure(format!("cannot delete {}, which may hold keys: {e}", path.display())))
+        }
+        _ => Ok(()),
+    }
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod assessment;
 pub(crate) mod control;
+pub(crate) mod machines;
 pub(crate) mod save;
 pub(crate) mod view;
 

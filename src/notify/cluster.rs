@@ -36,10 +36,10 @@ pub enum Jobs {
 
 /// The result of one poll.
 pub struct View {
-    report: Result<Report, Exit>,
+    pub(super) report: Result<Report, Exit>,
     /// `None` if the jobs could not be listed.
-    jobs: Option<Vec<KnownJob>>,
-    scope: Jobs,
+    pub(super) jobs: Option<Vec<KnownJob>>,
+    pub(super) scope: Jobs,
 }
 
 impl Jobs {
@@ -85,7 +85,10 @@ impl Cluster {
     }
 }
 
-async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Exit>>,
+) -> Result<T, Exit> {
     let late = |_| Exit::failure(format!("no answer within {} s", limit.as_secs()));
     tokio::time::timeout(limit, call).await.map_err(late)?
 }

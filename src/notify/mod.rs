@@ -1,19 +1,21 @@
 //! Notifications by webhook and e-mail.
 //!
-//! The agent and the `cluster` poll report problems. The `state` decides which changes each
-//! `target` is owed, and `deliver` sends them as one `message`. Reporting only updates the state,
+//! The agent, a `node` and the `cluster` poll report problems. The `state` decides which changes
+//! each `target` is owed, and `deliver` sends them as one `message`. Reporting only updates the state,
 //! so it never waits for a webhook.
 
 mod cluster;
 mod deliver;
 mod mail;
 mod message;
+mod node;
 mod state;
 mod target;
 
 pub use cluster::{Cluster, Jobs};
 pub use deliver::send;
 pub use message::Message;
+pub(crate) use node::{targets_in, watch_node};
 pub use target::{Target, parse_toml};
 
 use crate::context::files;

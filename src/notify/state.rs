@@ -186,6 +186,12 @@ impl State {
         self.dirty = true;
     }
 
+    /// Forgets these problems without a message, because another node reports them now.
+    pub fn hand_over(&mut self, is_theirs: impl Fn(&Finding) -> bool) {
+        let forgotten = self.problems.extract_if(.., |_, tracked| is_theirs(&tracked.problem));
+        self.dirty |= forgotten.count() > 0;
+    }
+
     /// Records a good backup.
     pub fn count_good_backup(&mut self) {
         self.outboxes.values_mut().for_each(|outbox| outbox.good_backups += 1);

@@ -3,14 +3,17 @@
 use crate::context::files::{read_pem, write};
 use crate::context::passphrase::ask;
 use crate::exit::{self, Exit};
-use farshore_core::host::Host;
+use farshore_client::local::host_with_proxy;
 use farshore_proto::join::{JoinCode, JoinError, Joined, join};
 use farshore_proto::pki::{Authority, NewKey};
 use farshore_proto::profile::Profile;
 use std::fs;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::Path;
+use std::time::Duration;
 
+/// A router may drop the packets for the inviter without an answer.
+const DIAL_WAIT: Duration = Duration::from_secs(10);
 /// Upper bound on the length of a join code read from standard input.
 const CODE_BYTES_MAX: u64 = 1 << 10;
 
@@ -18,7 +21,12 @@ const CODE_BYTES_MAX: u64 = 1 << 10;
 pub fn authority(dir: &Path) -> Result<Authority, Exit> {
     let read = |name: &str| {
         let path = dir.join("pki").join(name);
-        let explain = |e: Exit| Exit::failure(format!("{}; this command needs the CA key", e.message));
+        let explain = |e: Exit| {
+            Exit::failure(format!(
+                "{}; this command needs the CA key (docs/runbooks/lost-ca-key.md)",
+                e.message
+            ))
+        };
         read_pem(&path).map_err(explain)
     };
     Authority::load(&read("ca.pem")?, &read("ca.key")?).map_err(Exit::failure)
@@ -52,11 +60,14 @@ pub(crate) fn profile_of(joined: &Joined, endpoints: Vec<String>) -> Profile {
 }
 
 /// Redeems a one-time code.
-pub async fn redeem(code: &str, host: &Host, key: Option<NewKey>) -> Result<Joined, Exit> {
-    let code: JoinCode = code.parse().map_err(Exit::failure)?;
-    let stream = host.net.dial(&code.addr).await;
-    let stream =
-        stream.map_err(|e| Exit::code(exit::UNAVAILABLE, format!("cannot reach {}: {e}", code.addr)))?;
+pub async fn redeem(code: &str, key: Option<NewKey>) -> Result<Joined, Exit> {
+    let (code, host): (JoinCode, _) = (code.parse().map_err(Exit::failure)?, host_with_proxy()?);
+    let unreachable = |why: std::io::Error| {
+        let next = "the inviter's --advertise names its address, and `farshore invite --ssh` needs none";
+        Exit::code(exit::UNAVAILABLE, format!("cannot reach {}: {why}; {next}", code.addr))
+    };
+    let dialled = tokio::time::timeout(DIAL_WAIT, host.net.dial(&code.addr)).await;
+    let stream = dialled.unwrap_or_else(|late| Err(late.into())).map_err(unreachable)?;
     join(stream, &code, key).await.map_err(|e| match e {
         JoinError::Refused(_) | JoinError::Stranger => Exit::code(exit::WRONG_CREDENTIAL, e),
         other => Exit::failure(other),

@@ -3,6 +3,7 @@
 use super::local_node::{Prepared, credentials, prepare_local, read_config, read_options, read_store};
 use super::object_lock;
 use crate::exit::Exit;
+use crate::notify::watch_node;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
@@ -89,6 +90,7 @@ pub(crate) async fn serve(
         Some(addr) => Some(crate::http::listen(&node, addr).await?),
         None => None,
     };
+    let data_dir = read_config(path)?.data_dir;
     let (mut hangup, cohort) = match hosting {
         Hosting::Alone { hangup } => (Some(hangup), None),
         Hosting::Shared { cohort, .. } => (None, Some(cohort)),
@@ -99,6 +101,7 @@ pub(crate) async fn serve(
             biased;
             () = node.store_attached(), if bucket.is_some() => {}
             () = keep_renewing(&node, path, &mut credentials, &mut hangup) => unreachable!("the reload loop never ends"),
+            () = watch_node(&node, path, &data_dir), if cohort.is_none() => unreachable!("the watch never ends"),
             stopped = &mut stop => break stopped.map(|()| Ended::Stopped),
             Err(failed) = retire_bootstrap_file(&node, &bootstrap_file) => break Err(failed),
             why = node.failed() => break if node.is_retired() { Ok(Ended::Retired(why)) } else { Err(Exit::failure(why)) },

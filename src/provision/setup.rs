@@ -96,14 +96,7 @@ pub fn write_members(
     layout: &Layout<'_>,
 ) -> Result<Vec<NodeId>, Exit> {
     check(nodes)?;
-    let validity = validity();
-    let authority = Authority::create(cluster, validity).map_err(Exit::failure)?;
-
-    let pki = dir.join("pki");
-    make_dir(&pki)?;
-    write(&pki.join("ca.pem"), authority.ca_cert_pem(), false)?;
-    write(&pki.join("ca.key"), &authority.ca_key_pem(), true)?;
-
+    let (authority, validity) = (write_authority(dir, cluster, "")?, validity());
     let mut ids = Vec::new();
     for node in nodes {
         ids.push(write_keys(&node_dir(dir, &node.name), &authority, validity)?);
@@ -113,17 +106,32 @@ pub fn write_members(
         write(&node_dir(dir, &node.name).join("node.toml"), &text, false)?;
     }
 
-    let operator: Name = OPERATOR.parse().map_err(Exit::failure)?;
-    let issued = authority.issue_client(&operator, validity).map_err(Exit::failure)?;
-    let profile = Profile {
-        cluster,
-        endpoints: endpoints(nodes),
-        ca_cert: authority.ca_cert_pem().into(),
-        cert: issued.cert_pem,
-        key: issued.key_pem,
-    };
-    write(&dir.join("profile.toml"), &profile.to_toml(), true)?;
+    write_profile(dir, &authority, OPERATOR, endpoints(nodes))?;
     Ok(ids)
+}
+
+/// Creates a CA in `dir/pki`. The CA certificates in `older` stay trusted.
+pub(crate) fn write_authority(dir: &Path, cluster: ClusterId, older: &str) -> Result<Authority, Exit> {
+    let new = Authority::create(cluster, validity()).map_err(Exit::failure)?;
+    let (pki, trusted, key) = (dir.join("pki"), format!("{}{older}", new.ca_cert_pem()), new.ca_key_pem());
+    make_dir(&pki)?;
+    write(&pki.join("ca.pem"), &trusted, false)?;
+    write(&pki.join("ca.key"), &key, true)?;
+    Authority::load(&trusted, &key).map_err(Exit::failure)
+}
+
+/// Writes the profile of an administrator, with a new key.
+pub(crate) fn write_profile(
+    dir: &Path,
+    authority: &Authority,
+    name: &str,
+    endpoints: Vec<String>,
+) -> Result<Profile, Exit> {
+    let name: Name = name.parse().map_err(Exit::failure)?;
+    let issued = authority.issue_client(&name, authority.limit(validity())).map_err(Exit::failure)?;
+    let (cluster, ca_cert) = (authority.cluster(), authority.ca_cert_pem().into());
+    let profile = Profile { cluster, endpoints, ca_cert, cert: issued.cert_pem, key: issued.key_pem };
+    write(&dir.join("profile.toml"), &profile.to_toml(), true).map(|()| profile)
 }
 
 /// The endpoints of a profile. Clients try them in order and wait out a timeout on each unreachable
@@ -147,7 +155,7 @@ pub fn node_dir(dir: &Path, name: &Name) -> PathBuf {
 }
 
 fn write_keys(dir: &Path, authority: &Authority, validity: Validity) -> Result<NodeId, Exit> {
-    let issued = authority.issue_node(validity).map_err(Exit::failure)?;
+    let issued = authority.issue_node(authority.limit(validity)).map_err(Exit::failure)?;
     make_dir(dir)?;
     write(&dir.join("ca.pem"), authority.ca_cert_pem(), false)?;
     write(&dir.join("node.pem"), &issued.cert_pem, false)?;
@@ -229,7 +237,7 @@ pub fn configuration(
 }
 
 /// The last top-level key of a `node.toml`, and its `[store]` table.
-fn storage_settings(storage: &Storage) -> String {
+pub(crate) fn storage_settings(storage: &Storage) -> String {
     let Storage::Shards { capacity, bucket } = storage else { return "role = \"witness\"\n".into() };
     let mut text = format!("capacity = {}\n", quoted(capacity));
     text.extend(bucket.as_ref().map(|remote| format!("\n[store]\nurl = {}\n", quoted(&remote.to_string()))));
@@ -257,7 +265,7 @@ fn quoted(text: &str) -> String {
 
 /// Ten years from now, but from the year 2000 on. If the clock is ahead, the certificate must still
 /// work once that is corrected.
-fn validity() -> Validity {
+pub(crate) fn validity() -> Validity {
     Validity { not_before_ms: 946_684_800_000, ..Validity::ten_years(real::SystemClock.now_ms()) }
 }
 

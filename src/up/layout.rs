@@ -179,7 +179,7 @@ fn link(data: &Path, target: &Path) -> Result<(), Exit> {
 pub fn new_nodes(state: &State) -> Result<Vec<NewNode>, Exit> {
     let (listen, host) = match state.advertise.as_deref() {
         None => ("127.0.0.1", "127.0.0.1"),
-        Some(host) => (if host.starts_with('[') { "[::]" } else { "0.0.0.0" }, host),
+        Some(host) => ("[::]", host),
     };
     let new_node = |(member, node): (Option<&Member>, &Node)| {
         Ok(NewNode {

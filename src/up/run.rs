@@ -302,8 +302,9 @@ async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result
     state.configure(args)?;
     update::follow_moves(&args.dir, &mut state, &given, global).await?;
     let before = state.stores.clone();
-    let replaced = update::find_replaced(&args.dir, &state, &given, &args.remove).await;
-    let added = state.merge_replacing(given, &args.remove, &replaced)?;
+    let removed = args.removed_labels()?;
+    let replaced = update::find_replaced(&args.dir, &state, &given, &removed).await;
+    let added = state.merge_replacing(given, &removed, &replaced)?;
     update::confirm(&args.dir, &before, &mut state, global).await?;
     let found = probe::inspect(&added).await?;
     as_of::suggest(added.iter().map(|(_, store)| store), global).await;
@@ -424,7 +425,7 @@ async fn serve(
         }
         Mode::OnDemand | Mode::Setup => {}
     }
-    let given_up = if args.accept_loss { &args.remove[..] } else { &[] };
+    let given_up = &if args.accept_loss { args.removed_labels()? } else { Vec::new() };
     drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup, given_up).await?;
     if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
 }

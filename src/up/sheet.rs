@@ -4,6 +4,7 @@ use super::state::{Member, State};
 use crate::context::files::{self, shell_word};
 use crate::context::on_demand::{self, Settings};
 use crate::exit::Exit;
+use crate::provision::roster::{Roster, RosterNode};
 use farshore_client::local::host_name;
 use std::path::Path;
 
@@ -14,10 +15,71 @@ pub(crate) fn refresh(dir: &Path, state: &State) -> Result<(), Exit> {
     if !on_demand::is_enabled(dir) {
         return Ok(());
     }
-    files::update(&dir.join(FILE), &text(state, &Settings::load(dir)?.repository), false)
+    files::update(&dir.join(FILE), &text(state, &Roster::load(dir)?, &Settings::load(dir)?.repository), false)
 }
 
-fn text(state: &State, repository: &str) -> String {
+/// Writes the sheet of a cluster with other machines.
+pub(crate) fn write(dir: &Path) -> Result<(), Exit> {
+    match State::load(dir)? {
+        Some(state) => refresh(dir, &state),
+        None => files::update(&dir.join(FILE), &of_machines(&Roster::load(dir)?), false),
+    }
+}
+
+fn describe_nodes(roster: &Roster) -> String {
+    let line = |RosterNode { name, label, advertise, address }: &RosterNode| {
+        let place = address.as_ref().map(|address| format!("      {address}\n")).unwrap_or_default();
+        format!("  {label}  node {name} at {advertise}\n{place}")
+    };
+    roster.nodes.iter().map(line).collect()
+}
+
+fn of_machines(roster: &Roster) -> String {
+    let given = |(node, address): (&RosterNode, _)| {
+        format!(" \\\n    {}", shell_word(format!("{}={address}", node.label)))
+    };
+    let (nodes, given) = (describe_nodes(roster), roster.addresses().map(given).collect::<String>());
+    let repository = roster.repository.as_deref().unwrap_or("main");
+    format!(
+        "FARSHORE RECOVERY SHEET for a cluster of machines
+
+Print this page, and keep it away from your computer. It holds no secret. You
+will also need the passphrase, and to log in to the machines with SSH.
+
+Repository: {repository}
+The passphrase is kept at:     _____________________________________________
+An SSH key is kept at:         _____________________________________________
+A VPN or proxy, if necessary:  _____________________________________________
+
+Nodes:
+{nodes}
+To get control back, install Farshore on any Linux machine and run this. It
+skips a machine that is lost, and backups go on meanwhile.
+
+  farshore setup --recover{given}
+
+Then list all machines, and get the files of one back. For an invited machine,
+write its name after -r.
+
+  farshore status
+  farshore -r {repository} snapshots
+  farshore -r {repository} restore ID --target ./restored
+
+If most nodes are lost, copy the directory of each that is left. Then add
+`--store COPY` for each to the last two commands; they need no cluster.
+"
+    )
+}
+
+fn text(state: &State, roster: &Roster, repository: &str) -> String {
+    let copies =
+        String::from_iter(roster.nodes.iter().map(|node| format!(" \\\n    --store ./{}", node.name)));
+    let nodes = match describe_nodes(roster) {
+        nodes if nodes.is_empty() => nodes,
+        nodes => format!(
+            "Nodes on other machines hold shards too. Copy the data directory of each to\n./NAME first, for example with rsync:\n{nodes}\n"
+        ),
+    };
     let each = |line: &dyn Fn(&Member) -> String| state.stores.iter().map(line).collect::<String>();
     let stores = each(&|member| {
         format!("  {}  {}\n      {}\n", member.label, member.store.address(), needs(state, member))
@@ -26,6 +88,8 @@ fn text(state: &State, repository: &str) -> String {
     let recover = each(&|member| {
         format!(" \\\n    {}", shell_word(format!("{}={}", member.label, address(state, member))))
     });
+    let copied = |node: &RosterNode| format!(" \\\n    {}=./{}", node.label, node.name);
+    let recover = recover + &String::from_iter(roster.nodes.iter().map(copied));
     let spare = if state.stores.len() > 1 { " Leave out a store that is lost." } else { "" };
     let host = host_name();
     format!(
@@ -40,10 +104,10 @@ The credentials are kept at:  ______________________________________________
 
 Stores:
 {stores}
-To get the files back, install Farshore on any Linux machine and run this. It
+{nodes}To get the files back, install Farshore on any Linux machine and run this. It
 changes nothing in the stores.{spare}
 
-  farshore -r {repository} restore latest --target ./restored{restore}
+  farshore -r {repository} restore latest --target ./restored{restore}{copies}
 
 That restores only the newest snapshot. Write `snapshots` instead of `restore
 latest --target ...` to list those of all jobs, then an ID instead of `latest`.
@@ -119,7 +183,7 @@ mod tests {
                 Store { location: location.into(), variables: variables.collect(), ..Store::default() };
             state.add(label.parse().unwrap(), store, Vec::new(), false).unwrap();
         }
-        let sheet = text(&state, "main");
+        let sheet = text(&state, &Roster::load(Path::new("/nonexistent")).unwrap(), "main");
         assert!(
             sheet.contains("--store 's3://two/x?endpoint=http://127.0.0.1:9&credentials=./b-x.env'"),
             "{sheet}"

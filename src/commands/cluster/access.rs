@@ -2,11 +2,13 @@
 
 use crate::admin::grants::{FIRST_GRANT, scope};
 use crate::args::{Global, GrantArgs, RevokeArgs};
+use crate::context::local_cluster;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::http::json::Grant;
 use crate::output::json;
 use crate::output::table::{Table, left};
+use crate::provision::roster::Roster;
 use farshore_core::catalogue::Role;
 use farshore_core::id::RepoId;
 use farshore_core::topology::Name;
@@ -80,6 +82,10 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let repo = scope(&client, global).await?;
     let (count, behind) = client.operator()?.revoke(&name, repo).await?;
+    // An administrator that has revoked itself may no longer list the clients.
+    if client.operator()?.clients().await.is_ok_and(|all| all.iter().all(|known| known.name != name)) {
+        forget_machine(&name, global)?;
+    }
     let topology = client.topology().await?;
     let behind: Vec<String> = behind.into_iter().map(|node| topology.name_of(node)).collect();
     if global.json {
@@ -97,6 +103,13 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     Ok(exit::OK)
+}
+
+/// Takes a client off the roster, so that `cluster renew` does not wait for a machine that is gone.
+fn forget_machine(name: &Name, global: &Global) -> Result<(), Exit> {
+    let Some(dir) = local_cluster::with_authority(global) else { return Ok(()) };
+    let mut roster = Roster::load(&dir)?;
+    roster.clients.remove(name).map_or(Ok(()), |_| roster.save(&dir))
 }
 
 /// `farshore cluster clients`.

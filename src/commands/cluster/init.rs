@@ -1,10 +1,13 @@
 //! `farshore cluster init`: writes the files of a new cluster.
 
 use crate::args::{CONFIG_DIR, ClusterInitArgs, DATA_DIR};
+use crate::context::files;
 use crate::context::store::{self, Store, parse_capacity};
 use crate::exit::{self, Exit};
+use crate::output::json::to_value;
 use crate::output::table::{Table, left};
 use crate::provision::addresses::{assign_http_ports, host_of, parse_node};
+use crate::provision::installed::NodeFiles;
 use crate::provision::setup::{self, Layout, NewNode, Storage};
 use farshore_bucket::environment::Environment;
 use farshore_core::topology::Name;
@@ -37,8 +40,18 @@ pub fn run(args: &ClusterInitArgs) -> Result<u8, Exit> {
         table.row([node.name.to_string(), id.to_string(), node.region.to_string(), dir, target]);
     }
     println!("{table}\n");
+    if args.recover.is_none() {
+        nodes.iter().try_for_each(|node| write_bundle(&args.dir, &node.name))?;
+    }
     print_next_steps(args);
     Ok(exit::OK)
+}
+
+/// Writes a node's files as one, for `farshore node join --bundle`.
+fn write_bundle(dir: &Path, name: &Name) -> Result<(), Exit> {
+    let (bundle, bundles) = (NodeFiles::read(&setup::node_dir(dir, name))?, dir.join("bundles"));
+    files::make_dir(&bundles)?;
+    files::write(&bundles.join(format!("{name}.json")), &format!("{}\n", to_value(&bundle)), true)
 }
 
 /// The directories of the nodes on their machines. Nodes that share a machine get subdirectories
@@ -142,9 +155,12 @@ fn print_next_steps(args: &ClusterInitArgs) {
         Some(_) => ("node recover --take-over", "cluster rebuild-catalogue"),
         None => ("node run", "cluster status"),
     };
-    println!(
-        "Copy each directory to its machine, and start `farshore {node} --config DIR/node.toml` there. Then:"
-    );
+    println!("Copy each directory to its machine, and start `farshore {node} --config DIR/node.toml` there.");
+    if args.recover.is_none() {
+        let bundle = args.dir.join("bundles/NAME.json");
+        println!("With systemd, this does both: farshore node join --bundle - <{}", bundle.display());
+    }
+    println!("Then:");
     println!("  FARSHORE_PROFILE={} farshore {check}", args.dir.join("profile.toml").display());
     println!(
         "Keep {} offline: it signs the certificates of nodes and clients.",

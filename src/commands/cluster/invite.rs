@@ -1,33 +1,35 @@
 //! `farshore cluster invite`: admits a node, or a client with a role.
 
 use crate::admin::grants::{FIRST_GRANT, scope};
+use crate::admin::growth::{self, VOIDS_SHEET};
 use crate::admin::invitation::{Invitation, endpoints, refuse_revoked};
+use crate::admin::topology::hypothetical_node;
 use crate::args::{Global, InviteArgs};
+use crate::context::local_cluster::given_or_with_authority;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::provision::addresses::{assign_http_ports, parse_node};
-use crate::provision::setup::{self, Layout, NewNode};
+use crate::provision::addresses::{HTTP_PORT, host_of, parse_node};
+use crate::provision::node_config::NodeConfig;
+use crate::provision::roster::{Roster, RosterNode};
+use crate::provision::setup::NewNode;
+use crate::up::sheet;
 use farshore_client::Client;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::join::Guest;
-use farshore_proto::pki::Authority;
-use std::path::PathBuf;
+use farshore_proto::tls::Caller;
+use std::path::Path;
 
 /// Prints a code and waits until a machine redeems it.
 pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
-    let client = connect(global).await?;
-    let open = Invitation::open(&args.dir, &args.invitation, &client, global);
+    let (client, dir) = (connect(global).await?, given_or_with_authority(args.dir.as_deref(), global)?);
+    let open = Invitation::open(&dir, &args.invitation, &client, global);
     match (&args.node, &args.client) {
-        (Some(text), _) => {
-            let invitation = open.await?;
-            let config = node_config(&client, &invitation.authority, text).await?;
-            invitation.admit(&Guest::Node, "node join", &config).await?;
-        }
+        (Some(text), _) => invite_node(parse_node(text)?, open.await?, &dir, &client).await?,
         (None, Some(name)) => {
             refuse_revoked(&client, name).await?;
-            open.await?
-                .admit(&Guest::Client(name.clone()), "cluster join", &endpoints(&client).await?)
-                .await?;
+            let guest = Guest::Client(name.clone());
+            let who = open.await?.admit(&guest, "cluster join", &endpoints(&client).await?).await?;
+            println!("{who} has joined; the code is used up");
             grant(&client, name, args, global).await?;
         }
         (None, None) => {
@@ -50,31 +52,50 @@ async fn grant(client: &Client, name: &Name, args: &InviteArgs, global: &Global)
     Ok(())
 }
 
-async fn node_config(client: &Client, authority: &Authority, text: &str) -> Result<String, Exit> {
-    let new = parse_node(text)?;
-    let mut known: Vec<_> =
-        client.topology().await?.nodes.into_iter().filter(|n| n.state != NodeState::Retired).collect();
+async fn invite_node(
+    new: NewNode,
+    invitation: Invitation<'_>,
+    dir: &Path,
+    client: &Client,
+) -> Result<(), Exit> {
+    let members = client.topology().await?.nodes.into_iter().filter(|node| node.state != NodeState::Retired);
+    let (same, others): (Vec<_>, Vec<_>) = members.partition(|node| node.name == new.name);
     // Inviting an identical node again renews its certificate and keeps its key.
-    let other = |node: &&NodeRecord| node.region != new.region || node.addr != new.advertise;
-    if let Some(twice) = known.iter().filter(|node| node.name == new.name).find(other) {
+    if let Some(twice) = same.iter().find(|node| node.region != new.region || node.addr != new.advertise) {
         return Err(Exit::failure(format!("a node named {} already exists in {}", twice.name, twice.region)));
     }
-    known.retain(|node| node.name != new.name);
-    let others = known.iter().map(|node| NewNode {
-        name: node.name.clone(),
-        region: node.region.clone(),
-        listen: node.addr.clone(),
-        advertise: node.addr.clone(),
-        http: String::new(),
-        storage: setup::Storage::default(),
-    });
-    let mut nodes: Vec<NewNode> = others.chain([new]).collect();
+    let (mut roster, has_sheet) = (Roster::load(dir)?, dir.join(sheet::FILE).exists() && same.is_empty());
+    let peers = Vec::from_iter(others.iter().map(|node| (node.id, node.addr.clone())));
+    let mut config = NodeConfig::new(invitation.authority.cluster(), &new, &peers)?;
+    NodeConfig::of_any_node(dir)?.iter().for_each(|member| config.share_with(member));
+    config.configure(&roster)?;
     // Other nodes on the same host already use the first ports.
-    assign_http_ports(&mut nodes);
-    let (new, others) = nodes.split_last().expect("the new node was appended");
-    let ids: Vec<_> = known.iter().map(|node| node.id).collect();
-    let beside = |_: &Name| PathBuf::new();
-    let data = |_: &Name| PathBuf::from("/var/lib/farshore");
-    let layout = Layout { config_dir: &beside, data_dir: &data, extra: "" };
-    Ok(setup::configuration(authority.cluster(), new, others, &ids, &layout))
+    let is_beside =
+        |node: &&NodeRecord| node.addr.rsplit_once(':').is_some_and(|(host, _)| host == host_of(&new));
+    config.set(
+        "http",
+        format!("127.0.0.1:{}", usize::from(HTTP_PORT) + others.iter().filter(is_beside).count()),
+    );
+    if same.is_empty() {
+        let recoding = growth::predict(client, &[], &[hypothetical_node(0, new.region.as_str())?]).await?;
+        growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| println!("{line}"));
+    }
+    if has_sheet {
+        println!("{VOIDS_SHEET}");
+    }
+    let who = invitation.admit(&Guest::Node, "node join", &config.to_string()).await?;
+    if let Some(other) = others.iter().find(|node| who == Caller::Node(node.id)) {
+        let (other, name) = (&other.name, &new.name);
+        return Err(Exit::failure(format!(
+            "the code was used with the key of node {other}, so {name} has not joined"
+        )));
+    }
+    println!("{who} has joined; the code is used up");
+    if has_sheet {
+        roster.put(RosterNode { name: new.name, label: new.region, advertise: new.advertise, address: None });
+        roster.save(dir)?;
+        sheet::write(dir)?;
+        println!("Print the new recovery sheet: {}", dir.join(sheet::FILE).display());
+    }
+    Ok(())
 }

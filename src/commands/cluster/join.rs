@@ -5,7 +5,6 @@ use crate::args::JoinArgs;
 use crate::context::files::write;
 use crate::exit::{self, Exit};
 use crate::provision::enrol::{check_writable, profile_of, read_code, redeem};
-use farshore_core::host::real;
 
 /// Redeems the code and writes the profile.
 pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
@@ -14,7 +13,7 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
         return Err(Exit::failure(format!("{} exists; name another file with --write", file.display())));
     }
     check_writable(&file)?;
-    let joined = redeem(&read_code(&args.code)?, &real::client_host(), None).await?;
+    let joined = redeem(&read_code(&args.code)?, None).await?;
     if serde_json::from_str::<Welcome>(&joined.extra).is_ok() {
         return Err(Exit::failure(
             "this code was for `farshore join`, and is now used up; invite this machine again",
@@ -23,7 +22,7 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let profile = profile_of(&joined, joined.extra.lines().map(str::to_owned).collect());
     write(&file, &profile.to_toml(), true)?;
     println!(
-        "{} has joined the cluster. Try:\n  FARSHORE_PROFILE={} farshore snapshots",
+        "{} has joined the cluster. Try:\n  FARSHORE_PROFILE={} farshore -r REPOSITORY snapshots",
         joined.who,
         file.display()
     );

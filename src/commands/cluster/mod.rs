@@ -50,7 +50,7 @@ pub async fn run(command: ClusterCommand, global: &Global) -> Result<u8, Exit> {
         ClusterCommand::Revoke(args) => access::revoke(&args, global).await,
         ClusterCommand::Invite(args) => invite::run(&args, global).await,
         ClusterCommand::Join(args) => join::run(&args).await,
-        ClusterCommand::Renew(args) => renew::run(&args),
+        ClusterCommand::Renew(args) => renew::run(&args, global).await,
         ClusterCommand::Clients => access::clients(global).await,
         ClusterCommand::Quota(args) => quota::run(&args, global).await,
         ClusterCommand::Empty(args) => empty::run(&args, global).await,

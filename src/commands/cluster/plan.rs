@@ -1,5 +1,6 @@
 //! `farshore cluster plan`: previews topology changes.
 
+use crate::admin::growth::{self, Recoding};
 use crate::admin::topology::find;
 use crate::admin::topology::hypothetical_node;
 use crate::args::{Global, PlanArgs};
@@ -41,10 +42,11 @@ pub async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
         let epoch = operator.stage(shown.epoch, &shown.changes).await?;
         shown.epoch = epoch;
     }
+    let recoding = growth::predict(&client, &shown.changes, &added).await?;
     if global.json {
-        json::print(&Output::new(&shown, &topology));
+        json::print(&Output::new(&shown, recoding, &topology));
     } else {
-        print!("{}", as_text(&shown, &topology));
+        print!("{}", as_text(&shown, recoding.as_ref(), &topology));
     }
     Ok(exit::OK)
 }
@@ -78,6 +80,8 @@ enum Output {
         refused: Vec<String>,
         /// Cost of the traffic, in millionths of the currency unit.
         price_micros: u64,
+        /// The re-encoding that follows; null if the nodes run an earlier release.
+        recoding: Option<Recoding>,
     },
 }
 
@@ -175,7 +179,7 @@ impl Redundancy {
 }
 
 impl Output {
-    fn new(plan: &TopologyPlan, topology: &Topology) -> Self {
+    fn new(plan: &TopologyPlan, recoding: Option<Recoding>, topology: &Topology) -> Self {
         let changes = plan.changes.iter().map(|change| StagedChange {
             change: change.as_str(),
             node: change.node().to_string(),
@@ -209,14 +213,16 @@ impl Output {
             after: Redundancy::new(&plan.after),
             refused: plan.refused.clone(),
             price_micros: plan.price_micros,
+            recoding,
         }
     }
 }
 
-fn as_text(plan: &TopologyPlan, topology: &Topology) -> String {
+fn as_text(plan: &TopologyPlan, recoding: Option<&Recoding>, topology: &Topology) -> String {
     let sections = [
         changes_text(plan, topology),
         moves_text(plan),
+        growth::describe_recoding(recoding).into_iter().map(|line| line + "\n").collect(),
         format!("{}\n", space_table(plan)),
         format!("{}\n", redundancy_table(plan)),
         schemes_text(plan),

@@ -9,7 +9,7 @@ pub(super) struct Entry {
     pub advice: &'static str,
 }
 
-pub(super) const TABLE: [Entry; 42] = [
+pub(super) const TABLE: [Entry; 43] = [
     Entry {
         code: Code::NoQuorum,
         headline: "the cluster has lost its quorum",
@@ -563,15 +563,16 @@ pub(super) const TABLE: [Entry; 42] = [
     },
     Entry {
         code: Code::NodeUnreachable,
-        headline: "a node cannot be reached from here",
+        headline: "a node cannot be called",
         about: About {
             name: "NODE_UNREACHABLE",
             severity: Severity::Warn,
-            meaning: "`farshore doctor` cannot open a connection from this machine to a node.",
+            meaning: "The leader cannot call a node that sends it heartbeats, or `farshore doctor` cannot \
+                complete a handshake with one. A new node is not admitted meanwhile.",
             metrics: &[],
             command: "farshore doctor",
         },
-        advice: "Check that the node is running and that no firewall blocks its port.",
+        advice: "Check that the node is running, that no firewall blocks its port, and its certificate.",
     },
     Entry {
         code: Code::CertificateExpiring,
@@ -579,11 +580,11 @@ pub(super) const TABLE: [Entry; 42] = [
         about: About {
             name: "CERTIFICATE_EXPIRING",
             severity: Severity::Warn,
-            meaning: "A certificate of this machine expires within 30 days.",
+            meaning: "The certificate of a node, of a client or of the cluster's CA expires within 120 days.",
             metrics: &[],
             command: "farshore cluster renew",
         },
-        advice: "Renew it, or get a new code from `farshore cluster invite`.",
+        advice: "Renew all certificates where the CA key is; see docs/how-to/certificates.md.",
     },
     Entry {
         code: Code::MaintenanceLate,
@@ -609,5 +610,18 @@ pub(super) const TABLE: [Entry; 42] = [
             command: "farshore status",
         },
         advice: "Check that each disk is mounted, or move a store to a disk or bucket of its own.",
+    },
+    Entry {
+        code: Code::CertificateExpired,
+        headline: "a certificate has expired",
+        about: About {
+            name: "CERTIFICATE_EXPIRED",
+            severity: Severity::Error,
+            meaning: "Its holder is refused on every new connection. Open connections go on, so a node may \
+                still count as up.",
+            metrics: &[],
+            command: "farshore cluster renew",
+        },
+        advice: "Renew it where the CA key is. That needs no running cluster.",
     },
 ];

@@ -15,7 +15,7 @@ can match them.
 
 A code with status fields follows from the cluster's state, so `farshore cluster status` and the
 metrics have it too, and `farshore cluster explain CODE` prints the current values of those fields.
-The other codes come from a job's machine.
+The other codes come from a job's machine, or from what the nodes report of their connections.
 
 An `error` means that data or service is unavailable, or one failure away from it. A `warn` needs
 attention, but does not by itself make data unreadable.

@@ -176,3 +176,27 @@ fn the_facts_of_a_node_raise_their_codes_and_unexplained_shards_raise_none() {
     let text = with(|f| (f.unexplained_shards, f.listed_ago_ms) = (2, Some(5_000))).text();
     assert!(text.contains("listed 5 s ago, not yet read") && text.contains("2 unexplained shards"), "{text}");
 }
+
+#[test]
+fn a_survivor_does_not_blame_itself() {
+    let mut status = ClusterStatus { stale: true, ..sample() };
+    status.answering = status.nodes[0].node.id;
+    (status.nodes[0].voter, status.nodes[0].silent_ms, status.nodes[0].flaps) = (true, 60_000, 9);
+    let own = status.nodes[0].node.name.to_string();
+    let report = report(status);
+    let quorum = &report.found(Code::NoQuorum).next().unwrap().text;
+    assert!(!quorum.split_once("cannot reach").unwrap().1.contains(&own), "{quorum}");
+    assert!(!report.has(Code::NodeFlapping));
+}
+
+#[test]
+fn regions_behind_one_host_fail_together_unless_all_are() {
+    let mut status = sample();
+    status.nodes = vec![status.nodes[0].clone(); 3];
+    for (known, region) in status.nodes.iter_mut().zip(["a/x", "b/x", "c/x"]) {
+        (known.node.region, known.node.addr) = (region.parse().unwrap(), "hub:1".into());
+    }
+    assert!(!report(status.clone()).has(Code::StoresShared));
+    status.nodes[2].node.addr = "other:1".into();
+    assert!(report(status).has(Code::StoresShared));
+}

@@ -5,6 +5,7 @@ use crate::health::codes::Severity;
 use crate::health::report::Report;
 use crate::health::{jobs, repair};
 use crate::jobs::assessment::Assessment;
+use crate::jobs::machines::MachineBackup;
 use crate::output::text::{ago, span};
 use crate::ui::console::Console;
 use crate::ui::failure::{Failure, Result};
@@ -18,14 +19,11 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use maud::{Markup, html};
-use std::cmp::Reverse;
 use std::time::Duration;
 
 const REFRESH_MS: u32 = 2_000;
 /// After this time the cluster is shown as not answering.
 const STATUS_WAIT: Duration = Duration::from_secs(15);
-/// Jobs that are listed, the most urgent first.
-const JOBS_SHOWN_MAX: usize = 20;
 
 pub async fn page(console: &Console, query: &Query) -> Page {
     let parts = match within_wait(async {
@@ -70,7 +68,7 @@ fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
     [
         verdict(all),
         findings(all),
-        jobs_card(all, now),
+        jobs_card(console, all, now),
         topology::render(report, query),
         outage::placeholder(report, query),
         activity,
@@ -176,43 +174,40 @@ fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
     }
 }
 
-fn jobs_card(all: &Assessment, now: u64) -> Markup {
-    let others = all.other_jobs();
+fn jobs_card(console: &Console, all: &Assessment, now: u64) -> Markup {
     html! {
         (super::jobs::card(&all.own_jobs))
-        @if all.known_jobs.is_err() || !others.is_empty() {
+        @if all.known_jobs.is_err() || all.has_other_machines(&console.global) {
             section.card {
-                h2 { "Jobs of other agents" }
+                h2 { "Machines" }
                 @match &all.known_jobs {
                     Err(exit) => p.dim { (sentence(&exit.message)) "." },
-                    Ok(_) => (jobs_table(others, now)),
+                    Ok(_) => table {
+                        thead { tr { th { "Machine" } th { "State" } th { "Last good backup" } th { "Size" } th.wide { "Promised" } th.wide { "Last drill" } } }
+                        tbody { @for backup in &all.machines { (machine_row(backup, now)) } }
+                    },
                 }
             }
         }
     }
 }
 
-fn jobs_table(mut known: Vec<KnownJob>, now: u64) -> Markup {
-    known.sort_by_key(|known| Reverse((known.late_ms, known.job.failed.is_some())));
+fn machine_row(backup: &MachineBackup, now: u64) -> Markup {
+    let known = backup.known.as_ref();
+    let tone =
+        known.map_or("", |known| if known.late_ms > 0 || known.job.failed.is_some() { "warn" } else { "ok" });
+    let [.., drill] = known.map(|known| jobs::row(known, now)).unwrap_or_default();
     html! {
-        table {
-            thead { tr { th { "Job" } th { "State" } th { "Last good backup" } th.wide { "Promised" } th.wide { "Last drill" } } }
-            tbody {
-                @for job in known.iter().take(JOBS_SHOWN_MAX) {
-                    @let [title, repository, state, saved, _, drill] = jobs::row(job, now);
-                    @let tone = if job.late_ms > 0 || job.job.failed.is_some() { "warn" } else { "ok" };
-                    tr {
-                        td { (name(title)) " " span.dim { "in " (name(repository)) } }
-                        td { span class={ "pill " (tone) } { (state.to_lowercase()) } }
-                        td { (saved) }
-                        td.wide { (job.job.promised_ms.map_or("nothing".into(), |ms| format!("every {}", span(ms)))) }
-                        td.wide { (drill) }
-                    }
-                }
+        tr {
+            td {
+                (name(&backup.machine)) br;
+                span.dim { @if let Some(job) = &backup.job { (name(job)) " " } "in " (name(&backup.repository)) }
             }
-        }
-        @if known.len() > JOBS_SHOWN_MAX {
-            p.dim { code { "farshore agent status" } " lists all " (number(known.len() as u64)) " jobs." }
+            td { span class={ "pill " (tone) } { (backup.state) } }
+            td { (backup.last_good(now)) }
+            td { (backup.bytes.map_or("-".into(), size)) }
+            td.wide { (known.and_then(|known| known.job.promised_ms).map_or("nothing".into(), |ms| format!("every {}", span(ms)))) }
+            td.wide { (drill) }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `farshore node ready`: the readiness probe.
+//! The readiness probe of a node on this machine.
 
 use crate::exit::Exit;
 use crate::http::json::ErrorBody;
@@ -7,13 +7,13 @@ use farshore_core::host::real::{SystemClock, TcpNet};
 use farshore_node::config::Config;
 use farshore_proto::channel;
 use farshore_proto::tls::{Expect, Tls};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Asks the node on this machine whether it is ready.
-pub async fn run(path: &Path) -> Result<u8, Exit> {
+pub(crate) async fn probe(path: &Path) -> Result<(), Exit> {
     let config = read_config(path)?;
     match &config.http {
         Some(addr) if crate::http::is_loopback(addr) => ready_by_http(addr),
@@ -22,16 +22,13 @@ pub async fn run(path: &Path) -> Result<u8, Exit> {
     }
 }
 
-async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
+async fn ready_by_grpc(path: &Path, config: &Config) -> Result<(), Exit> {
     let tls = Tls::new(&credentials(path, config)?, Arc::new(SystemClock)).map_err(Exit::failure)?;
     let addr = local_address(&config.listen);
     let connection = channel::connect(Arc::new(TcpNet), Arc::new(tls), addr.clone(), Expect::AnyNode);
     let asked = tokio::time::timeout(PROBE_TIMEOUT, channel::is_serving(connection)).await;
     match asked.unwrap_or_else(|_| Err("timed out".into())) {
-        Ok(true) => {
-            println!("ready");
-            Ok(crate::exit::OK)
-        }
+        Ok(true) => Ok(()),
         Ok(false) => {
             Err(Exit::code(crate::exit::UNAVAILABLE, "not ready: the node has no leader, or is marked down"))
         }
@@ -43,10 +40,7 @@ async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
 /// be a load balancer that waits for this probe.
 fn local_address(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
-        Ok(addr) if addr.ip().is_unspecified() => {
-            let own = if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-            SocketAddr::new(own, addr.port()).to_string()
-        }
+        Ok(addr) if addr.ip().is_unspecified() => format!("127.0.0.1:{}", addr.port()),
         _ => listen.into(),
     }
 }
@@ -54,7 +48,7 @@ fn local_address(listen: &str) -> String {
 /// Timeout of the readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn ready_by_http(addr: &str) -> Result<u8, Exit> {
+fn ready_by_http(addr: &str) -> Result<(), Exit> {
     use std::io::{Read, Write};
     let no_answer =
         |e: std::io::Error| Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {e}"));
@@ -67,8 +61,7 @@ fn ready_by_http(addr: &str) -> Result<u8, Exit> {
     stream.take(1 << 16).read_to_string(&mut answer).map_err(no_answer)?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     if head.starts_with("HTTP/1.1 200") {
-        println!("ready");
-        return Ok(crate::exit::OK);
+        return Ok(());
     }
     let why = serde_json::from_str::<ErrorBody>(body).map_or_else(|_| body.trim().into(), |body| body.error);
     Err(Exit::code(crate::exit::UNAVAILABLE, format!("not ready: {why}")))
@@ -82,7 +75,7 @@ mod tests {
     #[test]
     fn the_probe_uses_the_listen_address() {
         assert_eq!(local_address("0.0.0.0:7400"), "127.0.0.1:7400");
-        assert_eq!(local_address("[::]:7400"), "[::1]:7400");
+        assert_eq!(local_address("[::]:7400"), "127.0.0.1:7400");
         for listen in ["10.0.0.5:7400", "a1.example.org:7400"] {
             assert_eq!(local_address(listen), listen);
         }
