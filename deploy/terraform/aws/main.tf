@@ -124,9 +124,7 @@ resource "aws_instance" "node" {
   user_data = templatefile("${path.module}/../start.sh", {
     binary = var.binary
     code   = var.nodes[each.key]
-    url    = "s3://${var.bucket}/${each.key}"
-    place  = "region = \"${var.region}\""
-    unit   = file("${path.module}/../../systemd/farshore-node.service")
+    url    = "s3://${var.bucket}/${each.key}?region=${var.region}"
   })
   tags = { Name = "farshore-${each.key}" }
   # The disk holds the node's key and catalogue replica.

@@ -150,9 +150,7 @@ resource "azurerm_linux_virtual_machine" "node" {
   custom_data = base64encode(templatefile("${path.module}/../start.sh", {
     binary = var.binary
     code   = var.nodes[each.key]
-    url    = "az://${azurerm_storage_container.shards.name}/${each.key}"
-    place  = "account = \"${var.account}\""
-    unit   = file("${path.module}/../../systemd/farshore-node.service")
+    url    = "az://${azurerm_storage_container.shards.name}/${each.key}?account=${var.account}"
   }))
   # The disk holds the node's key and catalogue replica.
   lifecycle {

@@ -126,8 +126,6 @@ resource "google_compute_instance" "node" {
     binary = var.binary
     code   = var.nodes[each.key]
     url    = "gs://${var.bucket}/${each.key}"
-    place  = ""
-    unit   = file("${path.module}/../../systemd/farshore-node.service")
   })
   # The disk holds the node's key and catalogue replica.
   lifecycle {
