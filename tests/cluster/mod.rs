@@ -8,6 +8,7 @@ mod join;
 mod kill_nine;
 mod logs;
 mod lost_keys;
+mod machines;
 mod migrate;
 mod one_process;
 mod outages;

@@ -1,7 +1,6 @@
 //! Checks that the commands and scripts in `deploy/` work with this binary.
 
 use crate::harness::{farshore, succeed, temp_dir};
-use farshore_node::config::Config;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -37,26 +36,24 @@ struct Machine(tempfile::TempDir);
 impl Machine {
     /// Stubs for the programs that the script calls. The first join fails, as it does when the
     /// address changes.
-    const PROGRAMS: [(&str, &str); 6] = [
+    const PROGRAMS: [(&str, &str); 3] = [
         ("curl", "touch usr/local/bin/farshore"),
-        ("useradd", ""),
-        ("chown", ""),
         ("sleep", ""),
-        ("systemctl", "echo \"$*\" >> systemctl.log"),
-        ("farshore", "[ -e tried ] || { touch tried; exit 1; }; cp -rT cluster/nodes/a1 \"$5\""),
+        (
+            "farshore",
+            "[ \"$3\" = --bundle ] || [ -e tried ] || { touch tried; exit 1; }; echo \"$*\" > joined",
+        ),
     ];
 
     fn boot(cloud: &str, code: &str) -> Self {
         let machine = Machine(temp_dir());
-        for dir in ["stubs", "etc/systemd/system", "usr/local/bin", "usr/local/sbin"] {
+        for dir in ["stubs", "etc/farshore", "usr/local/bin", "usr/local/sbin"] {
             fs::create_dir_all(machine.path(dir)).unwrap();
         }
         for (name, script) in Self::PROGRAMS {
             let path = machine.path(&format!("stubs/{name}"));
             machine.shell(&format!("cat > {path} <<'END'\n#!/bin/sh\n{script}\nEND\nchmod +x {path}"));
         }
-        let init = ["cluster", "init", "--node", "a1=aws/x=a1:7400", "--dir", &machine.path("cluster")];
-        assert!(farshore().args(init).output().unwrap().status.success());
         let script = start_script(cloud, code);
         machine
             .shell(&script.replace("/etc/", &machine.path("etc/")).replace("/usr/", &machine.path("usr/")));
@@ -72,13 +69,9 @@ impl Machine {
         succeed(Command::new("sh").args(["-c", script]).env("PATH", path).current_dir(self.0.path()));
     }
 
-    /// The configuration of the node, if it was started.
-    fn running(&self) -> Option<Config> {
-        let calls = fs::read_to_string(self.path("systemctl.log")).ok()?;
-        assert!(calls.contains("enable --now farshore-node"), "{calls}");
-        let unit = fs::read_to_string(self.path("etc/systemd/system/farshore-node.service")).unwrap();
-        assert!(unit.contains("\nExecStart="), "{unit}");
-        Some(Config::parse(&fs::read_to_string(self.path("etc/farshore/node.toml")).unwrap()).unwrap())
+    /// The arguments of its last successful `farshore`.
+    fn joined(&self) -> Option<String> {
+        fs::read_to_string(self.path("joined")).ok()
     }
 }
 
@@ -90,9 +83,7 @@ fn start_script(cloud: &str, code: &str) -> String {
             |line: &str| Some(line.trim().strip_prefix(key)?.trim_start().strip_prefix("= ")?.to_owned());
         serde_json::from_str::<String>(&main.lines().find_map(of).unwrap()).unwrap()
     };
-    let script =
-        read("terraform/start.sh").replace("${url}", &given("url")).replace("${place}", &given("place"));
-    let script = script.replace("${code}", code).replace("${unit}", &read("systemd/farshore-node.service"));
+    let script = read("terraform/start.sh").replace("${url}", &given("url")).replace("${code}", code);
     // Any value will do for the other variables.
     let mut parts = script.split("${");
     let first = parts.next().unwrap().to_owned();
@@ -102,9 +93,8 @@ fn start_script(cloud: &str, code: &str) -> String {
 /// Region and account are in the configuration, where recovery commands find them too.
 #[test]
 fn a_machine_of_a_cloud_joins_and_finds_its_bucket_by_its_configuration() {
-    for (cloud, region, account) in [("aws", true, false), ("azure", false, true), ("gcp", false, false)] {
-        let bucket = Machine::boot(cloud, "CODE").running().unwrap().bucket.unwrap();
-        assert_eq!((bucket.region.is_some(), bucket.account.is_some()), (region, account), "{cloud}");
+    for (cloud, url) in [("aws", "s3://x/x?region=x"), ("azure", "az://x/x?account=x"), ("gcp", "gs://x/x")] {
+        assert_eq!(Machine::boot(cloud, "CODE").joined().unwrap(), format!("node join CODE --store {url}\n"));
         assert!(!read(&format!("terraform/{cloud}/main.tf")).contains("Environment="), "{cloud}");
     }
 }
@@ -113,10 +103,10 @@ fn a_machine_of_a_cloud_joins_and_finds_its_bucket_by_its_configuration() {
 #[test]
 fn the_first_nodes_of_a_cluster_use_their_bucket_too() {
     let machine = Machine::boot("aws", "");
-    assert!(machine.running().is_none());
-    for argument in ["cluster/nodes/a1", ""] {
+    assert!(machine.joined().is_none());
+    for argument in ["-", ""] {
         machine.shell(&format!("usr/local/sbin/farshore-node-setup {argument}"));
-        assert!(machine.running().unwrap().bucket.is_some());
+        assert!(machine.joined().unwrap().ends_with(" --store s3://x/x?region=x\n"));
     }
 }
 

@@ -35,7 +35,7 @@ impl Cluster {
             cluster.edit(name, |text| {
                 let lines = text.lines().filter(|line| !line.starts_with("http = "));
                 let text: String = lines.map(|line| format!("{line}\n")).collect();
-                let text = text.replace("0.0.0.0", "127.0.0.1").replace("/etc/farshore", &home);
+                let text = text.replace("[::]", "127.0.0.1").replace("/etc/farshore", &home);
                 text.replace(&format!("/var/lib/farshore/{name}"), &format!("{home}/data"))
             });
         }

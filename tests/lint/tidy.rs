@@ -22,7 +22,7 @@ const DEPENDENCIES: [(&str, &[&str]); 8] = [
 /// A foreign crate, as named in code, and the only files or folders that may name it.
 const HOMES: [(&str, &[&str]); 37] = [
     ("lettre", &["src/notify/mail.rs"]),
-    ("toml_edit", &["src/jobs/"]),
+    ("toml_edit", &["src/jobs/", "src/provision/node_config.rs"]),
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("lsm_tree", &["node/src/kv/"]),
@@ -35,7 +35,7 @@ const HOMES: [(&str, &[&str]); 37] = [
     (
         "rustls",
         &[
-            "proto/src/tls.rs",
+            "proto/src/tls",
             "proto/src/pki.rs",
             "bucket/src/failure.rs",
             "sim/src/unauthorised.rs",
@@ -43,7 +43,7 @@ const HOMES: [(&str, &[&str]); 37] = [
         ],
     ),
     ("tokio_rustls", &["proto/src/tls.rs", "sim/src/unauthorised.rs"]),
-    ("webpki", &["proto/src/tls.rs", "proto/src/pki.rs"]),
+    ("webpki", &["proto/src/tls", "proto/src/pki.rs"]),
     ("rcgen", &["proto/src/pki.rs", "fuzz/src/cluster/harness.rs"]),
     (
         "tonic",

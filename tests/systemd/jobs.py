@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Has Debian's cron and systemd run a minutely job. tests/timers/run starts this.
+"""Has Debian's cron and systemd run a minutely job. tests/systemd/run starts this.
 
 Each case has its own container, and all run at once, because they mostly wait for the next minute.
 """
