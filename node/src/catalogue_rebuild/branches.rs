@@ -7,7 +7,7 @@
 use super::FoundStripes;
 use super::chain::{Chain, Export, chain_to};
 use super::inventory::Source;
-use super::load::load_from;
+use super::load::{Unusable, load_from};
 use crate::catalogue::history::{Claim, Extra};
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::kv::scratch;
@@ -132,7 +132,7 @@ impl Found<'_> {
             let mut compared = None;
             if self.bytes_of(&chain) <= BRANCH_BYTES_MAX {
                 loads += 1;
-                let Some(view) = self.load(&chain).await? else { continue };
+                let Ok(view) = self.load(None, &chain).await? else { continue };
                 compared = Some(Compared { theirs: view.beyond(ours)?, ours: ours.beyond(&view)?, view });
             }
             left.push(tip);
@@ -148,23 +148,32 @@ impl Found<'_> {
         Ok(branches)
     }
 
-    /// A temporary catalogue that a chain fits into.
-    pub fn empty_catalogue_for(self, chain: &Chain) -> Result<Catalogue, CatalogueError> {
-        Catalogue::open(scratch::open(self.bytes_of(chain))?)
-    }
-
-    /// Loads a chain. `None` if one of its exports is unusable.
-    pub async fn load(self, chain: &Chain) -> Result<Option<View>, CatalogueError> {
-        let catalogue = self.empty_catalogue_for(chain)?;
-        let loaded = load_from(self.source, &catalogue, self.exports, self.stripes, chain).await?;
-        let loaded =
-            loaded.inspect_err(|(export, why)| tracing::warn!(%export, why, "an export cannot be loaded"));
-        loaded.ok().map(|()| catalogue.view()).transpose()
+    /// Loads a chain `into` a catalogue, or into a temporary one that it fits into.
+    pub(super) async fn load(
+        self,
+        into: Option<&Catalogue>,
+        chain: &Chain,
+    ) -> Result<Result<View, Unusable>, CatalogueError> {
+        let temporary;
+        let catalogue = match into {
+            Some(catalogue) => catalogue,
+            None => {
+                temporary = Catalogue::open(scratch::open(self.bytes_of(chain))?)?;
+                &temporary
+            }
+        };
+        match load_from(self.source, catalogue, self.exports, self.stripes, chain).await? {
+            Ok(()) => catalogue.view().map(Ok),
+            Err((export, why)) => {
+                tracing::warn!(%export, why, "an export cannot be loaded");
+                Ok(Err((export, why)))
+            }
+        }
     }
 
     /// Which of `forks` to continue from, or `None` for our own history. `wanted` is the operator's
     /// choice. Without one, a single fork wins if it lacks nothing of ours.
-    pub fn select(self, forks: &[Branch], wanted: Option<&str>) -> Result<Option<usize>, String> {
+    pub(super) fn select(self, forks: &[Branch], wanted: Option<&str>) -> Result<Option<usize>, String> {
         let Some(wanted) = wanted else {
             return Ok(matches!(forks, [only] if only.supersedes).then_some(0));
         };

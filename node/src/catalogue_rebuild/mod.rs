@@ -9,6 +9,8 @@ mod takeover;
 
 pub mod adopt;
 
+pub(crate) mod newest;
+
 pub(crate) mod branches;
 
 pub mod load;
@@ -33,7 +35,7 @@ pub use local::{LocalReplica, Replica, inspect_local_replica};
 
 use crate::catalogue::history::Claim;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, View};
-use crate::catalogue_rebuild::branches::{Found, describe_fork};
+use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::{Chain, Export, choose};
 use crate::catalogue_rebuild::inventory::{FoundStripe, Inventory};
 use crate::identity::{IdentityError, clear_bootstrap_id};
@@ -265,29 +267,27 @@ pub(crate) async fn rebuild_history(
     refuse_if_occupied(left(), choose(&exports, &unusable).map(|chain| chain.last(&exports).end()))?;
     let store = replica.0.clone().filter(|_| context.remains.free);
     let store = store.ok_or_else(|| RecoverError::Occupied(context.remains.words.clone()))?;
-    let mut chain = loop {
-        let Some(chain) = choose(&exports, &unusable) else {
-            let mut why = doubts;
-            why.extend(gone);
-            why.extend(exports.iter().map(|export| describe_skipped(export, &unusable)));
-            let why = if why.is_empty() { "none was found".into() } else { why.join("; ") };
-            return Err(RecoverError::NoExport(answering.len(), why));
-        };
-        if !options.confirm {
-            break chain;
-        }
-        report(format!("loading the catalogue up to log entry {}", chain.last(&exports).to));
-        match load::load(context, &store.catalogue, &exports, &stripes, &chain).await? {
-            Ok(()) => break chain,
-            Err((export, why)) => drop(unusable.insert(export, why)),
-        }
+    let (found, into) =
+        (Found { source: context.into(), exports: &exports, stripes: &stripes }, Some(&store.catalogue));
+    let announce =
+        |chain: &Chain| report(format!("loading the catalogue up to log entry {}", chain.last(&exports).to));
+    let newest = if options.confirm { found.load_newest(into, &mut unusable, announce).await? } else { None };
+    // A dry run loads nothing.
+    let Some(mut chain) = choose(&exports, &unusable) else {
+        let mut why = doubts;
+        why.extend(gone);
+        why.extend(exports.iter().map(|export| describe_skipped(export, &unusable)));
+        let why = if why.is_empty() { "none was found".into() } else { why.join("; ") };
+        return Err(RecoverError::NoExport(answering.len(), why));
     };
     let (less, other) = skipped_exports(&exports, &chain, &unusable);
     let mut forks = Vec::new();
-    if options.confirm {
-        let found = Found { source: context.into(), exports: &exports, stripes: &stripes };
-        let selected = select_history(found, &store.catalogue, &mut chain, history).await?;
-        forks = selected.map_err(|why| RecoverError::NoExport(answering.len(), why))?;
+    if let Some(newest) = newest {
+        let selected = found.select_history(into, newest, history).await?;
+        let (loaded, others) = selected.map_err(|why| RecoverError::NoExport(answering.len(), why))?;
+        let advice = "the stores hold several histories; choose one with --history ID".into();
+        forks.extend((!others.described.is_empty()).then_some(advice).into_iter().chain(others.described));
+        chain = loaded.chain;
     }
     let is_furthest = exports.iter().all(|export| export.end() <= chain.last(&exports).end());
     doubts.extend(less.into_iter().filter(|_| !is_furthest && history.is_none()));
@@ -363,31 +363,6 @@ pub(crate) async fn rebuild_history(
     replica.1 = Some(result.clone());
     tracing::warn!(?result, "catalogue rebuilt from exports");
     Ok(result)
-}
-
-/// Replaces the loaded `chain` with that of another history, if the operator wants that or it has
-/// everything of this one. Describes the histories if the operator has yet to choose.
-async fn select_history(
-    found: Found<'_>,
-    catalogue: &Catalogue,
-    chain: &mut Chain,
-    wanted: Option<&str>,
-) -> Result<Result<Vec<String>, String>, CatalogueError> {
-    let mut forks = found.forks(&catalogue.view()?, chain).await?;
-    match found.select(&forks, wanted) {
-        Err(why) => Ok(Err(why)),
-        Ok(None) if forks.is_empty() || wanted.is_some() => Ok(Ok(Vec::new())),
-        Ok(None) => {
-            let advice = "the stores hold several histories; choose one with --history ID".into();
-            Ok(Ok([vec![advice], describe_fork(chain.last(found.exports), &forks)].concat()))
-        }
-        Ok(Some(at)) => {
-            *chain = forks.swap_remove(at).chain;
-            let loaded =
-                load::load_from(found.source, catalogue, found.exports, found.stripes, chain).await?;
-            Ok(loaded.map(|()| Vec::new()).map_err(|(_, why)| why))
-        }
-    }
 }
 
 /// Counts the snapshots that can be restored. An export's own count includes the checkpoints of

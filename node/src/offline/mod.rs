@@ -17,10 +17,10 @@ pub use shards::StoredShards;
 pub use shortfall::Shortfall;
 
 use crate::catalogue::{CatalogueError, View};
-use crate::catalogue_rebuild::branches::{Branch, Found, describe_fork};
-use crate::catalogue_rebuild::chain::{Chain, Export, choose};
+use crate::catalogue_rebuild::branches::Found;
+use crate::catalogue_rebuild::chain::Export;
 use crate::catalogue_rebuild::inventory::Assembled;
-use crate::catalogue_rebuild::load::load_from;
+use crate::catalogue_rebuild::newest::{self, Others};
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use farshore_core::id::{ClusterId, StripeId};
 use futures_util::future::BoxFuture;
@@ -119,7 +119,7 @@ async fn open_among(
             Err(OfflineError::Catalogue(failed)) => return Err(failed.into()),
             loaded => loaded,
         };
-        if !search.inspect_unexplained(loaded.as_ref().ok().map(|loaded| &loaded.view)).await? {
+        if !search.inspect_unexplained(loaded.as_ref().ok().map(|loaded| &loaded.newest.view)).await? {
             break loaded?;
         }
     };
@@ -127,13 +127,16 @@ async fn open_among(
         (search.unread > 0).then(|| format!("{} stripes have no readable shard header", search.unread)),
     );
     doubts.append(&mut loaded.doubts);
-    let Loaded { cluster, stripes, exports, chain, view, .. } = loaded;
+    let Loaded { cluster, stripes, exports, newest, .. } = loaded;
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
-    let (view, forks) = select_history(found, view, &chain, history.as_deref()).await?;
+    let parts = Vec::from_iter(newest.chain.members().flat_map(|at| &exports[at].parts).copied());
+    let selected = found.select_history(None, newest, history.as_deref()).await?;
+    let (newest::Loaded { view, .. }, Others { described, views }) =
+        selected.map_err(OfflineError::History)?;
     let mut shards = search.shards;
     shards.exported = view.exported_stripes()?;
-    shards.exported.extend(chain.members().flat_map(|at| &exports[at].parts));
-    Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, forks))
+    shards.exported.extend(parts);
+    Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, Forks { described, views }))
 }
 
 /// A catalogue, and the exports that it was chosen from.
@@ -141,8 +144,7 @@ struct Loaded {
     cluster: ClusterId,
     stripes: FoundStripes,
     exports: Vec<Export>,
-    chain: Chain,
-    view: View,
+    newest: newest::Loaded,
     doubts: Vec<String>,
 }
 
@@ -153,38 +155,17 @@ async fn load(search: &Search, select: &Select) -> Result<Loaded, OfflineError> 
     let cluster = only_cluster(&stripes)?;
     let Assembled { exports, unread, gone } = search.assemble(cluster, &stripes).await;
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
-    let (view, chain) = load_newest(found, &mut doubts).await?;
+    let mut unusable = BTreeMap::new();
+    let Some(newest) = found.load_newest(None, &mut unusable, |_| ()).await? else {
+        let lacking =
+            stripes.values().map(|stripe| stripe.info.scheme.k().saturating_sub(stripe.shards.len()));
+        return Err(OfflineError::TooFew { cluster, more: lacking.min().unwrap_or(0).max(1) });
+    };
+    doubts.extend(skipped_exports(&exports, &newest.chain, &unusable).0);
     if let unread @ 1.. = unread + gone {
         doubts.push(format!("{unread} parts of exports cannot be read from these stores, and may be newer"));
     }
-    Ok(Loaded { cluster, stripes, exports, chain, view, doubts })
-}
-
-/// Chooses between the `newest` catalogue, loaded from `chain`, and its forks.
-async fn select_history(
-    found: Found<'_>,
-    newest: View,
-    chain: &Chain,
-    wanted: Option<&str>,
-) -> Result<(View, Forks), OfflineError> {
-    let mut forks = found.forks(&newest, chain).await?;
-    let view =
-        match found.select(&forks, wanted).map_err(OfflineError::History)?.map(|at| forks.swap_remove(at)) {
-            Some(Branch { compared: Some(compared), .. }) => compared.view,
-            Some(Branch { chain, tip, .. }) => {
-                drop(newest);
-                let unreadable =
-                    || OfflineError::History(format!("history {} cannot be read", tip.id.short()));
-                found.load(&chain).await?.ok_or_else(unreadable)?
-            }
-            None if wanted.is_some() => newest,
-            None => {
-                let described = describe_fork(chain.last(found.exports), &forks);
-                let views = forks.into_iter().filter_map(|fork| Some(fork.compared?.view)).collect();
-                return Ok((newest, Forks { described, views }));
-            }
-        };
-    Ok((view, Forks::default()))
+    Ok(Loaded { cluster, stripes, exports, newest, doubts })
 }
 
 fn only_cluster(stripes: &FoundStripes) -> Result<ClusterId, OfflineError> {
@@ -194,22 +175,4 @@ fn only_cluster(stripes: &FoundStripes) -> Result<ClusterId, OfflineError> {
         (Some(one), Some(other)) => Err(OfflineError::Mixed(one, other)),
         (Some(one), None) => Ok(one),
     }
-}
-
-/// Tries the chains of exports, newest first, until one loads.
-async fn load_newest(found: Found<'_>, doubts: &mut Vec<String>) -> Result<(View, Chain), OfflineError> {
-    let Found { source, exports, stripes } = found;
-    let mut unusable = BTreeMap::new();
-    while let Some(chain) = choose(exports, &unusable) {
-        let catalogue = found.empty_catalogue_for(&chain)?;
-        match load_from(source, &catalogue, exports, stripes, &chain).await? {
-            Err((export, why)) => drop(unusable.insert(export, why)),
-            Ok(()) => {
-                doubts.extend(skipped_exports(exports, &chain, &unusable).0);
-                return Ok((catalogue.view()?, chain));
-            }
-        }
-    }
-    let lacking = stripes.values().map(|stripe| stripe.info.scheme.k().saturating_sub(stripe.shards.len()));
-    Err(OfflineError::TooFew { cluster: source.cluster, more: lacking.min().unwrap_or(0).max(1) })
 }

@@ -4,8 +4,9 @@ use super::{PastStore, all_nodes, shard_at, written_stripes};
 use crate::catalogue_rebuild::FoundStripes;
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::Export;
+use crate::catalogue_rebuild::newest::Loaded;
+use crate::offline::OfflineError;
 use crate::offline::search::Search;
-use crate::offline::{OfflineError, load_newest};
 use crate::store::object_locks::is_tombstone;
 use farshore_core::id::{ClusterId, ShardId, StripeId};
 use futures_util::future::BoxFuture;
@@ -138,7 +139,9 @@ async fn needed_deletions(
     found: Found<'_>,
     deleted: &BTreeMap<ShardId, u64>,
 ) -> Result<Vec<u64>, OfflineError> {
-    let Ok((view, chain)) = load_newest(found, &mut Vec::new()).await else { return Ok(Vec::new()) };
+    let Ok(Some(Loaded { view, chain })) = found.load_newest(None, &mut BTreeMap::new(), |_| ()).await else {
+        return Ok(Vec::new());
+    };
     let mut times = Vec::new();
     for (id, at_ms) in deleted {
         let is_needed = match view.pack_of_stripe(id.stripe)? {
