@@ -6,10 +6,11 @@
 use crate::azure_order::AzureOrder;
 use crate::failure::{permanent, transient};
 use crate::headers::Dialect;
+use crate::listing;
 use crate::provider::Provider;
 use crate::transport::{AsStored, ESCAPED, Transport, add_md5};
-use crate::{hex, listing};
 use async_trait::async_trait;
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method};
 use object_store::ClientOptions;
@@ -26,7 +27,7 @@ const PLACEHOLDER: &str = "farshorekey0x";
 pub(crate) fn path_of(key: &str) -> Path {
     match Path::parse(key) {
         Ok(path) if path.as_ref() == key && !key.contains(PLACEHOLDER) => path,
-        _ => format!("{PLACEHOLDER}{}", hex::encode(key.as_bytes())).into(),
+        _ => format!("{PLACEHOLDER}{}", HEX.encode(key.as_bytes())).into(),
     }
 }
 
@@ -167,7 +168,7 @@ impl Layer {
 fn with_exact_key(uri: &str, path: &str) -> Result<String, Failure> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let Some(hex) = name.strip_prefix(PLACEHOLDER) else { return Ok(uri.into()) };
-    let key = String::from_utf8(hex::decode(hex).ok_or("a placeholder is not valid")?)?;
+    let key = String::from_utf8(HEX.decode(hex.as_bytes()).map_err(|_| "a placeholder is not valid")?)?;
     let has_dots = key.split('/').any(|part| part == "." || part == "..");
     if key == "." || key == ".." || (has_dots && uri.contains(".windows.net/")) {
         return Err("no URL can name this key, because of its `.` or `..`".into());

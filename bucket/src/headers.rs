@@ -1,7 +1,7 @@
 //! An object's headers: which are its own, which a server can store, and whether two sets are equal.
 
-use crate::hex;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::collections::BTreeMap;
 
@@ -126,7 +126,7 @@ fn is_identifier(name: &str) -> bool {
 pub fn saved_form(name: &str, bytes: Vec<u8>) -> String {
     match str::from_utf8(&bytes) {
         Ok(text) if original(name, text) == bytes => text.to_owned(),
-        _ => format!("{RAW}{}", hex::encode(&bytes)),
+        _ => format!("{RAW}{}", HEX.encode(&bytes)),
     }
 }
 
@@ -135,7 +135,7 @@ pub fn saved_form(name: &str, bytes: Vec<u8>) -> String {
 pub fn original(name: &str, value: &str) -> Vec<u8> {
     let is_ours =
         |bytes: &Vec<u8>| !name.starts_with(USER) && !bytes.is_ascii() && encode_word(bytes) == value;
-    let raw = value.strip_prefix(RAW).and_then(hex::decode);
+    let raw = value.strip_prefix(RAW).and_then(|hex| HEX.decode(hex.as_bytes()).ok());
     raw.or_else(|| decode_words(value).filter(is_ours)).unwrap_or_else(|| value.into())
 }
 

@@ -35,8 +35,6 @@ pub mod failure;
 
 mod shared;
 
-mod hex;
-
 /// For `farshore-fuzz`.
 #[doc(hidden)]
 pub use headers::{original as original_header, saved_form as saved_header};

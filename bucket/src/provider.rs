@@ -189,11 +189,10 @@ async fn extra_roots(provider: Provider, env: &Environment) -> Result<Vec<u8>, S
 }
 
 /// The region that a well-known endpoint implies.
-fn region_of(endpoint: &str) -> Option<&str> {
-    let host = endpoint.split_once("://")?.1.split(['/', ':']).next()?;
-    match host.split('.').collect::<Vec<_>>()[..] {
-        ["s3", region, "amazonaws" | "backblazeb2" | "wasabisys", "com"] => Some(region),
-        [.., "r2", "cloudflarestorage", "com"] => Some("auto"),
+fn region_of(endpoint: &str) -> Option<String> {
+    match url::Url::parse(endpoint).ok()?.host_str()?.split('.').collect::<Vec<_>>()[..] {
+        ["s3", region, "amazonaws" | "backblazeb2" | "wasabisys", "com"] => Some(region.into()),
+        [.., "r2", "cloudflarestorage", "com"] => Some("auto".into()),
         _ => None,
     }
 }
@@ -207,7 +206,7 @@ fn s3_builder(options: &BucketOptions, env: &Environment) -> AmazonS3Builder {
         to = to.with_config(AmazonS3ConfigKey::Client(key), value);
     }
     let endpoint = options.endpoint.as_deref().or(env.s3_endpoint());
-    let region = options.region.as_deref().or(endpoint.and_then(region_of));
+    let region = options.region.clone().or(endpoint.and_then(region_of));
     to = region.into_iter().fold(to, |to, region| to.with_region(region));
     // This key is AWS_ENDPOINT_URL_S3, which has priority over every other endpoint.
     options.endpoint.iter().fold(to, |to, url| to.with_config(AmazonS3ConfigKey::S3Endpoint, url))

@@ -3,7 +3,7 @@
 //!
 //! `cargo run -p farshore-client --example restore -- /tmp/back`
 
-use farshore_client::{Client, Repository, Restore, Result};
+use farshore_client::{Client, Error, Repository, Restore, Result};
 use std::env;
 use std::path::Path;
 
@@ -16,8 +16,11 @@ pub async fn restore_latest(repository: &Repository, into: &Path) -> Result<u64>
         println!("{:>12} bytes from {}", from.bytes, from.region);
     }
     let done = restore.run().await?;
-    println!("{} files restored, {} were there, {} problems", done.files, done.kept, done.problems);
-    Ok(plan.bytes())
+    println!("{} files restored, {} were there", done.files, done.kept);
+    match done.problems {
+        0 => Ok(plan.bytes()),
+        paths => Err(Error::CheckFailed(format!("{paths} paths were not restored"))),
+    }
 }
 
 #[tokio::main]

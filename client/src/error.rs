@@ -210,6 +210,24 @@ impl Error {
         }
     }
 
+    /// Whether it concerns only the data that was asked for, and not the cluster or the key.
+    pub(crate) fn is_of_data(&self) -> bool {
+        match self {
+            Error::At { why, .. } => why.is_of_data(),
+            Error::RepositoryMissing(_)
+            | Error::SessionEnded(_)
+            | Error::WrongPassword(_)
+            | Error::Credential(_)
+            | Error::Unreachable { .. }
+            | Error::NoQuorum { .. }
+            | Error::BelowFloor(_)
+            | Error::CheckFailed(_)
+            | Error::PutOnly(_)
+            | Error::Refused(_) => false,
+            _ => true,
+        }
+    }
+
     /// Returns whether retrying can help.
     pub fn retry(&self) -> Retry {
         match self {

@@ -1,7 +1,32 @@
-//! Progress as a stream, for callers that prefer polling to callbacks. Totals accumulate until they
+//! Progress, as a stream or as callbacks.
+//!
+//! Totals accumulate until they
 //! are read, so a slow reader loses no count and never blocks the operation.
+//!
+//! ```no_run
+//! # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
+//! use farshore_client::Backup;
+//! use farshore_client::events::Update;
+//!
+//! let (backup, mut events) = Backup::new(&repository, ["/home/me"]).watched();
+//! let watch = async {
+//!     while let Some(update) = events.next().await {
+//!         match update {
+//!             Update::Counts(now) => println!("{} of {} bytes", now.bytes_done, now.bytes_found),
+//!             Update::Problem { path, why } => eprintln!("{}: {why}", String::from_utf8_lossy(&path)),
+//!             _ => {}
+//!         }
+//!     }
+//! };
+//! let (saved, ()) = tokio::join!(backup.run(), watch);
+//! saved?;
+//! # Ok(())
+//! # }
+//! ```
 
-use crate::progress::{Event, Progress};
+#[doc(inline)]
+pub use crate::progress::{Change, Event, Progress, Silent};
+
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt};
 use std::pin::Pin;

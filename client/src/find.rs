@@ -44,6 +44,7 @@ pub struct Finder {
 
 impl Finder {
     /// Creates a finder.
+    #[doc(hidden)]
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
         Finder {
             source,

@@ -17,76 +17,32 @@
 //! # }
 //! ```
 //!
-//! It needs a Tokio runtime with time and I/O enabled. A [`Client`] is tied to the runtime that
-//! created it; create a new one if that runtime shuts down.
+//! It needs a Tokio runtime with time and I/O enabled, and a [`Client`] is tied to the runtime that created
+//! it. The crate `farshore-sdk` adds embedded and on-demand clusters, and restores without a cluster.
 //!
-//! # Where to start
-//!
-//! | to | see |
-//! |---|---|
-//! | reach a cluster, create and open repositories | [`Client`] |
-//! | save files | [`Backup`] |
-//! | restore files, or estimate the traffic and cost | [`Restore`], [`RestorePlan`] |
-//! | list, compare, search, check, forget and lock snapshots | [`Repository`] |
-//! | find the versions of a file | [`Repository::versions`] |
-//! | keep directories in a local cache | [`Client::with_cache`], [`cache`] |
-//! | follow progress | [`Backup::watched`], [`Restore::watched`], [`events`] |
-//! | get an event per file | [`Progress`](progress::Progress) |
-//!
-//! # Progress
-//!
-//! An operation reports progress as a stream that ends with it. A slow reader does not block the
-//! operation and loses no counts:
-//!
-//! ```no_run
-//! # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
-//! use farshore_client::Backup;
-//! use farshore_client::events::Update;
-//!
-//! let (backup, mut events) = Backup::new(&repository, ["/home/me"]).watched();
-//! let watch = async {
-//!     while let Some(update) = events.next().await {
-//!         match update {
-//!             Update::Counts(now) => println!("{} of {} bytes", now.bytes_done, now.bytes_found),
-//!             Update::Problem { path, why } => eprintln!("{}: {why}", String::from_utf8_lossy(&path)),
-//!             _ => {}
-//!         }
-//!     }
-//! };
-//! let (saved, ()) = tokio::join!(backup.run(), watch);
-//! saved?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! # Cancellation
-//!
-//! Every future of [`Client`], [`Repository`], [`Backup`] and [`Restore`] may be dropped at any
-//! time, and the repository stays consistent. A dropped backup leaves no snapshot, or a complete
-//! one if only cleanup remained. A dropped restore leaves only complete files. The next run resumes
-//! without transferring the same data again.
-//!
-//! A hung system call, for example to an unreachable file server, keeps its thread until it
-//! returns. Dropping a runtime waits for such threads; `Runtime::shutdown_timeout` does not.
-//!
-//! # Errors
-//!
-//! [`Error`] has a variant for each case that a program may handle differently. Its message tells a
-//! user what to do next, and [`Error::retry`] says whether retrying can help. A single file that
-//! cannot be read or written is not an error: the operation continues and its summary counts it.
-//!
-//! # Stability
-//!
-//! The items documented here are kept stable as far as possible. Types that may grow are marked
-//! `#[non_exhaustive]`. Hidden modules are internal to this project's crates.
+//! Any future may be dropped, and the repository stays consistent; see [`Backup::run`] and [`Restore::run`].
+//! A file that cannot be read or written is no [`Error`]: the summary counts it.
 
+// Hidden items are internal to this project's crates, or are names that a release offered.
+//
 // Modules are listed top-down: each uses only those after it. All I/O goes through
 // `farshore_core::host::Host` and the traits of `files`. Plaintext, names and keys never leave
 // this crate.
 
+pub mod cluster;
+
+pub mod keys;
+
+pub mod maintenance;
+
+pub mod snapshots;
+
+#[doc(hidden)]
 pub mod drill;
 
 mod builders;
+
+mod saved_file;
 
 #[doc(hidden)]
 pub mod copy;
@@ -96,28 +52,37 @@ pub mod removal;
 
 pub mod vm;
 
+#[doc(hidden)]
 pub mod image;
 
+#[doc(hidden)]
 pub mod erase;
 
+#[doc(hidden)]
 pub mod repair;
 
+#[doc(hidden)]
 pub mod rewrite;
 
 mod snapshot_source;
 
+#[doc(hidden)]
 pub mod stats;
 
+#[doc(hidden)]
 pub mod tag;
 
+#[doc(hidden)]
 pub mod client;
 
 pub mod check;
 
+#[doc(hidden)]
 pub mod vfs;
 
 pub mod bucket;
 
+#[doc(hidden)]
 pub mod dump;
 
 pub mod restore;
@@ -126,19 +91,25 @@ pub mod backup;
 
 pub mod retention;
 
+#[doc(hidden)]
 pub mod diff;
 
+#[doc(hidden)]
 pub mod find;
 
+#[doc(hidden)]
 pub mod versions;
 
+#[doc(hidden)]
 pub mod browse;
 
+#[doc(hidden)]
 pub mod list;
 
 #[doc(hidden)]
 pub mod select;
 
+#[doc(hidden)]
 pub mod pattern;
 
 #[doc(hidden)]
@@ -150,6 +121,7 @@ pub mod walk;
 #[doc(hidden)]
 pub mod fetch;
 
+#[doc(hidden)]
 pub mod cache;
 
 #[doc(hidden)]
@@ -169,12 +141,14 @@ pub mod format;
 #[doc(hidden)]
 pub mod crypto;
 
+#[doc(hidden)]
 pub mod nbd;
 
 pub mod files;
 
 pub mod events;
 
+#[doc(hidden)]
 pub mod progress;
 
 mod spool;
@@ -185,29 +159,34 @@ pub mod local;
 #[doc(hidden)]
 pub mod error;
 
-pub use backup::incomplete::IncompletePath;
-pub use builders::{Backup, BackupReport, OpenRestore, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
-pub use client::{Client, Repository, SealedRepository};
-pub use crypto::{KdfParams, Secret};
-pub use error::{Error, Result};
-#[doc(inline)]
-pub use farshore_core::{
-    catalogue::{Lock, LockMode, RepoLock, SnapshotKind},
-    host::{Host, real::client_host},
-    id::SnapshotId,
-    policy::Policy,
-    retry::Retry,
-    topology::Region,
+pub use {
+    builders::{Backup, Restore},
+    client::{Client, ConnectOptions, CreateOptions, Repository},
+    crypto::Secret,
+    error::{Error, Result},
+    farshore_core::{id::SnapshotId, policy::Policy},
+    list::Snapshot,
+    saved_file::SavedFile,
 };
-#[doc(inline)]
-pub use farshore_proto::profile::Profile;
-pub use format::{Compression, SnapshotInfo, SnapshotStats};
-#[doc(inline)]
-pub use list::Snapshot;
-/// Another name for [`vfs`].
-#[doc(inline)]
-pub use vfs as view;
+
+// These are documented in the modules above.
+#[doc(hidden)]
+pub use {
+    backup::incomplete::IncompletePath,
+    builders::{BackupReport, OpenRestore, RestorePlan, RestoreSource},
+    client::SealedRepository,
+    crypto::KdfParams,
+    farshore_core::{
+        catalogue::{Lock, LockMode, RepoLock, SnapshotKind},
+        host::{Host, real::client_host},
+        retry::Retry,
+        topology::Region,
+    },
+    farshore_proto::profile::Profile,
+    format::{Compression, SnapshotInfo, SnapshotStats},
+    vfs as view,
+};
 
 #[doc(hidden)]
 pub use crate::aliases::repository::root::*;

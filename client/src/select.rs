@@ -35,6 +35,7 @@ pub struct Select {
 
 impl Select {
     /// Compiles the patterns. Do that once to test many paths.
+    #[doc(hidden)]
     pub fn compile(&self) -> Selector {
         let (include, exclude) = (PatternList::new(&self.include), PatternList::new(&self.exclude));
         Selector { include, exclude, sample: self.sample }

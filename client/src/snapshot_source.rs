@@ -57,7 +57,7 @@ impl Abort {
             Ok(value) => return Ok(value),
             Err(error) => error.into(),
         };
-        if error.exit_code() == 1 {
+        if error.is_of_data() {
             return Err(io::Error::other(error.to_string()));
         }
         // The first error is enough to abort.

@@ -232,9 +232,7 @@ pub fn written(message: &impl Serialize) -> Result<Vec<u8>, JoinError> {
 }
 
 fn hex_bytes(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).ok());
-    let bytes = digits.map(|pair| u8::from_str_radix(pair.filter(|pair| pair.len() == 2)?, 16).ok());
-    bytes.collect()
+    data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()
 }
 
 async fn send(stream: &mut Box<dyn ByteStream>, bytes: &[u8]) -> std::io::Result<()> {

@@ -1,7 +1,7 @@
 //! The `rclone rcd` child process. It listens on a Unix socket in a private directory.
 
 use crate::environment::Environment;
-use crate::hex;
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::limits::BUCKET_REQUEST_MS;
@@ -58,7 +58,7 @@ impl Process {
     /// Starts rclone for `remote`, and waits until it answers.
     pub async fn start(remote: &str, env: &Environment) -> io::Result<Self> {
         farshore_proto::tls::share_cryptography();
-        let (dir, password) = (private_dir()?, hex::encode(&random::<16>(&OsEntropy)));
+        let (dir, password) = (private_dir()?, HEX.encode(&random::<16>(&OsEntropy)));
         let client =
             Client::builder().unix_socket(dir.path().join("socket")).tls_certs_only([]).no_proxy().build();
         let mut command = Command::new("/bin/sh");

@@ -3,7 +3,8 @@
 
 use super::{ESCAPED, Layer, edit_query, key_encoding, parameter};
 use crate::failure::{permanent, transient};
-use crate::{hex, listing};
+use crate::listing;
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use object_store::client::{HttpError, HttpRequest, HttpResponse};
 use percent_encoding::percent_encode;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ const TOKEN: &str = "farshoremarker0x";
 /// Sends a `ListObjectsV2` request.
 pub(super) async fn list(layer: &Layer, request: HttpRequest) -> Result<HttpResponse, HttpError> {
     let token = parameter(&request, "continuation-token");
-    let marker = token.and_then(|token| hex::decode(token.strip_prefix(TOKEN)?));
+    let marker = token.and_then(|token| HEX.decode(token.strip_prefix(TOKEN)?.as_bytes()).ok());
     let mut old = request.clone();
     let added = marker.as_ref().map(|marker| format!("marker={}", percent_encode(marker, ESCAPED)));
     edit_query(&mut old, |name| !["list-type", "continuation-token"].contains(&name), added)?;
@@ -42,6 +43,6 @@ async fn with_token(response: HttpResponse, previous: Option<Vec<u8>>) -> Result
     if previous.is_some_and(|previous| previous == marker.as_bytes()) {
         return Err(permanent("its listing does not advance"));
     }
-    let token = format!("{TOKEN}{}", hex::encode(marker.as_bytes()));
+    let token = format!("{TOKEN}{}", HEX.encode(marker.as_bytes()));
     Ok(HttpResponse::from_parts(head, listing::with_element(&xml, "NextContinuationToken", &token).into()))
 }

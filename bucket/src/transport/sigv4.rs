@@ -3,7 +3,7 @@
 
 use super::{edit_query, header, parameter, parameters};
 use crate::failure::permanent;
-use crate::hex;
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
 use object_store::aws::AwsCredential;
@@ -75,7 +75,7 @@ pub(super) fn sign(
     };
     let secret = format!("AWS4{}", credential.secret_key).into_bytes();
     let (id, signature) =
-        (&credential.key_id, hex::encode(&scope.split('/').chain([&*text]).fold(secret, mac)));
+        (&credential.key_id, HEX.encode(&scope.split('/').chain([&*text]).fold(secret, mac)));
     let value = format!("{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
     set(request, "authorization", &value)
 }
@@ -127,7 +127,7 @@ fn set(request: &mut HttpRequest, name: &'static str, value: &str) -> Result<(),
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    hex::encode(digest::digest(&digest::SHA256, bytes).as_ref())
+    HEX.encode(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 
 #[cfg(test)]

@@ -1,45 +1,68 @@
-//! The backup pipeline: parent → scan → unchanged → read → bundle → tree → dedup → seal → pack →
-//! upload → commit → confirm. Start reading at `Run::flow`.
-//!
-//! Each stage is one file and one future. Bounded channels connect the stages and provide
-//! backpressure, and the first error cancels them all. A stage waits only for a later stage or for
-//! memory that later stages free, so the pipeline cannot deadlock. CPU work runs on `Compute`.
-//!
-//! Memory use does not grow with the source or the repository. It is the sum of the limits below,
-//! two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more.
+//! The options and the results of a [`Backup`](crate::Backup).
+
+// The backup pipeline: parent → scan → unchanged → read → bundle → tree → dedup → seal → pack →
+// upload → commit → confirm. Start reading at `Run::flow`.
+//
+// Each stage is one file and one future. Bounded channels connect the stages and provide
+// backpressure, and the first error cancels them all. A stage waits only for a later stage or for
+// memory that later stages free, so the pipeline cannot deadlock. CPU work runs on `Compute`.
+//
+// Memory use does not grow with the source or the repository. It is the sum of the limits below,
+// two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more.
 
 mod blocks;
 mod bundle;
+#[doc(hidden)]
 pub mod checkpoint;
+#[doc(hidden)]
 pub mod chunker;
 mod cluster_view;
+#[doc(hidden)]
 pub mod commit;
 mod confirm;
+mod context;
 mod cutter;
+#[doc(hidden)]
 pub mod dedup;
 pub(crate) mod disks;
 mod encryption;
 mod growth;
+#[doc(hidden)]
 pub mod hardlinks;
 pub(crate) mod incomplete;
+#[doc(hidden)]
 pub mod lease;
+#[doc(hidden)]
 pub mod live;
 mod lookups;
+#[doc(hidden)]
 pub mod pack;
+#[doc(hidden)]
 pub mod parent;
 mod parity;
+#[doc(hidden)]
 pub mod prefetch;
+#[doc(hidden)]
 pub mod read;
 pub(crate) mod replay;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod rules;
+#[doc(hidden)]
 pub mod scan;
+#[doc(hidden)]
 pub mod seal;
 mod store;
+#[doc(hidden)]
 pub mod tracker;
+#[doc(hidden)]
 pub mod tree;
+#[doc(hidden)]
 pub mod tree_cache;
+#[doc(hidden)]
 pub mod unchanged;
+#[doc(hidden)]
 pub mod upload;
 mod upload_progress;
 mod verify;
@@ -52,36 +75,44 @@ pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::files::{Meta, Source};
+use crate::files::Meta;
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::snapshot::ACCEPTED_TAG;
 use crate::format::tree::{are_equal, lookup};
-use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, UnreadablePath};
-use crate::progress::{Event, Progress};
+use crate::format::{ChunkSource, Compression, Entry, Node, SnapshotInfo, UnreadablePath};
+#[doc(inline)]
+pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
+use crate::progress::Event;
 use crate::retention::GroupBy;
+#[doc(inline)]
+pub use crate::{BackupReport, IncompletePath, SnapshotKind};
 use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
+#[doc(hidden)]
+pub use context::Context;
 use disks::Disks;
-use farshore_core::catalogue::{RepoRecord, Revision, SnapshotKind, SnapshotLabel, SnapshotRecord};
+use farshore_core::catalogue::{Revision, SnapshotLabel, SnapshotRecord};
 use farshore_core::erasure::Scheme;
-use farshore_core::health::NodeHealth;
-use farshore_core::host::{Host, random};
+use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_DUPLICATES;
 use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
-use farshore_core::peer::ShardIo;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
 use hardlinks::HardLinks;
 use incomplete::IncompletePaths;
 use lease::Lease;
-use parent::{ParentChoice, ParentSnapshot, Trust};
+#[doc(inline)]
+pub use parent::Trust;
+use parent::{ParentChoice, ParentSnapshot};
 use prefetch::Opener;
 use read::{Piece, Read};
+#[doc(inline)]
 pub use report::Gaps;
 use report::Report;
-use rules::Rules;
+#[doc(inline)]
+pub use rules::{Exclude, Marker, Rules};
 use scan::{Scan, Step};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -89,7 +120,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tracker::ChunkTracker;
 use tree::Tree;
-use tree_cache::{TreeCache, TreeCacheWriter};
+use tree_cache::TreeCacheWriter;
 use unchanged::KeepUnchanged;
 
 /// Least memory budget for plaintext chunks between reading and sealing, in bytes.
@@ -116,34 +147,6 @@ const ATTEMPTS: usize = 3;
 
 const _: () = assert!(DATA_BUDGET_BYTES_MIN >= farshore_core::limits::CHUNK_BYTES_MAX);
 const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
-
-/// The dependencies of a backup.
-#[derive(Clone)]
-pub struct Context {
-    /// Clock, randomness and thread pool.
-    pub host: Host,
-    /// The cluster's catalogue.
-    pub catalogue: Arc<dyn CatalogueApi>,
-    /// Shard I/O to the storage nodes.
-    pub shards: Arc<dyn ShardIo>,
-    /// Recent node failures.
-    pub health: Arc<NodeHealth>,
-    /// The repository to write to.
-    pub repo: RepoRecord,
-    /// The repository's keys.
-    pub keys: RepoKeys,
-    /// The repository's settings.
-    pub config: RepoConfig,
-    /// Reads the tree chunks of the parent snapshot.
-    pub chunks: Arc<dyn ChunkSource>,
-    /// The local tree cache. It is set only for a put-only (append-only) key, which cannot read
-    /// snapshots from the cluster.
-    pub own_list: Option<Arc<TreeCache>>,
-    /// The file tree to back up.
-    pub source: Arc<dyn Source>,
-    /// Receives progress events.
-    pub progress: Arc<dyn Progress>,
-}
 
 /// What to back up, how, and with which snapshot metadata.
 #[derive(Clone, Debug)]
@@ -248,6 +251,7 @@ pub struct Summary {
 ///
 /// Success means that the snapshot can be restored now. If data that it reuses is unreadable, the
 /// snapshot stays saved and an error is returned.
+#[doc(hidden)]
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
     run_with(ctx, options, Extras::default()).await
 }

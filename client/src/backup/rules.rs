@@ -90,6 +90,7 @@ impl Rules {
     }
 
     /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
+    #[doc(hidden)]
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
         if let (Some(limit), FileKind::File { size }) = (self.larger_than, &stat.kind)
             && *size > limit
@@ -127,6 +128,7 @@ impl Rules {
     }
 
     /// Adds the gitignore-style files of `dir` to the rules inherited from its parent.
+    #[doc(hidden)]
     pub async fn inherit(&self, source: &dyn Source, dir: &[u8], outer: &Inherited) -> Result<Inherited> {
         let mut inherited = outer.clone();
         for name in &self.ignore_files {

@@ -89,7 +89,7 @@ impl KeepUnchanged<'_> {
             match self.list_present(&Content::List { root }).await {
                 Ok(present) => Ok((!present).then_some(root)),
                 // The list is unreadable, so read the file again. That costs time but no data.
-                Err(error) if error.exit_code() == 1 => Ok(Some(root)),
+                Err(error) if error.is_of_data() => Ok(Some(root)),
                 Err(error) => Err(error),
             }
         };

@@ -10,7 +10,8 @@ use crate::client::{Access, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
 use crate::files::real_source::absolute;
-use crate::files::{FileKind, RealSource, Source};
+use crate::files::stream_source::{Stream, Verdict};
+use crate::files::{FileKind, RealSource, Source, StreamSource};
 use crate::local;
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Progress, Silent};
@@ -18,8 +19,10 @@ use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use tokio::io::AsyncRead;
 
 /// A backup of local files and directories, started with [`run`](Backup::run).
 ///
@@ -50,6 +53,7 @@ pub struct Backup {
     accepted: Vec<Pattern>,
     options: Options,
     source: Option<Arc<dyn Source>>,
+    stream: Option<SharedStream>,
     disks: Option<DiskSource>,
     recorded_as: Option<PathBuf>,
     saves_atime: bool,
@@ -58,6 +62,9 @@ pub struct Backup {
     expected_absent: Vec<String>,
     progress: Arc<dyn Progress>,
 }
+
+/// A reader and its confirmation. Clones of a backup share them, and only one can run.
+type SharedStream = Arc<Mutex<Option<(Stream, Verdict)>>>;
 
 /// A backup's summary, and what it has found out about its sources.
 #[derive(Clone, Debug)]
@@ -103,6 +110,7 @@ impl Backup {
             accepted: Vec::new(),
             options,
             source: None,
+            stream: None,
             disks: None,
             recorded_as: None,
             saves_atime: false,
@@ -111,6 +119,33 @@ impl Backup {
             expected_absent: Vec::new(),
             progress: Arc::new(Silent),
         }
+    }
+
+    /// Prepares a backup of a stream, which becomes the file `path` of the snapshot. Give it a `&Repository`.
+    ///
+    /// If the reader fails, no snapshot is saved. A pipe also ends when its writer dies, so a stream from a
+    /// child process needs [`confirm_with`](Self::confirm_with).
+    pub fn of_stream(
+        access: impl Into<Access>,
+        path: impl AsRef<Path>,
+        reader: impl AsyncRead + Send + 'static,
+    ) -> Self {
+        let stream: (Stream, Verdict) = (Box::pin(reader), Box::pin(async { Ok(()) }));
+        Backup {
+            stream: Some(Arc::new(Mutex::new(Some(stream)))),
+            ..Self::with_access(&access.into(), [Path::new("/").join(path)])
+        }
+    }
+
+    /// Awaits `confirmation` at the end of a stream, and saves no snapshot if that fails. It has no effect
+    /// on other backups.
+    pub fn confirm_with(self, confirmation: impl Future<Output = io::Result<()>> + Send + 'static) -> Self {
+        if let Some(stream) = &self.stream
+            && let Some((_, verdict)) = &mut *stream.lock().expect("lock poisoned")
+        {
+            *verdict = Box::pin(confirmation);
+        }
+        self
     }
 
     /// Prepares a backup of a machine's disks or of an NBD export; see [`DiskSource::back_up`].
@@ -210,6 +245,9 @@ impl Backup {
     /// complete one if only cleanup remained. The next run does not upload stored data again. A
     /// checkpoint every three minutes keeps that data for a month; data after the last checkpoint
     /// is kept for at least two minutes.
+    ///
+    /// A hung system call, for example to an unreachable file server, keeps its thread until it
+    /// returns. Dropping a runtime waits for such threads; `Runtime::shutdown_timeout` does not.
     pub async fn run(self) -> Result<Summary> {
         Ok(Box::pin(self.run_with_report()).await?.summary)
     }
@@ -242,11 +280,15 @@ impl Backup {
                 disks.back_up_with(extras, &self.access, &self.options, cache, progress).await?;
             return Ok(BackupReport { disks, freeze_error, ..report(summary) });
         }
-        let urls = if self.source.is_some() { Vec::new() } else { ObjectUrl::parse_all(&self.paths)? };
+        let urls = if self.source.is_some() || self.stream.is_some() {
+            Vec::new()
+        } else {
+            ObjectUrl::parse_all(&self.paths)?
+        };
         let mut options = self.resolve(&urls)?;
         let buckets = Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?);
-        let mut source = match &self.source {
-            Some(source) => source.clone(),
+        let mut source = match self.open_stream(&options)?.or(self.source.clone()) {
+            Some(source) => source,
             None if urls.is_empty() => Arc::new(self.file_system(&options)),
             None => buckets.clone(),
         };
@@ -280,6 +322,17 @@ impl Backup {
             options.rules.exclude.push(exclude.map_err(|e| Error::Invalid(e.to_string()))?);
         }
         Ok(options)
+    }
+
+    fn open_stream(&self, options: &Options) -> Result<Option<Arc<dyn Source>>> {
+        let Some(stream) = &self.stream else { return Ok(None) };
+        let path = options.paths.last().filter(|path| *path != b"/");
+        let path = path.ok_or_else(|| Error::Invalid("the path of a stream must name a file".into()))?;
+        let taken = stream.lock().expect("lock poisoned").take();
+        let (stream, verdict) =
+            taken.ok_or_else(|| Error::Invalid("a stream can be backed up only once".into()))?;
+        let now_ms = self.access.client().host().clock.now_ms();
+        Ok(Some(Arc::new(StreamSource::new(path.clone(), now_ms, stream, verdict))))
     }
 
     fn file_system(&self, options: &Options) -> RealSource {

@@ -8,7 +8,7 @@ use crate::local;
 use crate::transport::failover::FailoverConnection;
 use crate::transport::live_parts::PartSizes;
 use crate::transport::{GrpcCatalogue, Operator};
-use farshore_core::host::{Host, task};
+use farshore_core::host::{Host, real::client_host, task};
 use farshore_core::limits::{CATALOGUE_CALL_MS, WARM_CONNECTIONS_MAX};
 use farshore_core::peer::ShardError;
 use farshore_proto::channel::is_serving;
@@ -20,47 +20,48 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Client {
-    /// Connects using a profile file, as written by `farshore dev` and `farshore cluster init`.
-    pub async fn from_profile(file: impl AsRef<Path>) -> Result<Client> {
-        let (profile, host) = local::profile_and_host(file.as_ref())?;
-        Self::connect(host, profile).await
+/// Says how to reach a cluster that runs. `farshore-sdk` also finds and starts that of `farshore setup`.
+#[derive(Clone)]
+#[must_use]
+pub struct ConnectOptions {
+    profile: Profile,
+    host: Option<Host>,
+    freshness: Freshness,
+    part_sizes: PartSizes,
+}
+
+impl ConnectOptions {
+    /// The cluster of a profile.
+    pub fn new(profile: Profile) -> Self {
+        ConnectOptions {
+            profile,
+            host: None,
+            freshness: Freshness::Confirmed,
+            part_sizes: PartSizes::default(),
+        }
     }
 
-    /// Connects to any reachable node of a profile. Pass [`client_host`](crate::client_host)`()` as
-    /// the host unless you provide your own I/O implementations.
-    pub async fn connect(host: Host, profile: Profile) -> Result<Client> {
-        Self::connect_as(host, profile, Freshness::Confirmed).await
+    /// Replaces the clock, network and threads, for example in a simulation.
+    pub fn host(self, host: Host) -> Self {
+        ConnectOptions { host: Some(host), ..self }
     }
 
-    /// Like [`Client::connect`], with a choice of read consistency.
-    pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
-        Self::connect_with_part_sizes(host, profile, freshness, PartSizes::default()).await
+    /// Sets whether reads need a quorum. By default they do.
+    pub fn freshness(self, freshness: Freshness) -> Self {
+        ConnectOptions { freshness, ..self }
     }
 
-    /// Like [`Client::connect_as`], for tests of live sets in parts.
-    #[doc(hidden)]
-    pub async fn connect_with_part_sizes(
-        host: Host,
-        profile: Profile,
-        freshness: Freshness,
-        part_sizes: PartSizes,
-    ) -> Result<Client> {
-        let client = Self::unconnected(host, &profile, freshness, part_sizes)?;
-        client.adopt(&profile, client.topology().await?)?;
+    /// Connects to any node that can be reached.
+    pub async fn connect(self) -> Result<Client> {
+        let client = self.unconnected()?;
+        client.adopt(&self.profile, client.topology().await?)?;
         Ok(client)
     }
 
-    /// [`Client::connect_as`] and [`Client::find_repository`] in one round trip.
-    pub async fn connect_and_find(
-        host: Host,
-        profile: Profile,
-        freshness: Freshness,
-        name: &str,
-    ) -> Result<(Client, SealedRepository)> {
-        let (client, name) =
-            (Self::unconnected(host, &profile, freshness, PartSizes::default())?, parse_name(name)?);
-        let connected = async { client.adopt(&profile, client.topology().await?) };
+    /// Connects and [finds a repository](Client::find_repository) in one round trip.
+    pub async fn find(self, name: &str) -> Result<(Client, SealedRepository)> {
+        let (client, name) = (self.unconnected()?, parse_name(name)?);
+        let connected = async { client.adopt(&self.profile, client.topology().await?) };
         let found = async { Ok(client.0.api.get_repository(&name).await) };
         let record = match tokio::try_join!(connected, found)?.1 {
             // The first call knew only the profile's endpoints, and gave up early.
@@ -68,6 +69,61 @@ impl Client {
             found => found,
         };
         Ok((client, SealedRepository(record?)))
+    }
+
+    fn unconnected(&self) -> Result<Client> {
+        let ConnectOptions { profile, host, freshness, part_sizes } = self.clone();
+        let host = host.unwrap_or_else(client_host);
+        let tls = Tls::new(&profile.credentials(), host.clock.clone());
+        let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
+        let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
+        let connection =
+            FailoverConnection::new(host.net.clone(), tls, host.entropy.clone(), &profile.endpoints)?;
+        let connection = Arc::new(connection);
+        let operator = Arc::new(Operator::new(connection.clone(), host.entropy.clone()));
+        let api: Arc<dyn CatalogueApi> = Arc::new(
+            GrpcCatalogue::new(connection.clone(), peers.clone(), freshness).with_part_sizes(part_sizes),
+        );
+        let shards = Arc::new(GrpcShards::new(peers.clone()));
+        Ok(Client::assemble(host, api, shards, Some(Direct { peers, connection, operator })))
+    }
+}
+
+impl Client {
+    /// Connects with a profile file to a cluster that runs. [`ConnectOptions`] has more choices.
+    pub async fn from_profile(file: impl AsRef<Path>) -> Result<Client> {
+        let (profile, host) = local::profile_and_host(file.as_ref())?;
+        ConnectOptions::new(profile).host(host).connect().await
+    }
+
+    #[doc(hidden)]
+    pub async fn connect(host: Host, profile: Profile) -> Result<Client> {
+        Self::connect_as(host, profile, Freshness::Confirmed).await
+    }
+
+    #[doc(hidden)]
+    pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
+        Self::connect_with_part_sizes(host, profile, freshness, PartSizes::default()).await
+    }
+
+    #[doc(hidden)]
+    pub async fn connect_with_part_sizes(
+        host: Host,
+        profile: Profile,
+        freshness: Freshness,
+        part_sizes: PartSizes,
+    ) -> Result<Client> {
+        ConnectOptions { profile, host: Some(host), freshness, part_sizes }.connect().await
+    }
+
+    #[doc(hidden)]
+    pub async fn connect_and_find(
+        host: Host,
+        profile: Profile,
+        freshness: Freshness,
+        name: &str,
+    ) -> Result<(Client, SealedRepository)> {
+        ConnectOptions::new(profile).host(host).freshness(freshness).find(name).await
     }
 
     /// The addresses of the nodes, as last learnt from the cluster. A program that saves them, and adds
@@ -90,26 +146,6 @@ impl Client {
             // A failure shows again in the first real call.
             task::spawn(tokio::time::timeout(Duration::from_millis(CATALOGUE_CALL_MS), is_serving(channel)));
         }
-    }
-
-    fn unconnected(
-        host: Host,
-        profile: &Profile,
-        freshness: Freshness,
-        part_sizes: PartSizes,
-    ) -> Result<Client> {
-        let tls = Tls::new(&profile.credentials(), host.clock.clone());
-        let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
-        let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
-        let connection =
-            FailoverConnection::new(host.net.clone(), tls, host.entropy.clone(), &profile.endpoints)?;
-        let connection = Arc::new(connection);
-        let operator = Arc::new(Operator::new(connection.clone(), host.entropy.clone()));
-        let api: Arc<dyn CatalogueApi> = Arc::new(
-            GrpcCatalogue::new(connection.clone(), peers.clone(), freshness).with_part_sizes(part_sizes),
-        );
-        let shards = Arc::new(GrpcShards::new(peers.clone()));
-        Ok(Self::assemble(host, api, shards, Some(Direct { peers, connection, operator })))
     }
 
     /// Checks the first topology against the profile, and takes over its view of the nodes.

@@ -69,13 +69,13 @@ impl Client {
         let is_locked = |(record, marks): &Listed| {
             let from_repo = settings.lock.filter(|_| !record.label.partial);
             let locks = [marks.lock, from_repo.map(|lock| lock.of(record.committed_ms))];
-            let binds = |lock: Lock| lock.holds(now_ms) && lock.mode == LockMode::Compliance;
-            locks.into_iter().flatten().any(binds)
+            let is_binding = |lock: Lock| lock.holds(now_ms) && lock.mode == LockMode::Compliance;
+            locks.into_iter().flatten().any(is_binding)
         };
-        let (locked, mut free): (Vec<Listed>, Vec<Listed>) =
+        let (locked, mut removable): (Vec<Listed>, Vec<Listed>) =
             records(api, repo, false).await?.into_iter().partition(is_locked);
-        free.extend(records(api, repo, true).await?);
-        let ids: Vec<SnapshotId> = free.iter().map(|(record, _)| record.id).collect();
+        removable.extend(records(api, repo, true).await?);
+        let ids: Vec<SnapshotId> = removable.iter().map(|(record, _)| record.id).collect();
         let forget = |snapshots| RepoChange::Forget { snapshots, bypass: true };
         self.change_each(repo, &ids, forget).await?;
         let purge = |snapshots| RepoChange::Purge { snapshots, early: true };

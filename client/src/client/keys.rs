@@ -54,6 +54,12 @@ pub enum Access {
     PutOnly(PutOnly),
 }
 
+impl From<&Repository> for Access {
+    fn from(repository: &Repository) -> Self {
+        Access::Whole(repository.clone())
+    }
+}
+
 impl Access {
     /// The client that the repository was opened with.
     pub fn client(&self) -> &Client {

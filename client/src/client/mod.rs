@@ -4,6 +4,7 @@
 //! from several tasks at once.
 
 mod connect;
+mod create;
 mod history;
 mod keyless;
 mod keys;
@@ -13,6 +14,8 @@ mod repository;
 #[cfg(test)]
 mod bundle_test;
 
+pub use connect::ConnectOptions;
+pub use create::CreateOptions;
 pub use history::{Histories, OtherHistory};
 pub use keys::{Access, Key, NewKey};
 pub use put_only::PutOnly;
@@ -20,11 +23,10 @@ pub use repository::Repository;
 
 use crate::api::{CatalogueApi, ClusterStatus, StatusDetails, Topology};
 use crate::cache::Cache;
-use crate::crypto::{KdfParams, MasterKey, Secret, SlotKind, SlotNote};
+use crate::crypto::Secret;
 use crate::error::{Error, Result};
 use crate::fetch::rate_limit::{Limits, RateLimitedUploads};
 use crate::fetch::{Avoid, Costs, RateLimiter};
-use crate::format::RepoConfig;
 use crate::local;
 use crate::progress::{Progress, Silent};
 use crate::transport::failover::FailoverConnection;
@@ -33,7 +35,7 @@ use crate::transport::{Operator, ScrubResult, export, scrub};
 use farshore_core::catalogue::{RepoRecord, Upkeep};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
-use farshore_core::host::{Host, random};
+use farshore_core::host::Host;
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::peer::ShardIo;
 use farshore_core::policy::{Policy, compile_at};
@@ -78,6 +80,8 @@ struct Parts {
     cache: Option<Cache>,
     /// `None` when the cluster is not reached over gRPC.
     direct: Option<Direct>,
+    /// Keeps a cluster running that was started for this client.
+    _hold: Option<Arc<dyn Send + Sync>>,
 }
 
 /// Connections for the calls that `CatalogueApi` does not cover.
@@ -109,6 +113,7 @@ impl SealedRepository {
 
 impl Client {
     /// Builds a client on any catalogue and shard implementation, for example in a test.
+    #[doc(hidden)]
     pub fn from_parts(host: Host, api: Arc<dyn CatalogueApi>, shards: Arc<dyn ShardIo>) -> Client {
         Self::assemble(host, api, shards, None)
     }
@@ -116,6 +121,7 @@ impl Client {
     /// Returns a client whose catalogue is wrapped by `wrap`, for example to observe or repeat
     /// calls. Repositories opened earlier are not affected.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_catalogue(
         &self,
         wrap: impl FnOnce(Arc<dyn CatalogueApi>) -> Arc<dyn CatalogueApi>,
@@ -157,6 +163,7 @@ impl Client {
 
     /// Like [`Client::preferring_cheap_stores`], with a price for each node in millionths per GiB.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_read_prices(&self, prices: BTreeMap<NodeId, u64>) -> Client {
         Client(Arc::new(Parts { costs: Arc::new(self.0.costs.priced(prices)), ..self.0.as_ref().clone() }))
     }
@@ -180,6 +187,7 @@ impl Client {
 
     /// Like [`Client::avoiding`], for individual nodes.
     #[must_use]
+    #[doc(hidden)]
     pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Client {
         let costs = Arc::new(self.0.costs.avoiding(avoided.clone()));
         let shards = Arc::new(Avoid { inner: self.0.shards.clone(), nodes: avoided });
@@ -217,6 +225,13 @@ impl Client {
         Client(Arc::new(Parts { cache: Some(cache), ..self.0.as_ref().clone() }))
     }
 
+    /// Returns a client that drops `hold` with its last clone or repository.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeping(&self, hold: Arc<dyn Send + Sync>) -> Client {
+        Client(Arc::new(Parts { _hold: Some(hold), ..self.0.as_ref().clone() }))
+    }
+
     fn assemble(
         host: Host,
         api: Arc<dyn CatalogueApi>,
@@ -235,6 +250,7 @@ impl Client {
             notices,
             cache: None,
             direct,
+            _hold: None,
         }))
     }
 
@@ -249,6 +265,7 @@ impl Client {
     }
 
     /// Returns the cluster status with its details.
+    #[doc(hidden)]
     pub async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         self.0.api.detailed_status().await
     }
@@ -266,6 +283,7 @@ impl Client {
     }
 
     /// Scrubs all shards on every reachable node and waits for the result.
+    #[doc(hidden)]
     pub async fn scrub(&self) -> Result<ScrubResult> {
         let direct = self.0.direct.as_ref();
         let direct = direct
@@ -276,6 +294,7 @@ impl Client {
     }
 
     /// Returns each node's background scrub progress, or the error from asking it.
+    #[doc(hidden)]
     pub async fn scrub_status(
         &self,
         nodes: &[NodeId],
@@ -289,12 +308,14 @@ impl Client {
     }
 
     /// Returns the administration API.
+    #[doc(hidden)]
     pub fn operator(&self) -> Result<&Operator> {
         let direct = self.0.direct.as_ref().map(|direct| direct.operator.as_ref());
         direct.ok_or_else(|| Error::Invalid("administration needs a gRPC connection to the cluster".into()))
     }
 
     /// Asks the leader to export the whole catalogue now, and waits.
+    #[doc(hidden)]
     pub async fn export_catalogue(&self) -> Result<farshore_proto::wire::ExportCatalogueReply> {
         let direct = self.0.direct.as_ref();
         let direct = direct
@@ -302,67 +323,6 @@ impl Client {
         // Fetching the topology refreshes the node addresses.
         self.topology().await?;
         export::export(&direct.peers, &self.status().await?).await
-    }
-
-    /// Creates a repository. Fails if the cluster cannot meet the policy; the error names the
-    /// closest policy that it can meet.
-    pub async fn create_repository(
-        &self,
-        name: &str,
-        policy: Policy,
-        passphrase: &str,
-        kdf: KdfParams,
-    ) -> Result<Repository> {
-        self.create_repository_as(name, policy, passphrase, kdf, RepoConfig::default()).await
-    }
-
-    /// Creates a repository with custom settings.
-    pub async fn create_repository_as(
-        &self,
-        name: &str,
-        policy: Policy,
-        passphrase: &str,
-        kdf: KdfParams,
-        config: RepoConfig,
-    ) -> Result<Repository> {
-        let note =
-            SlotNote { user: String::new(), host: String::new(), created_ms: self.0.host.clock.now_ms() };
-        let key = NewKey { secret: Secret::passphrase(passphrase), kdf, note };
-        self.create_repository_with(name, policy, &key, config, false).await
-    }
-
-    /// Creates a repository with any kind of key. With `for_old`, it uses only formats that clients
-    /// before feature level 5 can read: their slot for a passphrase, no padding and no bundles.
-    pub async fn create_repository_with(
-        &self,
-        name: &str,
-        policy: Policy,
-        key: &NewKey,
-        config: RepoConfig,
-        for_old: bool,
-    ) -> Result<Repository> {
-        let name = parse_name(name)?;
-        if !config.is_sound() {
-            return Err(Error::Invalid(format!("the repository's settings are out of range: {config:?}")));
-        }
-        match self.0.api.get_repository(&name).await {
-            Err(Error::RepositoryMissing(_)) => {}
-            Ok(_) => return Err(Error::RepositoryExists(name.to_string())),
-            Err(other) => return Err(other),
-        }
-        self.scheme_for(&policy).await?;
-        let entropy = self.0.host.entropy.clone();
-        let (id, master) = (RepoId(random(entropy.as_ref())), MasterKey::new(entropy.as_ref()));
-        let keys = master.keys(id);
-        let (slot, unlocked) = match key.secret.kind() {
-            SlotKind::Passphrase if for_old => self.old_slot(id, &master, key).await?,
-            _ => self.new_slot(id, &master, &master, key).await?,
-        };
-        let config = if for_old { RepoConfig { padded: false, bundle_bytes: 0, ..config } } else { config };
-        let sealed_config = config.seal(&keys, entropy.as_ref());
-        let record = RepoRecord { id, name, policy, sealed_config, key_slots: vec![slot] };
-        let record = self.0.api.create_repository(record).await?;
-        Ok(Repository::new(self, record, unlocked, keys, config))
     }
 
     /// Finds a repository by name.
@@ -379,6 +339,7 @@ impl Client {
     }
 
     /// Unlocks a repository with a passphrase.
+    #[doc(hidden)]
     pub async fn unlock_repository(&self, sealed: SealedRepository, passphrase: &str) -> Result<Repository> {
         self.unlock_with(sealed, Secret::passphrase(passphrase)).await
     }

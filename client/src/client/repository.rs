@@ -87,6 +87,7 @@ impl Repository {
 
     /// Returns a handle that reads every tree chunk from the cluster, whatever was cached before.
     #[must_use]
+    #[doc(hidden)]
     pub fn uncached(&self) -> Repository {
         let trees = Arc::new(TreeReader::new(self.reader()));
         Repository(Arc::new(Opened { trees, ..self.0.as_ref().clone() }))
@@ -94,6 +95,7 @@ impl Repository {
 
     /// Returns a handle that sends no shard requests to these nodes, as if they were lost.
     #[must_use]
+    #[doc(hidden)]
     pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Repository {
         let Opened { client, record, ring, config, .. } = &*self.0;
         Self::with_ring(&client.avoiding_nodes(avoided), record.clone(), ring.clone(), *config)
@@ -257,6 +259,7 @@ impl Repository {
     }
     /// Like [`Self::plan_forget`], but these [groups](Snapshot::group) form one series, as those of a job whose
     /// paths have changed. The last snapshot with a path that was dropped stays.
+    #[doc(hidden)]
     pub async fn plan_forget_series(
         &self,
         keep: &Keep,
@@ -383,6 +386,7 @@ impl Repository {
 
     /// Runs a backup; [`Backup`](crate::Backup) is the simpler interface. Cancellation works as for
     /// [`Backup::run`](crate::Backup::run).
+    #[doc(hidden)]
     pub async fn backup(
         &self,
         options: &backup::Options,
@@ -411,6 +415,7 @@ impl Repository {
     /// Like [`Self::backup`], for a source from the past. The snapshot counts by `date_ms` if
     /// [`Dates::may_revise`] holds, and otherwise by its commit.
     #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
+    #[doc(hidden)]
     pub async fn backup_dated(
         &self,
         date_ms: u64,
@@ -490,6 +495,7 @@ impl Repository {
 
     /// Like [`Repository::restore`], into a bucket. After cancelling it, call
     /// [`BucketTarget::abort_upload`].
+    #[doc(hidden)]
     pub async fn restore_to_bucket(
         &self,
         snapshot: &Snapshot,
@@ -502,6 +508,7 @@ impl Repository {
     }
 
     /// Like [`Repository::verify`], for a bucket. It reads every object back.
+    #[doc(hidden)]
     pub async fn verify_bucket(
         &self,
         snapshot: &Snapshot,
@@ -521,6 +528,7 @@ impl Repository {
     }
 
     /// Returns a virtual file system over all snapshots.
+    #[doc(hidden)]
     pub fn view(&self, options: vfs::Options) -> View {
         let (api, ring) = (self.0.client.0.api.clone(), self.0.ring.clone());
         View::new(api, ring, self.0.reader.clone(), self.0.trees.clone(), options)

@@ -102,6 +102,20 @@ pub struct Secret {
     bytes: Vec<u8>,
 }
 
+/// A passphrase.
+impl From<&str> for Secret {
+    fn from(passphrase: &str) -> Self {
+        Secret::passphrase(passphrase)
+    }
+}
+
+/// A passphrase.
+impl From<String> for Secret {
+    fn from(passphrase: String) -> Self {
+        Secret::passphrase(passphrase)
+    }
+}
+
 impl Secret {
     /// Wraps a passphrase.
     pub fn passphrase(text: impl Into<Vec<u8>>) -> Self {

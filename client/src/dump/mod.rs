@@ -82,6 +82,7 @@ pub struct Dump {
 
 impl Dump {
     /// Resolves `path` below `root`. Fails unless it is a file or a directory.
+    #[doc(hidden)]
     pub async fn open(
         context: Context,
         snapshot: &Snapshot,
@@ -114,6 +115,7 @@ impl Dump {
 
     /// Sets the window limits.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_limits(self, limits: WindowLimits) -> Self {
         Dump { limits, ..self }
     }

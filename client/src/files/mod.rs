@@ -1,16 +1,22 @@
 //! File tree I/O: the [`Source`] that a backup reads, the [`Target`] that a restore writes, and
 //! their implementations.
 
+#[doc(hidden)]
 pub mod real_target;
 
+#[doc(hidden)]
 pub mod target;
 
+#[doc(hidden)]
 pub mod real_source;
 
+#[doc(hidden)]
 pub mod stream_source;
 
+#[doc(hidden)]
 pub mod source;
 
+#[doc(hidden)]
 pub mod xattr;
 
 #[doc(hidden)]
@@ -21,18 +27,26 @@ pub mod trusted_dir;
 
 mod syscalls;
 
+#[doc(hidden)]
 pub mod nowhere;
 
+#[doc(hidden)]
 pub mod meta;
 
 #[doc(hidden)]
 pub use crate::aliases::pipeline::files::*;
+#[doc(inline)]
 pub use meta::{FileKind, FileTime, Fingerprint, Meta, Stat, Xattr};
+#[doc(inline)]
 pub use real_source::RealSource;
-pub use real_target::{RealTarget, TargetOptions, WriteMode};
+#[doc(inline)]
+pub use real_target::{RealTarget, TargetOptions, WriteMode, XattrFilter};
+#[doc(inline)]
 pub use source::{Listed, Listing, Opened, Source, SourceFile};
+#[doc(hidden)]
 pub use stream_source::StreamSource;
-pub use target::{ExistingEntry, ReadAt, RelPath, Target, TargetFile};
+#[doc(inline)]
+pub use target::{BadEntryName, ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
 
 /// Whether all bytes are zero. Compares by blocks, which is fast at every optimization level.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {

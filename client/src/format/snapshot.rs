@@ -156,11 +156,13 @@ impl SnapshotInfo {
     }
 
     /// Seals the description for snapshot `id`. Fails if too many paths or tags make it too large.
+    #[doc(hidden)]
     pub fn seal(&self, keys: &RepoKeys, id: &SnapshotId, entropy: &dyn Entropy) -> Result<Vec<u8>> {
         self.seal_before(&[], keys, id, entropy)
     }
 
     /// Seals a replacement for `former`, preserving trailing fields written by a later release.
+    #[doc(hidden)]
     pub fn seal_over(
         &self,
         former: &[u8],
@@ -193,6 +195,7 @@ impl SnapshotInfo {
     }
 
     /// Opens the description in the record of snapshot `id`.
+    #[doc(hidden)]
     pub fn open(keys: &RepoKeys, id: &SnapshotId, sealed: &[u8]) -> Result<Self> {
         Self::open_all(keys, id, sealed).map(|(info, _)| info)
     }

@@ -76,6 +76,7 @@ impl FromStr for NbdUrl {
     }
 }
 
+/// `Url` takes only the server, because it would resolve `..` in an export's name.
 fn parse(text: &str) -> Option<NbdUrl> {
     let decode = |text| percent_decode_str(text).decode_utf8().ok().map(String::from);
     let (scheme, rest) = text.split_once("://")?;
@@ -86,11 +87,8 @@ fn parse(text: &str) -> Option<NbdUrl> {
             Server::Unix(std::path::absolute(decode(query.strip_prefix("socket=")?)?).ok()?)
         }
         "nbd" | "nbd+tcp" if !host.is_empty() && query.is_empty() => {
-            let (host, port) = match host.rsplit_once(':').filter(|_| !host.ends_with(']')) {
-                Some((host, port)) => (host, port.parse().ok()?),
-                None => (host, DEFAULT_PORT),
-            };
-            Server::Tcp(format!("{host}:{port}"))
+            let url = url::Url::parse(&format!("nbd://{host}")).ok()?;
+            Server::Tcp(format!("{}:{}", url.host_str()?, url.port().unwrap_or(DEFAULT_PORT)))
         }
         _ => return None,
     };

@@ -1,16 +1,23 @@
-//! Restore: resolve → plan → fetch → decrypt → write. It works window by window, so memory use does
-//! not depend on the snapshot's size.
-//!
-//! Each file is replaced atomically unless it is written in place. Every chunk is verified against
-//! its id, and every name is validated before it reaches the file system. A restore never modifies
-//! the cluster.
+//! The options and the results of a [`Restore`](crate::Restore).
+
+// Restore: resolve → plan → fetch → decrypt → write. It works window by window, so memory use does
+// not depend on the snapshot's size.
+//
+// Each file is replaced atomically unless it is written in place. Every chunk is verified against
+// its id, and every name is validated before it reaches the file system. A restore never modifies
+// the cluster.
 
 mod ahead;
+#[doc(hidden)]
 pub mod compare;
+mod context;
 pub(crate) mod delete;
 mod guard;
+#[doc(hidden)]
 pub mod plan;
+#[doc(hidden)]
 pub mod reuse;
+#[doc(hidden)]
 pub mod verify;
 mod write;
 
@@ -19,22 +26,33 @@ mod tests;
 
 #[doc(hidden)]
 pub use crate::aliases::pipeline::restore::*;
-pub use crate::select::Select;
+#[doc(inline)]
+pub use crate::select::{Sample, Select};
+#[doc(inline)]
+pub use crate::{OpenRestore, RestorePlan, RestoreSource};
+#[doc(inline)]
 pub use compare::Compared;
-pub use plan::{Window, WindowLimits};
+#[doc(hidden)]
+pub use plan::Window;
+#[doc(inline)]
+pub use plan::WindowLimits;
+#[doc(inline)]
 pub use reuse::Overwrite;
+#[doc(inline)]
 pub use verify::Verified;
 
 use crate::error::{Error, Result};
-use crate::fetch::{ChunkReader, FetchPlan};
+use crate::fetch::FetchPlan;
 use crate::files::{Meta, RelPath, Target};
+use crate::format::Node;
 use crate::format::path_list::summary_root;
 use crate::format::tree::lookup;
-use crate::format::{ChunkSource, Node};
 use crate::list::{Snapshot, Spot, find};
 use crate::progress::Progress;
 use crate::walk::Walk;
 use ahead::Ahead;
+#[doc(hidden)]
+pub use context::Context;
 use delete::{Deleter, saved_paths};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
@@ -42,7 +60,6 @@ use guard::Guard;
 use plan::{After, Planner};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use write::Writer;
 
 /// What to restore, and how.
@@ -96,18 +113,10 @@ pub struct Summary {
     pub attributes_lost: u64,
 }
 
-/// The dependencies of a restore.
-#[derive(Clone)]
-pub struct Context {
-    /// Reads file contents.
-    pub reader: Arc<ChunkReader>,
-    /// Reads tree chunks.
-    pub trees: Arc<dyn ChunkSource>,
-}
-
 /// Restores a snapshot into a target. Problems with single paths are reported and counted. An error
 /// means that the restore could not start or continue. Cancelling it leaves only complete files,
 /// except those written in place.
+#[doc(hidden)]
 pub async fn run(
     context: &Context,
     snapshot: &Snapshot,

@@ -24,8 +24,15 @@ mod qmp;
 mod scratch;
 mod watchdog;
 
+#[doc(inline)]
 pub use crate::backup::disks::{DiskReport, FullRead};
+#[doc(inline)]
+pub use crate::image::{BlockTarget, Image, Written};
+#[doc(inline)]
+pub use crate::nbd::NbdUrl;
+#[doc(inline)]
 pub use export::ExportSource;
+#[doc(inline)]
 pub use fleecing::Machine;
 
 use crate::backup::disks::{Disk, Disks, FrozenView};

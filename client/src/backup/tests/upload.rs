@@ -7,6 +7,7 @@ use crate::format::Sealer;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::id::NodeId;
 use farshore_core::pack::PackBuilder;
+use farshore_core::peer::ShardIo;
 use farshore_core::peer::{Receipt, ShardError, ShardPut, ShardRef};
 use farshore_core::shard::ShardRange;
 use farshore_core::topology::NodeState;
