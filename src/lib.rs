@@ -32,6 +32,9 @@ macro_rules! print {
 }
 
 // Top-down: a module uses only those below it.
+#[doc(hidden)]
+pub mod readers;
+
 mod commands;
 
 mod ui;
@@ -59,41 +62,29 @@ mod health;
 
 mod output;
 
-mod resources;
-
 mod args;
 mod trace;
 
 mod exit;
 
-/// The parsers of untrusted input, for `farshore-fuzz`.
+/// For tests that choose ports beside `farshore dev`.
 #[doc(hidden)]
-pub mod readers {
-    pub use crate::agent::config::Config as AgentConfig;
-    pub use crate::agent::due::{Due, Plan};
-    pub use crate::agent::state::Memory;
-    pub use crate::commands::cluster::budget::link_of;
-    pub use crate::commands::import::format::{
-        open_blob, parse_index, parse_key, parse_snapshots, parse_tree,
-    };
-    pub use crate::commands::plan::site::Site;
-    pub use crate::context::ssh::is_valid_machine;
-    pub use crate::context::store::{parse as parse_store, parse_variables};
-    pub use crate::health::report::{detailed_report, report};
-    pub use crate::output::zone::parse_time;
-    pub use crate::provision::addresses::parse_node;
-    pub use crate::ui::query::Query;
-    pub use crate::up::state::State as UpState;
+pub fn free_port() -> Result<std::net::TcpListener, Exit> {
+    directory::free_port()
 }
 
 /// For tests that choose ports beside `farshore dev`.
 #[doc(hidden)]
-pub use provision::directory::{free_port, reserve_port};
+pub fn reserve_port(port: u16) -> bool {
+    directory::reserve_port(port)
+}
 
 use args::Command;
 use clap::error::ErrorKind;
 use context::signals;
 use exit::Exit;
+use farshore_sdk::process::{self, Workload};
+use farshore_sdk::provision::directory;
 use output::stderr::StderrLine;
 use output::stdout;
 use std::process::ExitCode;
@@ -121,9 +112,13 @@ pub fn main() -> ExitCode {
         Ok(trace_guard) => trace_guard,
         Err(exit) => return fail(&exit, json),
     };
-    resources::raise_open_files_limit();
-    resources::tune_allocator(&cli.command);
-    let runtime = resources::runtime(&cli.command);
+    process::tune(match cli.command {
+        Command::Node(_) => Workload::Node,
+        Command::Up(_) => Workload::Cluster,
+        Command::Backup(_) => Workload::Backup,
+        _ => Workload::Restore,
+    });
+    let runtime = if hosts_nodes { process::cluster_runtime() } else { tokio::runtime::Runtime::new() };
     let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(signals::with_hangup(is_service, Box::pin(commands::run(cli))));

@@ -1,12 +1,10 @@
 //! Issues a certificate to the machine that presents a one-time code.
 
 use crate::args::{Global, InvitationArgs};
-use crate::context::{local_cluster, on_demand};
 use crate::exit::{self, Exit};
 use crate::http::is_loopback;
 use crate::output::terminal::warn;
 use crate::provision::enrol::authority;
-use crate::up::state::State;
 use farshore_client::Client;
 use farshore_core::catalogue::{Act, ActOutcome, AuditEntry, AuditFault, AuditRecord};
 use farshore_core::host::real::{self, SystemClock};
@@ -16,6 +14,8 @@ use farshore_core::units::{parse_duration, rfc3339};
 use farshore_proto::join::{Guest, JoinCode, JoinError, admit};
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::tls::Caller;
+use farshore_sdk::up::state::State;
+use farshore_sdk::{local_cluster, on_demand};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
@@ -110,7 +110,8 @@ pub(crate) async fn check(
         return Err(Exit::failure("the CA in --dir and the profile belong to different clusters"));
     }
     let mut members = topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
-    let up = local_cluster::up(global).map(|dir| format!("farshore up{}", local_cluster::dir_flag(&dir)));
+    let up = local_cluster::up(global.profile())
+        .map(|dir| format!("farshore up{}", local_cluster::dir_flag(&dir)));
     if !is_for_here && members.all(|node| is_loopback(&node.addr)) {
         let advice = up
             .map(|up| format!("Run it with `{up} --advertise HOST`, and invite again. "))

@@ -2,14 +2,15 @@
 
 use super::invitation::Welcome;
 use crate::args::Global;
-use crate::context::home::{self, Defaults};
-use crate::context::{files, local_cluster, profile};
+use crate::context::profile;
 use crate::exit::Exit;
 use crate::output::terminal::warn;
 use crate::provision::enrol::check_writable;
 use farshore_core::id::ClusterId;
 use farshore_core::topology::Name;
 use farshore_proto::profile::Profile;
+use farshore_sdk::home::{self, Defaults};
+use farshore_sdk::{files, local_cluster};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -19,7 +20,7 @@ const GRANT_WAIT: Duration = Duration::from_secs(20);
 
 /// Refuses a machine that cannot join. Call it before a code is used up.
 pub(crate) fn check(global: &Global) -> Result<(), Exit> {
-    if let Some(own) = local_cluster::with_authority(global).filter(|_| global.is_default_profile) {
+    if let Some(own) = local_cluster::with_authority(global.profile()).filter(|_| global.is_default_profile) {
         return Err(Exit::failure(format!(
             "this user has a cluster already, in {}. Run this on the other machine, or first remove {}",
             own.display(),
@@ -61,7 +62,7 @@ pub(crate) async fn finish(new: &Profile, welcome: &Welcome, global: &Global) ->
         ..global.clone()
     };
     let deadline = Instant::now() + GRANT_WAIT;
-    while let Err(Exit { code, message }) = profile::open(&own).await {
+    while let Err(Exit { code, message, .. }) = profile::open(&own).await {
         if Instant::now() > deadline {
             let message = format!(
                 "this machine has joined, but cannot open its repository: {message}; see farshore doctor"

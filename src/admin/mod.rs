@@ -7,7 +7,6 @@ pub(crate) mod growth;
 pub(crate) mod invitation;
 pub(crate) mod joining;
 pub mod outage;
-pub(crate) mod repository;
 pub(crate) mod rewriting;
 pub mod topology;
 pub mod what_if;

@@ -157,8 +157,8 @@ const HYPOTHETICAL_CAPACITY: u64 = 1 << 40;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::report;
     use farshore_core::id::ClusterId;
+    use farshore_sdk::health::report;
 
     fn node(id: u64, name: &str, state: NodeState) -> NodeRecord {
         NodeRecord {

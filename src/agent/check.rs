@@ -45,7 +45,7 @@ pub(crate) async fn open_repositories(config: &ConfigFile, typed: &Global) -> Re
             true => profile::open_any_key(&global).await.map(drop),
             false => Err(Exit::failure("it has no passphrase; set password_file")),
         };
-        let Err(Exit { code, message }) = opened else { continue };
+        let Err(Exit { code, message, .. }) = opened else { continue };
         let message = format!("job {} cannot open its repository: {message}", job.name);
         if !matches!(code, exit::FAILURE | exit::UNAVAILABLE) {
             return Err(Exit::code(code, message));

@@ -5,14 +5,15 @@
 use super::due::Plan;
 use super::schedule::Schedule;
 use crate::args::{BackupArgs, Global, has_drill_target, parse_backup, validate};
-use crate::context::files;
 use crate::exit::Exit;
-use crate::notify::{DEFAULT_HOLD, Target, parse_toml};
+use crate::notify::{DEFAULT_HOLD, Target};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
 use farshore_core::id::hash_parts;
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
+use farshore_sdk::files;
+use farshore_sdk::files::parse_toml;
 use serde::de::{Deserialize, Deserializer, Error};
 use std::collections::BTreeSet;
 use std::ffi::OsString;

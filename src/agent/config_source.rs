@@ -2,9 +2,9 @@
 //! so a copy of its last valid text stands in for it.
 
 use super::config::{ConfigFile, invalid};
-use crate::context::{files, home};
 use crate::exit::Exit;
 use farshore_core::id::{hash_parts, hex};
+use farshore_sdk::{files, home};
 use std::path::{Path, PathBuf};
 
 pub(crate) struct Loaded {

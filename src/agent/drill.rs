@@ -89,7 +89,7 @@ async fn restore(runner: &Runner<'_>, run: &Active<'_>, drill: &Drill, flags: &[
         exit::OK => Ok(()),
         _ if !ended.was_stopped || runner.was_stopped(run) => Err(ended.because("no restore was proven")),
         _ if ended.path_errors > 0 => {
-            Err(Exit { code: exit::CHECK_FAILED, ..ended.because("no restore was proven") })
+            Err(Exit::code(exit::CHECK_FAILED, ended.because("no restore was proven")))
         }
         _ => Ok(()),
     };

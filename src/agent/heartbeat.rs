@@ -1,7 +1,7 @@
 //! When the timer last called, as Unix milliseconds in a file of the state directory.
 
-use crate::context::files;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::files;
 use std::path::Path;
 
 pub(super) const FILE: &str = "called";

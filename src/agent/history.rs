@@ -1,10 +1,10 @@
 //! The last runs of each job: `runs/JOB/NUMBER.json`, and its log beside it. A run locks its log, so that
 //! readers can tell whether it was killed. No failure to write here fails a backup.
 
-use crate::context::files;
 use crate::exit::{self, Exit};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
+use farshore_sdk::files;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -221,7 +221,7 @@ impl Recorder {
         let (result, code, cause, note) = match ended {
             Ok(None) => (RunResult::Good, exit::OK, None, "done".into()),
             Ok(Some(why)) => (RunResult::Incomplete, exit::OK, Some(why), format!("incomplete: {why}")),
-            Err(Exit { code, message }) => (
+            Err(Exit { code, message, .. }) => (
                 RunResult::Failed,
                 *code,
                 Some(&**message),

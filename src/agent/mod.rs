@@ -36,15 +36,14 @@ pub(crate) use shared::Scope;
 
 use crate::args::Global;
 use crate::context::signals::stop_signal;
-use crate::context::{files, spawn};
 use crate::exit::Exit;
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
 use crate::notify::{Notifier, STATE_FILE};
 use config::ConfigFile;
 use config_source::{Loaded, keep_copy};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::{hash_parts, hex};
+use farshore_sdk::health::{Code, Finding, Subject};
+use farshore_sdk::{files, spawn};
 use heartbeat::Heartbeat;
 use requests::Request;
 use scheduler::{REQUEST_POLL, Scheduler};

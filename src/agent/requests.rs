@@ -1,9 +1,9 @@
 //! Requests to the agent that has a state directory. Each is an empty file, so it also reaches an agent
 //! that starts later.
 
-use crate::context::files;
 use crate::exit::Exit;
 use farshore_core::topology::Name;
+use farshore_sdk::files;
 use std::path::{Path, PathBuf};
 
 pub(super) const DIR: &str = "requests";

@@ -5,11 +5,10 @@ use super::config::Job;
 use super::gaps::Gaps;
 use super::history::{History, KILLED, Kind, Run};
 use crate::exit::{self, Exit};
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
 use crate::output::text::{period, span};
 use farshore_core::retention::BackupResult;
 use farshore_core::units::DAY_MS;
+use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,14 +143,14 @@ impl Results {
             }),
         ];
         let next = format!("fix that, or count it as normal: farshore schedule accept {name}");
-        let gaps = self.gaps.groups().map(|group| Finding {
-            instance: group.name,
-            is_intermittent: group.is_intermittent,
-            ..subject.finding(
+        let gaps = self.gaps.groups().map(|group| {
+            let mut finding = subject.finding(
                 Code::JobIncomplete,
                 &format!("made an incomplete backup: {}", group.text),
                 &next,
-            )
+            );
+            (finding.instance, finding.is_intermittent) = (group.name, group.is_intermittent);
+            finding
         });
         let mut all: Vec<Finding> = all.into_iter().flatten().chain(gaps).collect();
         if all.is_empty() && self.saved_ms.is_none() {

@@ -11,13 +11,14 @@ use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
 use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
-use crate::context::{local_cluster, on_demand};
+use crate::context::holds;
 use crate::exit::{self, Exit};
-use crate::health::jobs::INCOMPLETE;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
+use farshore_sdk::health::jobs::INCOMPLETE;
+use farshore_sdk::local_cluster;
 use serde::Deserialize;
 use std::ffi::OsString;
 use std::future::pending;
@@ -118,8 +119,9 @@ pub(super) fn includes_upkeep(runner: &Runner) -> bool {
 /// Runs the `finally` hook once a cluster that runs on demand has stopped.
 pub(super) async fn finish(runner: &Runner<'_>, run: Option<&Active<'_>>, code: u8) -> Result<(), Exit> {
     let is_alone = runner.agent.turns.running() <= usize::from(run.is_some());
-    if let Some(dir) = local_cluster::on_demand(&runner.global).filter(|_| runner.job.hooks.finally.is_some())
-        && !(is_alone && on_demand::release(&dir).await)
+    if let Some(dir) =
+        local_cluster::on_demand(runner.global.profile()).filter(|_| runner.job.hooks.finally.is_some())
+        && !(is_alone && holds::release(&dir).await)
     {
         run.inspect(|run| run.log.note("the stores are still in use by another command or job"));
     }
@@ -242,7 +244,7 @@ impl Backup<'_> {
         let summary =
             summary.filter(|_| matches!(ended.code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET));
         let Some((id, summary)) = summary.and_then(|summary| Some((summary.snapshot()?, summary))) else {
-            return Err(Exit { code: ended.code.max(exit::FAILURE), ..ended.because("the backup failed") });
+            return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
         self.record(id, &summary, ended.code);
         let result = BackupResult::ALL.into_iter().find(|result| result.as_str() == summary.result);
@@ -346,7 +348,13 @@ impl Backup<'_> {
             .error()
             .map(|exit| if exit.code == INCOMPLETE { Exit::failure(exit.message) } else { exit });
         let problem = failure.or(gaps.map(|gaps| Exit::code(INCOMPLETE, gaps)));
-        local_cluster::note_cause(&runner.global, &lease.name, &runner.job.name, problem.as_ref());
+        local_cluster::note_cause(
+            runner.global.profile(),
+            runner.global.repo.as_deref(),
+            &lease.name,
+            &runner.job.name,
+            problem.as_ref(),
+        );
         let saved = self.snapshot.as_ref().filter(|_| outcome.is_saved());
         let saved = saved.map(|snapshot| JobReport::Saved { run: lease.run, snapshot: snapshot.id });
         let failed = problem.map(|exit| JobReport::Failed { run: lease.run, code: exit.code });
@@ -363,7 +371,7 @@ impl Backup<'_> {
     fn may_connect(&self) -> bool {
         self.snapshot.is_some()
             || !self.runner.attaches_stores()
-            || local_cluster::absent_stores(&self.runner.global) == 0
+            || local_cluster::absent_stores(self.runner.global.profile()) == 0
     }
 
     async fn do_upkeep(&self) {

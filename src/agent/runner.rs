@@ -8,9 +8,9 @@ use super::shared::{Agent, Scope};
 use super::turns::Turn;
 use super::{power, shell};
 use crate::args::Global;
-use crate::context::{files, local_cluster};
 use crate::exit::{self, Exit};
 use farshore_bucket::environment::Environment;
+use farshore_sdk::{files, local_cluster};
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -156,7 +156,7 @@ impl<'a> Runner<'a> {
         env: &[(&str, String)],
         run: Option<&Active<'_>>,
     ) -> Result<(), Exit> {
-        let absent = || self.job.hooks.get(hook).map(|_| local_cluster::absent_stores(&self.global));
+        let absent = || self.job.hooks.get(hook).map(|_| local_cluster::absent_stores(self.global.profile()));
         let (before, result) = (absent(), self.start_hook(hook, env, run).await?);
         if before != absent() {
             self.agent.store.update_results(&self.job.name, |results| results.attaches_stores = true);
@@ -200,7 +200,7 @@ impl<'a> Runner<'a> {
             _ => (exit::FAILURE, format!("timed out after {} s", timeout.as_secs())),
         };
         run.inspect(|_| tracing::error!(job = %self.job.name, hook = which, code, "a hook {what}"));
-        Ok(Err(Exit { code, ..ended.because(&format!("the {which} hook {what}")) }))
+        Ok(Err(Exit::code(code, ended.because(&format!("the {which} hook {what}")))))
     }
 }
 

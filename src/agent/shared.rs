@@ -4,12 +4,11 @@ use super::config::{ConfigFile, Job};
 use super::state::Store;
 use super::turns::Turns;
 use crate::args::Global;
-use crate::context::local_cluster;
 use crate::exit::Exit;
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
 use crate::notify::Notifier;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::health::{Code, Finding, Subject};
+use farshore_sdk::local_cluster;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,13 +59,13 @@ pub(crate) fn subject(job: &Job, global: &Global) -> Subject {
 
 /// Whether other machines may run the same job. Only the cluster then knows whether it is late.
 pub(crate) fn is_shared(job: &Job, global: &Global) -> bool {
-    !job.per_machine && local_cluster::on_demand(global).is_none()
+    !job.per_machine && local_cluster::on_demand(global.profile()).is_none()
 }
 
 /// Whether the agent stays connected. A cluster that runs on demand must stop before a `finally` hook.
 pub(super) fn is_resident(scope: Scope, config: &ConfigFile, typed: &Global) -> bool {
     let releases = |job: &Job| {
-        job.hooks.finally.is_some() && local_cluster::on_demand(&config.global(typed, job)).is_some()
+        job.hooks.finally.is_some() && local_cluster::on_demand(config.global(typed, job).profile()).is_some()
     };
     scope == Scope::Service && !config.jobs.iter().any(releases)
 }

@@ -2,9 +2,9 @@
 
 use super::history::History;
 use super::results::Results;
-use crate::context::files::make_dir;
 use crate::exit::Exit;
 use farshore_core::topology::Name;
+use farshore_sdk::files::make_dir;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions, Permissions};
@@ -85,7 +85,7 @@ impl Record {
 
 /// Whether an agent has the state directory.
 pub(crate) fn is_claimed(dir: &Path) -> bool {
-    crate::context::files::is_locked(&dir.join("lock"))
+    farshore_sdk::files::is_locked(&dir.join("lock"))
 }
 
 /// Reads the records without the lock.

@@ -7,9 +7,9 @@ use super::runner::Runner;
 use super::shared::{Agent, Scope, is_shared};
 use super::state::CHECKED_FILE;
 use crate::args::Global;
-use crate::context::{local_cluster, on_demand};
 use crate::notify::{Cluster, Jobs};
 use farshore_core::catalogue::JobReport;
+use farshore_sdk::{local_cluster, on_demand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(super) async fn is_due(agent: &Agent) -> bool {
     }
     let checked = config.state.join(CHECKED_FILE).metadata().and_then(|file| file.modified());
     checked.ok().and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= CHECK_EVERY)
-        || local_cluster::has_returned_store(&global(agent, &config)).await
+        || local_cluster::has_returned_store(global(agent, &config).profile()).await
 }
 
 /// Does all of the upkeep. A run shows that the jobs' conditions hold; without one they are tested.
@@ -73,7 +73,7 @@ async fn register_and_maintain(agent: &Agent, has_run: bool, maintenance_max: Du
     for job in &config.jobs {
         let runner = Runner::new(agent, &config, job);
         match send_report(&runner.global, job, JobReport::Planned { promised_ms: job.promised_ms() }).await {
-            Ok(()) => dir = local_cluster::on_demand(&runner.global),
+            Ok(()) => dir = local_cluster::on_demand(runner.global.profile()),
             Err(exit) => {
                 tracing::warn!(job = %job.name, error = %exit.message, "cannot register the job with the cluster")
             }

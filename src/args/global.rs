@@ -152,6 +152,10 @@ pub(crate) const SECRET_FLAGS: [&str; 4] =
     ["password-file", "password-command", "key-file", "recovery-key-file"];
 
 impl Global {
+    pub(crate) fn profile(&self) -> Option<&std::path::Path> {
+        self.profile.as_deref()
+    }
+
     /// The first of these flags that was typed.
     pub(crate) fn typed(&self, longs: &[&str]) -> Option<&str> {
         self.given

@@ -4,9 +4,9 @@ use crate::args::DevArgs;
 use crate::context::signals;
 use crate::exit::{self, Exit};
 use crate::output::table::{Table, left, right};
-use crate::provision::directory::{POLL, shell_quoted};
 use crate::provision::process::Child;
 use crate::sandbox::cluster::{DevCluster, Shape};
+use farshore_sdk::provision::directory::{POLL, shell_quoted};
 
 /// `farshore dev`.
 pub async fn run(args: DevArgs) -> Result<u8, Exit> {

@@ -3,18 +3,11 @@
 
 use crate::args::{DoctorArgs, Global};
 use crate::context::profile::{connect, read_profile};
-use crate::context::{files, local_cluster};
 use crate::exit::{self, Exit};
-use crate::health::checks::SKEW_MS;
-use crate::health::codes::{Code, Severity};
-use crate::health::finding::{Finding, Subject};
-use crate::health::jobs::is_failure;
 use crate::health::json::{Status, severities};
-use crate::health::report;
 use crate::jobs::assessment::Assessment;
 use crate::output::json;
 use crate::output::text::period;
-use crate::provision::local_node;
 use farshore_bucket::environment::Environment;
 use farshore_client::local::{host_with_proxy, read_text};
 use farshore_core::host::{Disk, WallClock, real};
@@ -24,6 +17,11 @@ use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::{Credentials, Expect, Tls, days_left};
+use farshore_sdk::health::checks::SKEW_MS;
+use farshore_sdk::health::jobs::is_failure;
+use farshore_sdk::health::{Code, Finding, Severity, Subject, report};
+use farshore_sdk::provision::local_node;
+use farshore_sdk::{files, local_cluster};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
@@ -271,7 +269,7 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
     let client = match connect(global).await {
         Ok(client) => client,
         // The message names the stores or the command, and the ports are the cluster's own business.
-        Err(error) if local_cluster::is_off(global) => {
+        Err(error) if local_cluster::is_off(global.profile()) => {
             return checks.fail(Code::ClusterUnreachable, "cluster", error.message, "");
         }
         Err(error) => {

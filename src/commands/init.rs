@@ -1,13 +1,13 @@
 //! `farshore init`: creates a repository and reports its durability and storage overhead.
 
-use crate::admin::repository;
 use crate::args::{Global, InitArgs};
 use crate::context::{layout, profile, secret};
 use crate::exit::{self, Exit};
-use crate::health::survival::can_keep_quorum;
 use crate::output::json::{self, Id};
+use farshore_client::CreateOptions;
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
+use farshore_sdk::health::survival::can_keep_quorum;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -22,7 +22,9 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
         return Err(Exit::failure(format!("repository {name:?} already exists")));
     }
     let secret = secret::for_new_repository(global)?;
-    let (repository, policy) = repository::create(&client, &name, secret, requested, config).await?;
+    let options = requested.into_iter().fold(CreateOptions::default().config(config), CreateOptions::policy);
+    let repository = client.create(&name, secret, options).await?;
+    let policy = repository.policy();
     let topology = client.topology().await?;
     let scheme = client.scheme_for(&policy).await?;
     if global.json {

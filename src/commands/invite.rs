@@ -1,23 +1,23 @@
 //! `farshore invite`: admits a machine, and gives it a repository and a key of its own.
 
 use crate::admin::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
-use crate::admin::repository;
-use crate::args::{Global, InviteMachineArgs, LayoutArgs};
+use crate::args::{Global, InviteMachineArgs};
 use crate::context::signals::stop_signal;
 use crate::context::ssh::Login;
-use crate::context::{layout, local_cluster, profile, secret};
+use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::http::is_loopback;
 use crate::machines::clients::{self, Newcomer};
 use crate::output::json;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
-use farshore_client::{Client, Error, Repository, Secret};
+use farshore_client::{Client, CreateOptions, Error, Repository, Secret};
 use farshore_core::catalogue::Role;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::topology::Name;
 use farshore_proto::join::Guest;
 use farshore_proto::pki::Authority;
+use farshore_sdk::local_cluster;
 
 /// How the new machine gets its certificate.
 enum Way<'a> {
@@ -27,7 +27,8 @@ enum Way<'a> {
 
 /// Runs `farshore invite`.
 pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> {
-    let (name, dir) = (&args.name, local_cluster::given_or_with_authority(args.dir.as_deref(), global)?);
+    let (name, dir) =
+        (&args.name, local_cluster::given_or_with_authority(args.dir.as_deref(), global.profile())?);
     let login = args
         .ssh
         .as_deref()
@@ -114,15 +115,9 @@ async fn open_or_create(client: &Client, name: &Name, global: &Global) -> Result
         |secret: Secret| async move { client.unlock_with(own.clone(), secret.clone()).await.map(|_| secret) };
     let secret = profile::unlock_with(secret::candidates(global)?, verify).await?;
     match client.find_repository(name.as_str()).await {
-        Err(Error::RepositoryMissing(_)) => Ok(repository::create(
-            client,
-            name.as_str(),
-            secret,
-            None,
-            layout::config(&LayoutArgs::default())?,
-        )
-        .await?
-        .0),
+        Err(Error::RepositoryMissing(_)) => {
+            Ok(client.create(name.as_str(), secret, CreateOptions::default()).await?)
+        }
         found => {
             let repository = client.unlock_with(found?, secret).await?;
             println!("The repository {name} exists. The new machine can read and forget its snapshots.");

@@ -3,7 +3,7 @@
 
 use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::context::secret::{self, KEY_SAVED, SHOWN_ONCE};
-use crate::context::{local_cluster, passphrase, profile};
+use crate::context::{passphrase, profile};
 use crate::exit::{self, Exit};
 use crate::jobs::{file::JobsFile, view::JobView};
 use crate::output::table::{Table, left};
@@ -13,6 +13,7 @@ use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotInfo};
 use farshore_core::host::real::OsEntropy;
+use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fs;
@@ -64,7 +65,7 @@ async fn warn_of_old_secret(global: &Global) {
         );
     }
     let names = async { profile::connect(global).await.ok()?.operator().ok()?.repositories().await.ok() };
-    if local_cluster::up(global).is_some()
+    if local_cluster::up(global.profile()).is_some()
         && let Some(known) = names.await
     {
         for name in known.iter().map(|known| known.name.to_string()).filter(is_other) {

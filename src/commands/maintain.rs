@@ -1,14 +1,15 @@
 //! `farshore maintain`: does all due maintenance on this machine's cluster.
 
 use crate::args::Global;
-use crate::context::control::Maintenance;
-use crate::context::{local_cluster, on_demand, profile};
+use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_core::units::Bytes;
+use farshore_sdk::control::Maintenance;
+use farshore_sdk::{local_cluster, on_demand};
 
 /// Runs `farshore maintain`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {
@@ -18,14 +19,14 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "this cluster is not one of `setup` or `up` on this machine; its nodes maintain themselves",
         )
     };
-    let (dir, line) = (local_cluster::up(global).ok_or_else(elsewhere)?, Line::new(global));
+    let (dir, line) = (local_cluster::up(global.profile()).ok_or_else(elsewhere)?, Line::new(global));
     let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far))).await?;
     drop(line);
     if global.json {
         json::print(&done);
     }
     print_info(global, &describe(&done));
-    let report = local_cluster::report(&client, global).await?;
+    let report = local_cluster::report(&client, global.profile()).await?;
     report.problems().iter().for_each(|problem| warn(global, &problem.text));
     if !done.errors.is_empty() {
         return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));

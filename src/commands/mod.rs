@@ -1,6 +1,7 @@
 //! One module for each command. A command never imports another; shared code is in the lower
 //! modules.
 
+use crate::context::offline::as_of_ms;
 mod agent;
 mod backup;
 mod bench;
@@ -52,22 +53,26 @@ mod version;
 mod versions;
 
 use crate::args::{Cli, ClusterCommand, Command, NodeCommand};
-use crate::context::home::Defaults;
-use crate::context::offline::as_of;
-use crate::context::{local_cluster, profile, signals};
+use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
 use crate::output::terminal::warn;
+use farshore_sdk::home::Defaults;
+use farshore_sdk::local_cluster;
 
 /// Runs the command that the arguments name.
 pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let mut global = cli.global;
+    let warned = global.clone();
+    farshore_sdk::process::on_warning(move |text| warn(&warned, text));
     cli.unused.iter().for_each(|warning| warn(&global, warning));
     if let Some(file) = global.repository_file.take() {
         global.repo = Some(profile::repo_name_in(&file)?);
     }
     if global.profile.is_none() {
         match Defaults::load() {
-            Ok(defaults) => defaults.into_iter().for_each(|defaults| defaults.apply(&mut global)),
+            Ok(defaults) => {
+                defaults.into_iter().for_each(|defaults| profile::apply_defaults(defaults, &mut global))
+            }
             // It must not stand in the way of a restore from the stores.
             Err(exit) => warn(&global, &exit.message),
         }
@@ -99,7 +104,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
             "--history needs --store, `copy --from-store`, `up --recover` or `cluster rebuild-catalogue`",
         ));
     }
-    if as_of::time(&global)?.is_some() && (!reads_stores || matches!(cli.command, Command::Cluster(_))) {
+    if as_of_ms(&global)?.is_some() && (!reads_stores || matches!(cli.command, Command::Cluster(_))) {
         return Err(Exit::failure("--as-of needs --store, `copy --from-store` or `up --recover`"));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
@@ -158,7 +163,9 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     };
     match result {
         // Library errors identify nodes by id, but operators know them by name.
-        Err(exit) if exit.code == exit::UNAVAILABLE && !is_offline && !local_cluster::is_off(&global) => {
+        Err(exit)
+            if exit.code == exit::UNAVAILABLE && !is_offline && !local_cluster::is_off(global.profile()) =>
+        {
             let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
                 exit.message +=

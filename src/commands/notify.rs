@@ -2,12 +2,12 @@
 
 use crate::agent::config::ConfigFile;
 use crate::args::{Global, NotifyCommand, NotifyTestArgs};
-use crate::context::local_cluster::UP_FILE;
 use crate::exit::{self, Exit};
 use crate::notify::{Message, Target, send, targets_in};
 use crate::output::json;
 use crate::output::text::count;
 use crate::provision::roster;
+use farshore_sdk::provision::directory::UP_FILE;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;

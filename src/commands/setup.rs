@@ -1,11 +1,9 @@
 //! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
-use crate::admin::{growth, repository};
-use crate::args::{Global, LayoutArgs, MachinesArgs, SetupArgs};
-use crate::context::home::Defaults;
-use crate::context::on_demand::{self, Settings};
+use crate::admin::growth;
+use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::context::ssh::GivenNode;
-use crate::context::{files, layout, local_cluster, profile, secret, spawn, store};
+use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::machines;
 use crate::output::json;
@@ -13,19 +11,18 @@ use crate::output::terminal::{print_info, warn};
 use crate::provision::roster::{self, Roster};
 use crate::up::run::{self, Mode};
 use crate::up::sheet;
-use crate::up::state::State;
 use farshore_bucket::environment::Environment;
-use farshore_client::{Client, Error, Secret};
-use farshore_core::level::FEATURE_LEVEL;
+use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::{Name, Region};
+use farshore_sdk::home::Defaults;
+use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::up::state::State;
+use farshore_sdk::up::supervisor;
+use farshore_sdk::{files, local_cluster, spawn, store};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// How long a new cluster may take to reach its feature level, which decides the repository's format.
-const LEVEL_WAIT: Duration = Duration::from_secs(30);
 
 const STORES_HELP: &str =
     "Name the places for your backups, one a line, and end with an empty line. With three, any one
@@ -195,18 +192,8 @@ async fn create_if_missing(
         )
     };
     let secret = secret.map_or_else(|| secret::for_new_repository(global).map_err(again), Ok)?;
-    let levelled = async {
-        while client.status().await.is_ok_and(|status| status.feature_level < FEATURE_LEVEL) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    if tokio::time::timeout(LEVEL_WAIT, levelled).await.is_err() {
-        return Err(again(Exit::failure(format!(
-            "the cluster has not reached feature level {FEATURE_LEVEL} yet"
-        ))));
-    }
-    let (_, policy) =
-        repository::create(client, name, secret, None, layout::config(&LayoutArgs::default())?).await?;
+    supervisor::await_level(client).await.map_err(again)?;
+    let policy = client.create(name, secret, CreateOptions::default()).await?.policy();
     let scheme = client.scheme_for(&policy).await?;
     let survives = match (policy.providers, policy.regions) {
         (0, 0) => "does NOT survive the loss of its store",

@@ -3,9 +3,8 @@
 use crate::args::Global;
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::health::finding::Finding;
 use crate::health::json::severities;
-use crate::health::text::problem_lines;
+use crate::health::text::{problem_lines, store_table};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::MachineBackup;
 use crate::jobs::view::{self, JobView};
@@ -14,6 +13,7 @@ use crate::output::table::{Table, left, right};
 use crate::output::text::ago;
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::health::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -47,7 +47,7 @@ fn text(all: &Assessment, global: &Global) -> String {
         out.extend(all.findings.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next)));
     }
     if !report.stores().is_empty() {
-        out += &format!("\nStores\n{}", report.store_table(false));
+        out += &format!("\nStores\n{}", store_table(report));
     }
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));

@@ -1,7 +1,7 @@
 //! `farshore timeline`: lists the times at which snapshots disappeared from versioned buckets.
 
 use crate::args::Global;
-use crate::context::offline::{as_of, given_stores};
+use crate::context::offline;
 use crate::exit::{self, Exit};
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left};
@@ -9,6 +9,7 @@ use crate::output::terminal::warn;
 use crate::output::text::count;
 use farshore_core::units::rfc3339;
 use farshore_node::offline::as_of::{Event, EventKind, timeline};
+use farshore_sdk::stores::as_of;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -34,7 +35,7 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "timeline reads all versions in the buckets: name each with --store, and give no --as-of",
         ));
     }
-    let (_, stores) = as_of::open_reachable(&given_stores(global)?, None, global).await?;
+    let (_, stores) = as_of::open_reachable(offline::stores(global)?.list(), None).await?;
     let (events, doubts) = timeline(&stores).await.map_err(|why| Exit::code(exit::UNAVAILABLE, why))?;
     doubts.iter().for_each(|doubt| warn(global, doubt));
     if global.json {

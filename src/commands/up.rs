@@ -1,11 +1,11 @@
 //! `farshore up`: sets up a cluster on this machine over the given stores, and keeps it running.
 
 use crate::args::{Global, UpArgs};
-use crate::context::local_cluster;
 use crate::exit::{self, Exit};
 use crate::output::terminal::print_info;
 use crate::up::run::{self, Mode};
 use crate::up::unit;
+use farshore_sdk::local_cluster;
 use std::path::Path;
 
 /// `farshore up`.

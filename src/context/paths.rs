@@ -35,9 +35,7 @@ pub fn cache_dir(given: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
     if let Some(dir) = given {
         return Ok(Some(OsString::from_vec(absolute(dir.as_os_str())?).into()));
     }
-    let named = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
-    let base = named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")));
-    Ok(base.map(|base| base.join("farshore")))
+    Ok(farshore_sdk::home::cache_dir())
 }
 
 /// Reads a list from a file, or from standard input for `-`.

@@ -1,92 +1,67 @@
 //! Connects to the cluster and opens the repository that the global flags name.
 
 use crate::args::Global;
-use crate::context::offline::{self, Need};
-use crate::context::{cache, files, known_nodes, local_cluster, on_demand, secret};
-use crate::exit::{self, Exit};
-use crate::health::status::name_of;
+use crate::context::{cache, holds, offline, secret};
+use crate::exit::Exit;
 use crate::output::{progress, terminal, text};
 use farshore_client::client::{Access, Freshness};
 use farshore_client::crypto::Secret;
 use farshore_client::{Client, Error, Repository, SealedRepository};
-use farshore_core::host::{Host, WallClock, real};
+use farshore_core::host::{WallClock, real};
 use farshore_proto::profile::Profile;
-use farshore_proto::tls::days_left;
+use farshore_sdk::health::status::name_of;
+use farshore_sdk::home::{self, Defaults};
+use farshore_sdk::stores::Need;
+use farshore_sdk::{Connector, files, local_cluster, on_demand};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A certificate that expires in fewer days than this causes a warning.
-const DAYS_FEW: u64 = 30;
-
 /// Timeout for what a command can do without: node names for an error message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-
-impl From<farshore_client::Error> for Exit {
-    fn from(error: farshore_client::Error) -> Self {
-        Exit { code: error.exit_code(), message: error.to_string() }
-    }
-}
 
 /// Connects to the cluster of the profile, or to the stores of `--store`.
 pub async fn connect(global: &Global) -> Result<Client, Exit> {
     if !global.stores.is_empty() {
         return Ok(find(global, Need::Data).await?.0);
     }
-    let (profile, host) = prepare(global).await?;
-    let cluster = profile.cluster;
-    let client =
-        Client::connect_as(host, profile, freshness(global)).await.map_err(|why| explain(why, global))?;
-    known_nodes::remember(cluster, &client);
-    configure(client, global).await
+    configure(connector(global).await?.connect().await?, global).await
 }
 
 /// Connects and finds the repository, so that a wrong name does not prompt for a passphrase.
 async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository), Exit> {
     if !global.stores.is_empty() {
         let name = repo_name(global)?;
-        let client = configure(offline::connect(global, name, need).await?, global).await?;
+        let client = configure(offline::stores(global)?.connect(name, need).await?, global).await?;
         let sealed = client.find_repository(name).await?;
         return Ok((client, sealed));
     }
-    let (name, (profile, host)) = (repo_name(global)?, prepare(global).await?);
-    let cluster = profile.cluster;
-    let (client, sealed) = Client::connect_and_find(host, profile, freshness(global), name)
-        .await
-        .map_err(|why| explain(why, global))?;
-    known_nodes::remember(cluster, &client);
+    let name = repo_name(global)?;
+    let (client, sealed) = connector(global).await?.repository(name).find().await?;
     Ok((configure(client, global).await?, sealed))
 }
 
-/// A stopped `up` is no fault of the network.
-fn explain(error: Error, global: &Global) -> Exit {
-    local_cluster::stopped(global)
-        .filter(|_| error.exit_code() == exit::UNAVAILABLE)
-        .unwrap_or_else(|| error.into())
-}
-
-/// Starts a cluster that runs on demand, reads the profile, and warns if its certificate expires soon.
-async fn prepare(global: &Global) -> Result<(Profile, Host), Exit> {
+/// Starts a cluster that runs on demand. It is held for the whole process, not for one client.
+async fn connector(global: &Global) -> Result<Connector, Exit> {
     if let Some(dir) =
-        local_cluster::up(global).filter(|dir| on_demand::is_enabled(dir) && !global.is_passive)
+        local_cluster::up(global.profile()).filter(|dir| on_demand::is_enabled(dir) && !global.is_passive)
     {
-        on_demand::hold(&dir, global.job_environment.as_deref()).await?;
+        holds::hold(&dir, global.job_environment.as_deref()).await?;
     }
-    let (mut profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
-    known_nodes::recall(&mut profile);
-    if !global.quiet
-        && let Ok(Some(days @ ..DAYS_FEW)) = days_left(&profile.credentials(), real::SystemClock.now_ms())
-    {
-        terminal::warn(
-            global,
-            &format!("the certificate of this machine expires in {days} days; see farshore doctor"),
-        );
-    }
-    Ok((profile, host))
+    let freshness = if global.stale { Freshness::AsFound } else { Freshness::Confirmed };
+    Ok(Connector::new(profile_path(global)?)
+        .start_cluster(false)
+        .freshness(freshness)
+        .warn_of_expiry(!global.quiet))
 }
 
-fn freshness(global: &Global) -> Freshness {
-    if global.stale { Freshness::AsFound } else { Freshness::Confirmed }
+/// Fills in what the flags and the environment leave open.
+pub(crate) fn apply_defaults(defaults: Defaults, global: &mut Global) {
+    (global.profile, global.is_default_profile) = (Some(defaults.profile), true);
+    let is_default = *global.repo.get_or_insert_with(|| defaults.repository.clone()) == defaults.repository;
+    if is_default && global.stores.is_empty() && !secret::is_given(global) {
+        global.key_file = defaults.key_file;
+    }
 }
 
 /// Applies the global flags to a new client.
@@ -133,18 +108,7 @@ pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
 }
 
 fn profile_path(global: &Global) -> Result<&Path, Exit> {
-    let Some(path) = &global.profile else {
-        return Err(Exit::failure(
-            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; without a cluster, --store reads the stores",
-        ));
-    };
-    if global.is_default_profile && matches!(path.try_exists(), Ok(false)) {
-        return Err(Exit::failure(format!(
-            "the default cluster is gone: {} does not exist. Continue from its stores with `farshore setup --recover STORE...`",
-            path.display()
-        )));
-    }
-    Ok(path)
+    home::require_profile(global.profile(), global.is_default_profile)
 }
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.
@@ -160,8 +124,7 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
 
 /// The name of the repository, from the flags or the environment.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
-    let given = global.repo.as_deref().filter(|name| !name.is_empty());
-    given.ok_or_else(|| Exit::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY; `farshore setup` creates a default one"))
+    home::require_repository(global.repo.as_deref())
 }
 
 /// Reads the name of a repository from a file.

@@ -1,9 +1,9 @@
 //! Other machines as the user writes them: `[USER@]HOST[:PORT]`, and `node://` with a directory.
 
-use super::store::parse_capacity;
 use farshore_bucket::address::split_options;
 use farshore_core::topology::Region;
 use farshore_proto::profile::is_host_port;
+use farshore_sdk::store::parse_capacity;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Component, Path, PathBuf};

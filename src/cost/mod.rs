@@ -1,6 +1,5 @@
 //! What buckets cost: node settings that keep the bill low, and an estimate of the monthly bill.
 
-pub(crate) mod prices;
 pub(crate) mod traffic;
 
 pub use traffic::{Counts, Traffic, Usage};
@@ -16,7 +15,7 @@ use farshore_core::topology::{NodeRecord, NodeState, Region};
 use farshore_core::units::Bytes;
 use farshore_node::config::parse_timing;
 use farshore_node::disk::provider::BucketOptions;
-use prices::{PRICES_DATE, Prices};
+use farshore_sdk::prices::{PRICES_DATE, Prices};
 use std::fmt;
 use std::time::Duration;
 use traffic::{Layout, Model};
@@ -125,9 +124,9 @@ impl StoreCost {
         let counts = model.counts(nodes);
         StoreCost {
             label: label.clone(),
-            storage: prices.storage(&counts),
-            requests: prices.requests(counts.month),
-            egress: prices.egress(&counts),
+            storage: prices.storage(counts.stored, counts.month.uploaded),
+            requests: prices.requests(counts.month.writes, counts.month.reads),
+            egress: prices.egress(counts.stored, counts.month.downloaded),
             locking: 0.0,
             lock_traffic: Traffic::default(),
             nodes,
@@ -140,8 +139,11 @@ impl StoreCost {
         let ((garbage, traffic), StoreCost { prices, counts, .. }) =
             (model.locking(self.nodes, period), &*self);
         let locked = Counts { stored: counts.stored + garbage, month: counts.month + traffic, ..*counts };
-        let bill =
-            |counts: &Counts| prices.storage(counts) + prices.requests(counts.month) + prices.egress(counts);
+        let bill = |counts: &Counts| {
+            prices.storage(counts.stored, counts.month.uploaded)
+                + prices.requests(counts.month.writes, counts.month.reads)
+                + prices.egress(counts.stored, counts.month.downloaded)
+        };
         (self.locking, self.lock_traffic) = ((bill(&locked) - bill(counts)).max(0.0), traffic);
     }
 
@@ -223,6 +225,7 @@ impl fmt::Display for Estimate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use farshore_sdk::prices;
 
     fn store(label: &str, url: Option<&str>, endpoint: Option<&str>) -> Store {
         let bucket = url.map(|url| BucketOptions {

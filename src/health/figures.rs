@@ -1,38 +1,37 @@
 //! The current values of the status fields that a health code is derived from.
 
-use super::codes::Code;
-use super::report::Report;
+use super::json;
 use farshore_client::api::NodeStatus;
 use farshore_core::topology::NodeState;
+use farshore_sdk::health::Code;
+use farshore_sdk::health::report::Report;
 use serde_json::Value;
 
-impl Code {
-    /// The values of the code's `metrics`, by path. Fields of nodes are listed for the nodes that
-    /// the code concerns, as `nodes[NAME].field`.
-    pub fn numbers(self, report: &Report) -> Vec<(String, Value)> {
-        let json = report.json();
-        let mut numbers = Vec::new();
-        for &path in self.about().metrics {
-            let Some(field) = path.strip_prefix("nodes[].") else {
-                numbers.push((path.to_owned(), cluster_value(&json, path)));
-                continue;
-            };
-            let nodes = report.status().nodes.iter().zip(elements(&json["nodes"]));
-            for (node, fields) in nodes.filter(|(node, _)| self.concerns(node)) {
-                numbers.push((format!("nodes[{}].{field}", node.node.name), fields[field].clone()));
-            }
+/// The values of the code's `metrics`, by path. Fields of nodes are listed for the nodes that
+/// the code concerns, as `nodes[NAME].field`.
+pub(crate) fn numbers(code: Code, report: &Report) -> Vec<(String, Value)> {
+    let json = json::status(report);
+    let mut numbers = Vec::new();
+    for &path in code.about().metrics {
+        let Some(field) = path.strip_prefix("nodes[].") else {
+            numbers.push((path.to_owned(), cluster_value(&json, path)));
+            continue;
+        };
+        let nodes = report.status().nodes.iter().zip(elements(&json["nodes"]));
+        for (node, fields) in nodes.filter(|(node, _)| concerns(code, node)) {
+            numbers.push((format!("nodes[{}].{field}", node.node.name), fields[field].clone()));
         }
-        numbers
     }
+    numbers
+}
 
-    fn concerns(self, node: &NodeStatus) -> bool {
-        let state = node.node.state;
-        match self {
-            Code::NoQuorum => node.voter,
-            Code::NodeDown => matches!(state, NodeState::Suspect | NodeState::Down),
-            Code::NodeLost => state == NodeState::Lost,
-            _ => state != NodeState::Retired,
-        }
+fn concerns(code: Code, node: &NodeStatus) -> bool {
+    let state = node.node.state;
+    match code {
+        Code::NoQuorum => node.voter,
+        Code::NodeDown => matches!(state, NodeState::Suspect | NodeState::Down),
+        Code::NodeLost => state == NodeState::Lost,
+        _ => state != NodeState::Retired,
     }
 }
 
@@ -55,11 +54,11 @@ fn elements(array: &Value) -> impl Iterator<Item = &Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::report::{report, sample};
+    use farshore_sdk::health::report::{report, sample};
 
     #[test]
     fn metrics_are_fields_of_the_status() {
-        let json = report(sample()).json();
+        let json = json::status(&report(sample()));
         for code in Code::ALL {
             for path in code.about().metrics {
                 let pointer = format!("/{}", path.replace("[].", "/0/").replace('.', "/"));
@@ -72,7 +71,8 @@ mod tests {
     fn lists_are_summarized_and_nodes_are_selected() {
         let report = report(sample());
         let numbers = |code: Code| {
-            let numbers = code.numbers(&report).into_iter().map(|(path, value)| format!("{path}={value}"));
+            let numbers =
+                super::numbers(code, &report).into_iter().map(|(path, value)| format!("{path}={value}"));
             numbers.collect::<Vec<_>>().join(" ")
         };
         assert_eq!(numbers(Code::RpoMissed), "jobs.late=1");

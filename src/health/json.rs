@@ -1,24 +1,48 @@
 //! The JSON form of a report, and the parts of it that other commands print too.
 
-use super::codes::Severity;
-use super::protection::Protection;
-use super::report::Report;
-use super::status::{latency_ms, name_of};
-use super::{migration, repair};
-use crate::output::json::to_value;
+use super::migration;
+use crate::output::json::{Time, to_value};
 use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, UrgentRepair};
 use farshore_core::catalogue;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{rfc3339, total};
 use farshore_proto::wire::SpareCount;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::status::{latency_ms, name_of};
+use farshore_sdk::health::{Severity, protection, repair};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-impl Report {
-    /// The object that `cluster status --json` prints.
-    pub fn json(&self) -> Value {
-        to_value(&Status::new(self))
+/// The object that `cluster status --json` prints.
+pub(crate) fn status(report: &Report) -> Value {
+    to_value(&Status::new(report))
+}
+
+/// The protection by S3 Object Lock. Only nodes that answered count.
+#[derive(Serialize, JsonSchema)]
+struct Protection {
+    /// Number of nodes that lock their shards.
+    locking_nodes: usize,
+    /// Those of them whose locks are not extended in time.
+    expiring_nodes: usize,
+    /// Packs and export parts that these nodes alone cannot restore; null without locks, or if they are not
+    /// counted yet.
+    unprotected: Option<u64>,
+    /// Until when nobody can destroy the current backups; null unless that was observed for all of them.
+    protected_until: Option<Time>,
+}
+
+impl Protection {
+    fn new(
+        protection::Protection { locking_nodes, expiring_nodes, unprotected, until_ms, .. }: protection::Protection,
+    ) -> Self {
+        Protection {
+            locking_nodes,
+            expiring_nodes,
+            unprotected,
+            protected_until: until_ms.map(Time::from_ms),
+        }
     }
 }
 
@@ -95,7 +119,7 @@ impl Status {
             nodes: Nodes::new(report).0,
             regions: report.regions().iter().map(|(name, nodes)| Region::new(name, nodes, status)).collect(),
             safety: Safety::new(report),
-            object_lock: report.protection(),
+            object_lock: Protection::new(report.protection()),
             repair: Repair::new(status),
             export: Export {
                 unexported_ms: status.unexported_ms,
@@ -130,7 +154,7 @@ struct Finding {
 }
 
 impl Finding {
-    fn new(finding: &super::finding::Finding) -> Self {
+    fn new(finding: &farshore_sdk::health::Finding) -> Self {
         let (about, text, next) = (finding.code.about(), finding.text.clone(), finding.next.clone());
         Finding { code: about.name, severity: about.severity.word(), text, next }
     }
@@ -486,7 +510,7 @@ impl Job {
             repo: job.repo.clone(),
             job: job.job.clone(),
             late_seconds: job.late_ms / 1_000,
-            exit_code: job.failed.filter(|code| super::jobs::is_failure(*code)),
+            exit_code: job.failed.filter(|code| farshore_sdk::health::jobs::is_failure(*code)),
         }
     }
 }

@@ -1,19 +1,45 @@
 //! Renders a report as the text of `cluster status` and `cluster nodes`.
 
-use super::checks::names;
-use super::codes::{Code, Severity};
-use super::report::Report;
-use super::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
-use super::{facts, migration, protection, repair};
+use super::migration;
 use crate::output::table::{Table, WIDTH, left, right, wrapped};
 use crate::output::text::count;
 use farshore_client::api::NodeStatus;
+use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock, total};
+use farshore_sdk::health::checks::names;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
+use farshore_sdk::health::survival::Survival;
+use farshore_sdk::health::{Code, Severity, facts, protection, repair};
+use std::fmt::Write as _;
 
-impl Report {
-    /// The text of `cluster status`.
-    pub fn text(&self) -> String {
+/// The text of `cluster status`.
+pub(crate) fn status(report: &Report) -> String {
+    Sections(report).text()
+}
+
+/// The table of `cluster nodes`. Retired nodes appear only in the JSON form.
+pub(crate) fn node_table(report: &Report) -> String {
+    Sections(report).node_table()
+}
+
+/// A line for each store.
+pub(crate) fn store_table(report: &Report) -> String {
+    Sections(report).store_table(false)
+}
+
+struct Sections<'a>(&'a Report);
+
+impl std::ops::Deref for Sections<'_> {
+    type Target = Report;
+    fn deref(&self) -> &Report {
+        self.0
+    }
+}
+
+impl Sections<'_> {
+    fn text(&self) -> String {
         let is_local = !self.stores().is_empty();
         let sections = [
             self.summary_section(),
@@ -29,8 +55,7 @@ impl Report {
         sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
     }
 
-    /// The table of `cluster nodes`. Retired nodes appear only in the JSON form.
-    pub fn node_table(&self) -> String {
+    fn node_table(&self) -> String {
         let headings = [left("NAME"), left("REGION"), left("STATE"), left("RAFT")];
         let mut table =
             Table::new(headings.into_iter().chain([right("USED"), right("SHARDS"), left("ADDRESS")]));
@@ -79,7 +104,7 @@ impl Report {
         let health = match self.severity() {
             Severity::Ok if !self.has_store_down() => "OK",
             Severity::Ok | Severity::Warn => "WARNING",
-            Severity::Error => "ERROR",
+            _ => "ERROR",
         };
         let nodes = self.stores_working().unwrap_or_else(|| nodes_up(&self.members().collect::<Vec<_>>()));
         let (cluster, stale, level) = (status.cluster.short(), self.staleness(), status.feature_level);
@@ -97,7 +122,7 @@ impl Report {
     }
 
     /// A line for each store, and more with `details`.
-    pub(crate) fn store_table(&self, details: bool) -> String {
+    fn store_table(&self, details: bool) -> String {
         let mut table = Table::new([left(""), left(""), right(""), left("")]);
         for store in self.stores() {
             let used = store.used().map_or("?".into(), |bytes| Bytes(bytes).to_string());
@@ -180,7 +205,7 @@ impl Report {
             "safety{}\n  data survives any 1 region: {survives_region}\n{}  \
              fully redundant packs: {whole} of {}{condition}\n",
             self.staleness(),
-            self.survival().text(),
+            provider_lines(&self.survival()),
             status.packs
         )
     }
@@ -306,4 +331,28 @@ fn nodes_up(nodes: &[&NodeStatus]) -> String {
 /// The table with a newline after each line, so that an empty table is an empty string.
 fn lines(table: &Table) -> String {
     table.lines().map(|line| line + "\n").collect()
+}
+
+/// The provider lines in the safety section of `cluster status`.
+fn provider_lines(survival: &Survival) -> String {
+    let verdict = |fatal: &[&str]| match fatal {
+        [] => "yes".to_string(),
+        _ => format!("NO, not the loss of {}", fatal.join(" or ")),
+    };
+    let data = match &survival.details.fatal_providers {
+        _ if survival.status.packs == 0 => "nothing stored yet".into(),
+        _ if survival.status.unreadable > 0 => "NO, some is already unreadable".into(),
+        Some(fatal) if fatal.is_empty() && survival.has_missing_shards() => {
+            "unknown, shards are missing".into()
+        }
+        Some(fatal) => verdict(&fatal.iter().map(String::as_str).collect::<Vec<_>>()),
+        None => "not known yet".into(),
+    };
+    let mut out = format!("  data survives any 1 provider: {data}\n");
+    let _ =
+        writeln!(out, "  quorum survives any 1 provider: {}", verdict(&survival.quorum_fatal_providers()));
+    for policy in survival.unmet_policies().into_iter().filter(|policy| *policy != Policy::ONE_PROVIDER) {
+        let _ = writeln!(out, "  quorum survives {policy}: NO");
+    }
+    out
 }

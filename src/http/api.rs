@@ -4,7 +4,6 @@ use super::json::{Alive, Export, Grant, Job, Ready, Repository, Scrub, Snapshot}
 use super::metrics;
 use super::openapi::{self, Body, Endpoint};
 use crate::health::json::{Nodes, Status};
-use crate::health::report::{Report, detailed_report};
 use crate::output::json::to_value;
 use axum::http::StatusCode;
 use farshore_client::api::NodeFacts;
@@ -23,6 +22,7 @@ use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
 use farshore_proto::wire::observer_client::ObserverClient;
 use farshore_proto::wire::{self, StatusRequest};
+use farshore_sdk::health::report::{Report, detailed_report};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::{Map, Value};

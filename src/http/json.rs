@@ -154,7 +154,7 @@ impl Job {
             promised_seconds: job.promised_ms.map(|ms| ms / 1_000),
             late_seconds: known.late_ms / 1_000,
             saved: (job.saved_ms > 0).then(|| rfc3339(job.saved_ms)),
-            exit_code: Some(job.failed_code).filter(|code| crate::health::jobs::is_failure(*code)),
+            exit_code: Some(job.failed_code).filter(|code| farshore_sdk::health::jobs::is_failure(*code)),
             drill: job.drill.map(|drill| Drill::new(drill.at_ms, drill.passed, drill.took_ms)),
         }
     }

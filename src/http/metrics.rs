@@ -3,12 +3,12 @@
 //! Every node reports its own Raft state. Only the leader reports on the cluster, so that sums over
 //! all nodes are correct. The help texts also make up `docs/reference/metrics.md`.
 
-use crate::health::codes::Code;
-use crate::health::report::Report;
 use farshore_client::api::{ClusterStatus, NodeStatus, RepairStatus};
 use farshore_core::id::NodeId;
 use farshore_core::topology::NodeState;
 use farshore_proto::wire::{Job, KnownJob};
+use farshore_sdk::health::Code;
+use farshore_sdk::health::report::Report;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 

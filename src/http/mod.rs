@@ -24,13 +24,19 @@ use farshore_core::host::task::Owned;
 use farshore_node::{Node, rpc};
 use farshore_proto::tls::Caller;
 use farshore_proto::web::{Authentication, start};
+use farshore_sdk::provision::service::Services;
 use json::{Accepted, ErrorBody};
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
 
+/// Gives the nodes of this process their HTTP interface.
+pub(crate) fn services() -> Services {
+    Services { http: Some(|node, addr| Box::pin(listen(node, addr))), watch: None }
+}
+
 /// Serves HTTP until the result is dropped. A loopback address gives read access without
 /// authentication. Any other address requires a certificate of the cluster.
-pub async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
+async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let shared = node.shared();
     let door = if is_loopback(addr) {
         Authentication::Loopback(Caller::Node(node.id()))

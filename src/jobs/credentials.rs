@@ -4,8 +4,9 @@ use super::edit::set;
 use super::file::path_text;
 use crate::agent::config::{ConfigFile, Job};
 use crate::args::{Global, SECRET_FLAGS};
-use crate::context::{files, home, passphrase, profile, secret};
+use crate::context::{passphrase, profile, secret};
 use crate::exit::{self, Exit};
+use farshore_sdk::{files, home};
 use std::collections::BTreeSet;
 use toml_edit::DocumentMut;
 

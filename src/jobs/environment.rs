@@ -5,11 +5,11 @@ use super::file::{JobsFile, path_text, suffix};
 use crate::agent::config::{ConfigFile, Hook, Job};
 use crate::agent::runner::saved_environment;
 use crate::args::{Global, JobArgs};
-use crate::context::{files, home, local_cluster, spawn};
 use crate::exit::Exit;
 use farshore_bucket::environment::Environment;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
+use farshore_sdk::{files, home, local_cluster, spawn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
@@ -243,7 +243,7 @@ fn wanted(
     global: &Global,
 ) -> BTreeMap<String, String> {
     let (has_commands, has_buckets) = (runs_commands(config, job), job.paths.iter().any(ObjectUrl::is_url));
-    let has_rclone = local_cluster::has_rclone_store(&config.global(global, job));
+    let has_rclone = local_cluster::has_rclone_store(config.global(global, job).profile());
     let mut all = Environment::of_process();
     let inherited = spawn::inherited(&all);
     all.0.retain(|name, _| {

@@ -2,9 +2,9 @@
 
 use crate::agent::config::{ConfigFile, invalid};
 use crate::agent::config_source::keep_copy;
-use crate::context::{files, home};
 use crate::exit::Exit;
 use farshore_core::id::{hash_parts, hex};
+use farshore_sdk::{files, home};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};

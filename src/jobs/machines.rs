@@ -1,13 +1,11 @@
 //! Lists every machine that backs up to the cluster, with its last good backup and the size of that.
 
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
-use crate::health::jobs;
 use crate::output::json::Time;
 use crate::output::text::ago;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::Bytes;
 use farshore_proto::wire::LastBackup;
+use farshore_sdk::health::{Code, Finding, Subject, jobs};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use crate::agent::config::{ConfigFile, Job, backup_args};
 use crate::agent::lease::send_report;
 use crate::agent::{check, shell, sources, state};
 use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
-use crate::context::{backup_options, local_cluster, paths, patterns, profile};
+use crate::context::{backup_options, paths, patterns, profile};
 use crate::exit::Exit;
 use crate::notify::{Message, Target, send};
 use farshore_client::bucket::ObjectUrl;
@@ -17,6 +17,7 @@ use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
+use farshore_sdk::local_cluster;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -38,7 +39,7 @@ pub(crate) async fn save(
     let (mut document, mut notes) = (file.document()?, Notes::default());
     let table = edit::apply(&mut document, name.as_str(), &args)?;
     // The cluster of `setup` is this user's own, and every other user's jobs have their client in their name.
-    if old.is_none() && !(global.is_default_profile && local_cluster::up(global).is_some()) {
+    if old.is_none() && !(global.is_default_profile && local_cluster::up(global.profile()).is_some()) {
         edit::set_switch(table, "per_machine", true);
     }
     set_cluster(&mut document, file, &name, old.is_none(), global)?;

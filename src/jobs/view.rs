@@ -11,16 +11,15 @@ use crate::agent::schedule::local_offset_minutes as offset;
 use crate::agent::shared::{is_shared, subject};
 use crate::agent::state::{self, Record};
 use crate::args::Global;
-use crate::context::files::shell_word;
 use crate::context::profile::read_profile;
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
 use crate::notify::{STATE_FILE, Target, undelivered};
 use crate::output::json::Time;
 use crate::output::table::{Table, left};
 use crate::output::text::{ago, period};
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::files::shell_word;
+use farshore_sdk::health::{Code, Finding, Subject};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -17,14 +17,15 @@ pub(crate) mod remote;
 mod session;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
-use crate::context::local_cluster::UP_FILE;
+use crate::context::profile;
 use crate::context::ssh::GivenNode;
-use crate::context::{files, profile};
 use crate::exit::{self, Exit};
 use crate::notify::Target;
 use crate::output::terminal::print_info;
 use crate::provision::roster::{self, Roster};
 use farshore_client::Client;
+use farshore_sdk::files;
+use farshore_sdk::provision::directory::UP_FILE;
 use plan::Plan;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -91,7 +92,7 @@ fn parse(texts: &[String]) -> Result<Vec<GivenNode>, Exit> {
 fn configure(roster: &mut Roster, args: &SetupArgs) -> Result<(), Exit> {
     if !args.notify.is_empty() {
         let targets = Target::from_arguments(&args.notify)?;
-        roster.notify = Some(targets.iter().map(|target| target.secret_text().into()).collect());
+        roster.notify = Some(Target::to_saved(&targets));
     }
     for text in &args.settings {
         let setting = text

@@ -7,7 +7,6 @@ pub(super) use new_nodes::Addition;
 
 use super::survey::Survey;
 use super::trust;
-use crate::context::local_cluster::UP_FILE;
 use crate::context::ssh::{GivenNode, Login, NodeAddress};
 use crate::exit::Exit;
 use crate::provision::installed::Installed;
@@ -18,6 +17,7 @@ use farshore_client::local::profile;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_node::config::Config;
+use farshore_sdk::provision::directory::UP_FILE;
 use std::path::Path;
 
 /// A node of this cluster that is on its machine.

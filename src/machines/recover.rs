@@ -6,16 +6,16 @@ use super::confirm;
 use super::survey::Survey;
 use super::trust::Holders;
 use crate::args::{Global, MachinesArgs};
-use crate::context::files;
 use crate::context::ssh::GivenNode;
 use crate::exit::{self, Exit};
 use crate::output::terminal::print_info;
 use crate::provision::enrol::authority;
 use crate::provision::installed::Installed;
 use crate::provision::roster::{Roster, RosterNode};
-use crate::provision::setup::{self, OPERATOR};
 use farshore_client::local::profile;
 use farshore_proto::pki::pem_blocks;
+use farshore_sdk::files;
+use farshore_sdk::provision::setup::{self, OPERATOR};
 use std::collections::BTreeSet;
 use std::path::Path;
 

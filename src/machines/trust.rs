@@ -4,7 +4,6 @@ use super::remote::Request;
 use super::session::{Purpose, Session};
 use super::survey::Survey;
 use crate::args::Global;
-use crate::context::files::read_pem;
 use crate::context::ssh::{Login, NodeAddress};
 use crate::exit::{self, Exit};
 use crate::output::terminal::{print_info, warn};
@@ -14,6 +13,7 @@ use crate::provision::roster::Roster;
 use farshore_core::topology::Name;
 use farshore_proto::pki::{Authority, Validity, pem_blocks, public_key_of};
 use farshore_proto::tls::{Credentials, Expiry};
+use farshore_sdk::files::read_pem;
 use std::collections::BTreeSet;
 use std::path::Path;
 

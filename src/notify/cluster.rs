@@ -2,15 +2,13 @@
 
 use super::state::State;
 use crate::args::Global;
-use crate::context::local_cluster;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
-use crate::health::jobs;
-use crate::health::report::Report;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::{Code, Finding, Subject, jobs};
+use farshore_sdk::local_cluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -62,8 +60,10 @@ impl Cluster {
 
     pub(super) async fn view(&mut self, jobs: &Jobs, hold: Duration) -> View {
         let limit = (hold / 4).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let report =
-            within(limit, async { local_cluster::report(&self.client().await?, &self.global).await }).await;
+        let report = within(limit, async {
+            local_cluster::report(&self.client().await?, self.global.profile()).await
+        })
+        .await;
         let mut view = View { report, jobs: None, scope: jobs.clone() };
         match &view.report {
             Err(_) => self.client = None,
@@ -145,10 +145,10 @@ mod tests {
     use super::super::state::Next;
     use super::super::target::Target;
     use super::*;
-    use crate::health::report::{report, sample};
     use farshore_client::api::ClusterStatus;
     use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobSaved};
     use farshore_core::id::{RepoId, SnapshotId};
+    use farshore_sdk::health::report::{report, sample};
 
     /// Records each view and returns the changes that it causes, or `ping` for a mere good backup.
     fn changes<const N: usize>(views: [View; N]) -> [String; N] {

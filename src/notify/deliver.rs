@@ -135,8 +135,8 @@ fn describe(error: reqwest::Error) -> String {
 mod tests {
     use super::super::message::{Entry, Phase};
     use super::*;
-    use crate::health::codes::Code;
-    use crate::health::finding::{Finding, Subject};
+    use farshore_sdk::health::Code;
+    use farshore_sdk::health::{Finding, Subject};
     use serde_json::Value;
 
     const NAME: &str = "<!channel> & @here [a](b) \"é\"\r\nResolved:\u{202e}x";

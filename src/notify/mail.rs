@@ -1,12 +1,12 @@
 //! E-mail: `mailto:ADDRESS[,ADDRESS]?smtp=URL&from=ADDRESS&password_file=FILE&starttls=yes|no&helo=NAME`.
 
 use super::message::Message;
-use crate::context::files;
 use crate::http::is_loopback;
 use farshore_bucket::failure::has_bad_certificate;
 use farshore_client::local::host_name;
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::hex;
+use farshore_sdk::files;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;

@@ -1,10 +1,10 @@
 //! The contents of a notification, as plain text and as JSON.
 
-use crate::health::finding::Finding;
 use crate::output::json::{self, Time};
 use crate::output::text::count;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::health::Finding;
 use serde::{Deserialize, Serialize};
 
 /// Longest text. ntfy turns 4,096 bytes into an attachment, and some chats that accept Slack's

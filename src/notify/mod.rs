@@ -16,12 +16,11 @@ pub use cluster::{Cluster, Jobs};
 pub use deliver::send;
 pub use message::Message;
 pub(crate) use node::{targets_in, watch_node};
-pub use target::{Target, parse_toml};
+pub use target::Target;
 
-use crate::context::files;
-use crate::health::codes::Code;
-use crate::health::finding::{Finding, Subject};
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::files;
+use farshore_sdk::health::{Code, Finding, Subject};
 use futures_util::future::{join, join_all};
 use state::{Next, State};
 use std::path::{Path, PathBuf};

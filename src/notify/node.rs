@@ -2,14 +2,14 @@
 //! quorum, so that a problem causes one message.
 
 use super::cluster::{Jobs, View, within};
-use super::target::{Target, parse_toml};
+use super::target::Target;
 use super::{DEFAULT_HOLD, Notifier, STARTUP_GRACE, STATE_FILE};
-use crate::context::files;
 use crate::exit::Exit;
-use crate::health::codes::Code;
-use crate::health::finding::Finding;
 use crate::http::{Handler, own_handler};
 use farshore_node::Node;
+use farshore_sdk::files;
+use farshore_sdk::files::parse_toml;
+use farshore_sdk::health::{Code, Finding};
 use futures_util::future::join_all;
 use serde::Deserialize;
 use std::path::Path;

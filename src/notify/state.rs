@@ -5,8 +5,7 @@
 
 use super::message::{Entry, Message, Phase};
 use super::target::{Format, Target};
-use crate::health::codes::Code;
-use crate::health::finding::Finding;
+use farshore_sdk::health::{Code, Finding};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::mail::Mail;
 use crate::exit::Exit;
-use farshore_core::id::hash_parts;
+use farshore_core::id::{hash_parts, hex};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -69,6 +69,16 @@ impl Target {
         targets.collect::<Result<_, _>>().map_err(|why| Exit::failure(format!("--notify: {why}")))
     }
 
+    /// Parses the targets in a cluster's state.
+    pub(crate) fn from_saved(texts: &[String]) -> Result<Vec<Target>, Exit> {
+        texts.iter().map(|text| text.parse().map_err(|why| Exit::failure(format!("notify: {why}")))).collect()
+    }
+
+    /// The inverse of [`Target::from_saved`].
+    pub(crate) fn to_saved(targets: &[Target]) -> Vec<String> {
+        targets.iter().map(|target| target.text.clone()).collect()
+    }
+
     /// The target as it was written.
     pub(crate) fn secret_text(&self) -> &str {
         &self.text
@@ -107,7 +117,7 @@ impl Target {
     /// Identifies the target in the state file without revealing it.
     pub(super) fn id(&self) -> String {
         let hash = hash_parts(&[self.format.name().as_bytes(), self.url.as_str().as_bytes()]);
-        hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex(&hash[..8])
     }
 }
 
@@ -177,23 +187,10 @@ impl<'de> Deserialize<'de> for Target {
     }
 }
 
-/// Parses a TOML file that may hold targets. The parser's own errors would quote their URLs.
-pub fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    toml::from_str(text).map_err(|error| {
-        if !text.contains("notify") && !text.contains("://") {
-            return error.to_string();
-        }
-        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-        let line = 1 + before.filter(|byte| *byte == b'\n').count();
-        let parts = error.message().split('"').enumerate();
-        let parts = parts.map(|(at, part)| if at % 2 == 1 && part.contains('/') { "..." } else { part });
-        format!("line {line}: {}", parts.collect::<Vec<_>>().join("\""))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use farshore_sdk::files::parse_toml;
     use std::collections::BTreeMap;
 
     #[test]

@@ -1,8 +1,8 @@
 //! The addresses of new nodes.
 
 use crate::exit::Exit;
-use crate::provision::setup::{NewNode, Storage};
 use farshore_proto::profile::is_host_port;
+use farshore_sdk::provision::setup::{NewNode, Storage};
 use std::collections::BTreeMap;
 
 /// Parses `NAME=PROVIDER/REGION=HOST:PORT`. The node listens on that port on all interfaces.

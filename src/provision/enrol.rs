@@ -1,12 +1,12 @@
 //! Helpers shared by the invite, join and renew commands.
 
-use crate::context::files::{read_pem, write};
 use crate::context::passphrase::ask;
 use crate::exit::{self, Exit};
 use farshore_client::local::host_with_proxy;
 use farshore_proto::join::{JoinCode, JoinError, Joined, join};
 use farshore_proto::pki::{Authority, NewKey};
 use farshore_proto::profile::Profile;
+use farshore_sdk::files::{read_pem, write};
 use std::fs;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::Path;

@@ -1,17 +1,17 @@
 //! The nodes that run as services on this machine: finds them, and installs one.
 
 use super::addresses::HTTP_PORT;
-use super::local_node::{credentials, move_away};
 use super::node_config::NodeConfig;
-use super::setup::BOOTSTRAP;
 use super::systemd::{self, Unit};
 use crate::args::CONFIG_DIR;
-use crate::context::files;
 use crate::exit::Exit;
 use farshore_core::id::NodeId;
 use farshore_node::config::Config;
 use farshore_node::identity::IDENTITY_FILE;
 use farshore_proto::tls::{Caller, identify_pem};
+use farshore_sdk::files;
+use farshore_sdk::provision::local_node::{credentials, move_away};
+use farshore_sdk::provision::setup::BOOTSTRAP;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};

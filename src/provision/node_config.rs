@@ -1,13 +1,13 @@
 //! Writes the `node.toml` of a node that joins a cluster, and edits that of a member.
 
 use super::roster::Roster;
-use super::setup::{self, Layout, NewNode, Storage};
 use crate::args::DATA_DIR;
-use crate::context::files;
 use crate::exit::Exit;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
 use farshore_node::config::Config;
+use farshore_sdk::files;
+use farshore_sdk::provision::setup::{self, Layout, NewNode, Storage};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};

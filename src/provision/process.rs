@@ -45,7 +45,7 @@ impl Child {
         let mut child = Command::new(program);
         configure(&mut child);
         let child = child
-            .env(super::local_node::PARENT_VARIABLE, std::process::id().to_string())
+            .env(farshore_sdk::provision::local_node::PARENT_VARIABLE, std::process::id().to_string())
             .arg("node")
             .args(command)
             .args(["--with-parent", "--config"])

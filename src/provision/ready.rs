@@ -2,11 +2,12 @@
 
 use crate::exit::Exit;
 use crate::http::json::ErrorBody;
-use crate::provision::local_node::{credentials, read_config};
 use farshore_core::host::real::{SystemClock, TcpNet};
 use farshore_node::config::Config;
 use farshore_proto::channel;
 use farshore_proto::tls::{Expect, Tls};
+use farshore_sdk::provision::local_node::{credentials, read_config};
+use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::time::Duration;
 pub(crate) async fn probe(path: &Path) -> Result<(), Exit> {
     let config = read_config(path)?;
     match &config.http {
-        Some(addr) if crate::http::is_loopback(addr) => ready_by_http(addr),
+        Some(addr) if crate::http::is_loopback(addr) => ready_by_http(addr).await,
         // HTTP on other addresses needs a client certificate too, so gRPC is just as easy.
         _ => ready_by_grpc(path, &config).await,
     }
@@ -48,23 +49,28 @@ fn local_address(listen: &str) -> String {
 /// Timeout of the readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn ready_by_http(addr: &str) -> Result<(), Exit> {
-    use std::io::{Read, Write};
-    let no_answer =
-        |e: std::io::Error| Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {e}"));
-    let mut stream = std::net::TcpStream::connect(addr).map_err(no_answer)?;
-    stream.set_read_timeout(Some(PROBE_TIMEOUT)).map_err(no_answer)?;
-    stream
-        .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .map_err(no_answer)?;
-    let mut answer = String::new();
-    stream.take(1 << 16).read_to_string(&mut answer).map_err(no_answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    if head.starts_with("HTTP/1.1 200") {
-        return Ok(());
-    }
-    let why = serde_json::from_str::<ErrorBody>(body).map_or_else(|_| body.trim().into(), |body| body.error);
-    Err(Exit::code(crate::exit::UNAVAILABLE, format!("not ready: {why}")))
+async fn ready_by_http(addr: &str) -> Result<(), Exit> {
+    farshore_proto::tls::share_cryptography();
+    let ask = async {
+        // The probe must work in an image without CA certificates.
+        let client =
+            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(PROBE_TIMEOUT).build()?;
+        let answer = client.get(format!("http://{addr}/readyz")).send().await?;
+        Ok((answer.status().is_success(), answer.text().await?))
+    };
+    let why = match ask.await {
+        Ok((true, _)) => return Ok(()),
+        Ok((false, body)) => {
+            let why = serde_json::from_str::<ErrorBody>(&body)
+                .map_or_else(|_| body.trim().into(), |body| body.error);
+            format!("not ready: {why}")
+        }
+        Err::<_, reqwest::Error>(error) => {
+            let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+            format!("no answer from {addr}: {}", causes.last().unwrap_or(&error))
+        }
+    };
+    Err(Exit::code(crate::exit::UNAVAILABLE, why))
 }
 
 #[cfg(test)]

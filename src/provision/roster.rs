@@ -1,10 +1,10 @@
 //! `machines.toml`: the other machines of a cluster, and how the operator reaches them.
 
-use crate::context::files;
 use crate::context::ssh::{Login, NodeAddress};
 use crate::exit::Exit;
-use crate::notify::parse_toml;
 use farshore_core::topology::{Name, Region};
+use farshore_sdk::files;
+use farshore_sdk::files::parse_toml;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -2,8 +2,8 @@
 
 use super::ready;
 use crate::args::CONFIG_DIR;
-use crate::context::files;
 use crate::exit::Exit;
+use farshore_sdk::files;
 use std::fmt;
 use std::path::Path;
 use std::process::{Command, Stdio};

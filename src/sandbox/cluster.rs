@@ -1,15 +1,15 @@
 //! A real cluster on this machine: child processes, mTLS, loopback and real files.
 
-use crate::context::files::{self, read};
 use crate::exit::Exit;
-use crate::provision::directory::{self, NodeFile, POLL, free_port};
 use crate::provision::process::{Child, stop_all};
-use crate::provision::setup::{self, Layout, NewNode, node_dir};
 use farshore_client::api::ClusterStatus;
 use farshore_client::{Client, Error};
 use farshore_core::host::real;
 use farshore_core::topology::{Name, NodeState};
 use farshore_proto::profile::Profile;
+use farshore_sdk::files::{self, read};
+use farshore_sdk::provision::directory::{self, NodeFile, POLL, free_port};
+use farshore_sdk::provision::setup::{self, Layout, NewNode, node_dir};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

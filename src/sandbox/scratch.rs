@@ -1,7 +1,7 @@
 //! The working directory of `demo` and `bench`. It is removed on exit, including Ctrl-C.
 
-use crate::context::files;
 use crate::exit::Exit;
+use farshore_sdk::files;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

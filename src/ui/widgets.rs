@@ -1,10 +1,10 @@
 //! Small parts that several pages use.
 
 use super::query::{Link, Query};
-use crate::health::codes::Severity;
 use crate::output::text::count;
 use farshore_client::format::Node;
 use farshore_core::units::Bytes;
+use farshore_sdk::health::Severity;
 use maud::{Markup, html};
 
 /// Rows on one page of a list.

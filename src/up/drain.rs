@@ -1,13 +1,14 @@
 //! Moves the shards out of the stores that are being removed, and forgets each once it is empty.
 
-use super::state::{Member, State};
-use super::supervisor::{self, Supervisor};
-use super::{layout, sheet};
+use super::sheet;
 use crate::exit::{self, Exit};
 use crate::output::text::count;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
 use farshore_core::topology::Region;
+use farshore_sdk::up::layout;
+use farshore_sdk::up::state::{Member, State};
+use farshore_sdk::up::supervisor::{self, Supervisor};
 use std::path::Path;
 use std::time::Duration;
 

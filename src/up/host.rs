@@ -1,17 +1,17 @@
 //! What a running cluster does for the commands on its machine, and its notifications.
 
-use super::state::State;
-use super::supervisor::{Supervisor, ready, stalled, working_stores};
 use crate::args::Global;
-use crate::context::control::{Connection, Maintenance, Reply, Request};
-use crate::context::{on_demand, presence};
 use crate::exit::Exit;
 use crate::notify::{Cluster, STATE_FILE, Target, report_cluster, watch_cluster};
-use crate::provision::directory::POLL;
 use async_trait::async_trait;
 use farshore_core::host::WallClock;
 use farshore_core::host::real::SystemClock;
 use farshore_node::cohort::{ShortRun, wait_until_idle};
+use farshore_sdk::control::{Connection, Maintenance, Reply, Request};
+use farshore_sdk::provision::directory::POLL;
+use farshore_sdk::up::state::State;
+use farshore_sdk::up::supervisor::{Supervisor, ready, stalled, working_stores};
+use farshore_sdk::{on_demand, presence};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
@@ -45,6 +45,7 @@ impl<'a> Host<'a> {
     pub fn new(
         dir: &'a Path,
         state: &State,
+        targets: Vec<Target>,
         supervisor: &'a Supervisor,
         is_on_demand: bool,
         global: &Global,
@@ -56,7 +57,7 @@ impl<'a> Host<'a> {
             is_draining: state.stores.iter().any(|member| member.leaving),
             is_on_demand,
             global: Global { profile: Some(dir.join("profile.toml")), is_passive: true, ..global.clone() },
-            targets: watch::Sender::new(state.notify.clone()),
+            targets: watch::Sender::new(targets),
             displaced: Notify::new(),
             released: Notify::new(),
         }
@@ -167,9 +168,9 @@ impl<'a> Host<'a> {
     }
 
     fn set_targets(&self, texts: &[String]) -> Result<(), Exit> {
-        let targets =
-            texts.iter().map(|text| text.parse().map_err(Exit::failure)).collect::<Result<_, _>>()?;
-        self.targets.send_replace(State::change(self.dir, |state| state.notify = targets)?.notify);
+        let targets = Target::from_saved(texts)?;
+        State::change(self.dir, |state| state.notify = texts.to_vec())?;
+        self.targets.send_replace(targets);
         Ok(())
     }
 }

@@ -1,23 +1,25 @@
 //! `up --recover`: founds a cluster with new keys on the stores of a lost one. It runs the steps of
 //! docs/runbooks/lost-keys.md on this machine.
 
-use super::state::{self, Member, State};
-use super::supervisor::environment_of;
-use super::{change, layout, probe, rollback};
+use super::rollback;
 use crate::args::{Global, SetupArgs};
-use crate::context::offline::{StoredCluster, as_of, nodes_of};
-use crate::context::store::Store;
+use crate::context::offline::as_of_ms;
 use crate::exit::{self, Exit};
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::{ago, count};
-use crate::provision::directory::POLL;
 use crate::provision::process::{Child, stop_all};
-use crate::provision::setup::node_dir;
 use farshore_client::transport::Recovery;
 use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::{WallClock, real};
 use farshore_core::topology::{NodeState, Region};
 use farshore_node::offline::{self, NodeDir};
+use farshore_sdk::provision::directory::POLL;
+use farshore_sdk::provision::setup::node_dir;
+use farshore_sdk::store::Store;
+use farshore_sdk::stores::{StoredCluster, as_of, nodes_of};
+use farshore_sdk::up::state::{self, Member, State};
+use farshore_sdk::up::supervisor::environment_of;
+use farshore_sdk::up::{change, layout, probe};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,8 +32,8 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
     saved
         .stores
         .retain(|member| !member.leaving || !staying.iter().any(|store| store.is_same(&member.store)));
-    let at_ms = as_of::time(global)?;
-    let mut given = change::given_stores(args)?;
+    let at_ms = as_of_ms(global)?;
+    let mut given = change::parse_stores(&args.labelled_stores)?;
     let is_saved =
         |(_, store): &mut (Region, Store)| saved.stores.iter().any(|m| m.store.location == store.location);
     let again: Vec<_> = given.extract_if(.., is_saved).collect();
@@ -50,15 +52,15 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
     unusable.retain(|(label, _)| given.iter().all(|(other, _)| other != label));
 
     let mut state = saved.settings_only();
-    state.configure(args)?;
+    super::flags::configure(&mut state, args)?;
     let assessed = async {
         let (stored, found) = load(&given, &saved, args.accept_less, global).await?;
         let recovery = assess(&stored, &given, &found, &unusable, args.accept_less, global)?;
         Ok::<_, Exit>((recovery, found, stored.offline.view.counts().snapshots))
     };
     let assessed = assessed.await;
-    if !matches!(assessed, Ok((_, _, 1..))) {
-        as_of::suggest(given.iter().map(|(_, store)| store), global).await;
+    if at_ms.is_none() && !matches!(assessed, Ok((_, _, 1..))) {
+        as_of::suggest(&Vec::from_iter(given.iter().map(|(_, store)| store.clone()))).await;
     }
     let (recovery, found, _) = assessed?;
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
@@ -87,7 +89,7 @@ async fn load(
     accept_less: bool,
     global: &Global,
 ) -> Result<(StoredCluster, Vec<Vec<NodeDir>>), Exit> {
-    if let Some(at_ms) = as_of::time(global)? {
+    if let Some(at_ms) = as_of_ms(global)? {
         probe::inspect(&Vec::from_iter(given.iter().filter(|(_, store)| store.is_directory()).cloned()))
             .await?;
         return rollback::inspect(given.iter().map(|(_, store)| store), at_ms, saved, accept_less, global)
@@ -97,7 +99,7 @@ async fn load(
     if found.iter().all(Vec::is_empty) {
         return Err(Exit::failure("none of these stores holds shards, so there is nothing to recover"));
     }
-    Ok((StoredCluster::open(found.concat(), global).await?, found))
+    Ok((StoredCluster::open(found.concat(), global.history.clone()).await?, found))
 }
 
 /// The option `lock` is lost with the cluster's directory.
@@ -200,7 +202,7 @@ fn assess(
         cluster: cluster.to_string(),
         accept_less,
         history: global.history.clone(),
-        as_of: as_of::time(global)?,
+        as_of: as_of_ms(global)?,
     })
 }
 

@@ -1,15 +1,15 @@
 //! `up --recover --as-of`: rolls the stores back to an earlier time before they are recovered.
 
-use super::state::{Recovery, State};
 use crate::args::Global;
-use crate::context::offline::{StoredCluster, as_of};
-use crate::context::store::Store;
 use crate::exit::Exit;
 use crate::output::terminal::{print_info, warn};
 use crate::output::zone;
 use farshore_core::host::real::OsEntropy;
 use farshore_node::offline::NodeDir;
 use farshore_node::offline::as_of::{PastStore, ROLLED_BACK_DIR, Rollback};
+use farshore_sdk::store::Store;
+use farshore_sdk::stores::{StoredCluster, as_of};
+use farshore_sdk::up::state::{Recovery, State};
 use futures_util::future::try_join_all;
 
 /// The cluster at a time, and the node directories that each store had. Writes nothing.
@@ -67,5 +67,5 @@ async fn open(
 ) -> Result<(StoredCluster, Vec<PastStore>), Exit> {
     let stores = try_join_all(stores.map(|store| as_of::open(store, Some(at_ms)))).await?;
     as_of::check(&stores, Some(at_ms))?;
-    Ok((StoredCluster::open_as_of(&stores, global).await?, stores))
+    Ok((StoredCluster::open_as_of(&stores, global.history.clone()).await?, stores))
 }

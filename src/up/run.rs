@@ -1,27 +1,28 @@
 //! The flow of `up` and `setup`: plans the cluster, writes its files, and runs it.
 
+use super::flags;
 use crate::args::{Global, SetupArgs};
-use crate::context::control::{self, Connection, Reply, Request};
-use crate::context::offline::as_of;
-use crate::context::on_demand;
+use crate::context::offline::as_of_ms;
 use crate::context::paths::refuse_address;
 use crate::context::signals::stop_signal;
-use crate::context::store::Store;
 use crate::cost;
 use crate::exit::{self, Exit};
 use crate::notify::Target;
 use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
-use crate::provision::directory::{self, POLL, shell_quoted};
-use crate::provision::setup::node_dir;
-use crate::resources::release_free_memory;
 use crate::up::host::Host;
-use crate::up::state::{Member, State};
-use crate::up::supervisor::{self, Supervisor};
-use crate::up::{change, drain, layout, line, local, probe, read_prices, recover, sheet, update};
+use crate::up::{drain, recover, sheet};
 use farshore_client::Client;
-use farshore_client::api::ClusterStatus;
 use farshore_node::cohort::ShortRun;
+use farshore_sdk::control::{self, Connection, Reply, Request};
+use farshore_sdk::on_demand;
+use farshore_sdk::process::release_free_memory;
+use farshore_sdk::provision::directory::{self, POLL, shell_quoted};
+use farshore_sdk::provision::setup::node_dir;
+use farshore_sdk::store::Store;
+use farshore_sdk::up::state::{Member, State};
+use farshore_sdk::up::supervisor::{self, Supervisor};
+use farshore_sdk::up::{change, layout, line, local, plan, update};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -81,14 +82,11 @@ pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result
     let saved = State::load(&args.dir)?;
     let is_new = saved.is_none();
     if is_new {
-        check_unused(&args.dir, args.labelled_stores.is_empty())?;
+        plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
     }
     let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
-    let (state, has_new_stores) = if recovers {
-        (recover::plan(args, saved, global).await?, true)
-    } else {
-        plan(args, saved, global).await?
-    };
+    let (state, has_new_stores) =
+        if recovers { (recover::plan(args, saved, global).await?, true) } else { plan(args, saved).await? };
     let (dir, _lock) = match claimed {
         Some(claimed) => claimed,
         None => claim_new(&args.dir).await?,
@@ -139,7 +137,7 @@ async fn change_notifications(args: &SetupArgs) -> Result<bool, Exit> {
     if notify.is_empty() || changes_stores || advertise.is_some() || !settings.is_empty() {
         return Ok(false);
     }
-    let targets = Target::from_arguments(notify)?.iter().map(|target| target.secret_text().into()).collect();
+    let targets = Target::to_saved(&Target::from_arguments(notify)?);
     let Ok(mut connection) = Connection::ask(&args.dir, &Request::Notify(targets)).await else {
         return Ok(false);
     };
@@ -153,7 +151,7 @@ async fn change_notifications(args: &SetupArgs) -> Result<bool, Exit> {
 /// repeated, without new keys each time.
 fn may_resume(args: &SetupArgs, saved: Option<&State>, global: &Global) -> Result<bool, Exit> {
     let Some(saved) = saved else { return Ok(false) };
-    if let Some(at_ms) = as_of::time(global)? {
+    if let Some(at_ms) = as_of_ms(global)? {
         return Ok(saved.recovered_as_of == Some(at_ms)
             && saved.recovery.as_ref().is_none_or(|unfinished| unfinished.as_of.is_none()));
     }
@@ -162,7 +160,7 @@ fn may_resume(args: &SetupArgs, saved: Option<&State>, global: &Global) -> Resul
     let is_whole = has_keys && layout::CLUSTER_FILES.iter().all(|name| args.dir.join(name).exists());
     Ok(is_whole
         && global.history.is_none()
-        && change::given_stores(args)?.iter().all(|(_, store)| is_saved(store)))
+        && change::parse_stores(&args.labelled_stores)?.iter().all(|(_, store)| is_saved(store)))
 }
 
 /// Writes the cluster's files, finishes a pending recovery, and runs the cluster.
@@ -174,7 +172,7 @@ async fn start(
     mode: Mode,
     global: &Global,
 ) -> Result<Ended, Exit> {
-    line::save_limits(&mut state, global);
+    flags::save_limits(&mut state, global);
     line::configure(&state)?;
     layout::write(dir, &mut state)?;
     if mode != Mode::OnDemand {
@@ -184,7 +182,7 @@ async fn start(
         describe(&state, mode, global)?;
     }
     if matches!(mode, Mode::Serve | Mode::Setup) {
-        line::describe(&state).inspect(|limits| print_info(global, limits));
+        flags::describe_limits(&state).inspect(|limits| print_info(global, limits));
     }
     if mode != Mode::OnDemand {
         warn_of_stores(&state, global);
@@ -235,15 +233,18 @@ async fn supervise(
             listener.inspect_err(|error| tracing::warn!(%error, "cannot create the control socket")).ok()
         }
     };
-    let (supervisor, first_status) = (supervisor::start(dir, state)?, OnceCell::new());
+    let targets = Target::from_saved(&state.notify)?;
+    crate::trace::write_logs_in(dir);
+    let (supervisor, first_status) =
+        (supervisor::start(dir, state, crate::http::services())?, OnceCell::new());
     let publish =
         || first_status.get().map_or(Ok(()), |status| supervisor::publish(dir, &supervisor, status));
     let republish = || publish().unwrap_or_else(|exit| eprintln!("warning: {}", exit.message));
-    let host = Host::new(dir, state, &supervisor, mode == Mode::OnDemand, global);
+    let host = Host::new(dir, state, targets, &supervisor, mode == Mode::OnDemand, global);
     let ready_then_serve = async {
         let (client, status) = tokio::select! {
             biased;
-            ready = wait_until_ready(dir, state, &supervisor, global) => ready?,
+            ready = supervisor::wait_until_ready(dir, state, &supervisor, on_demand::is_enabled(dir)) => ready?,
             why = cannot_start(state, &supervisor, is_trial) => return Ok(Ended::NeedsRecovery(why)),
             why = supervisor::stalled(&supervisor), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
                 return Err(Exit::code(exit::UNAVAILABLE, why));
@@ -296,60 +297,17 @@ async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) ->
 }
 
 /// Works out the new state and tests the new stores. Also returns whether there are any, or new locks.
-async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<(State, bool), Exit> {
-    let (given, is_new) = (change::given_stores(args)?, saved.is_none());
-    let mut state = saved.unwrap_or_else(State::new);
-    state.configure(args)?;
-    update::follow_moves(&args.dir, &mut state, &given, global).await?;
-    let before = state.stores.clone();
-    let removed = args.removed_labels()?;
-    let replaced = update::find_replaced(&args.dir, &state, &given, &removed).await;
-    let added = state.merge_replacing(given, &removed, &replaced)?;
-    update::confirm(&args.dir, &before, &mut state, global).await?;
-    let found = probe::inspect(&added).await?;
-    as_of::suggest(added.iter().map(|(_, store)| store), global).await;
-    if let Some((_, (_, store))) = found.iter().zip(&added).find(|(nodes, _)| !nodes.is_empty()) {
-        let advice = if is_new {
-            "If that cluster is lost, take its stores over with --recover"
-        } else {
-            "If it was a store of this cluster, take it back with --recover and without --remove"
-        };
-        return Err(Exit::failure(format!(
-            "{store} holds the shards of a cluster already. {advice}; otherwise give another prefix or directory"
-        )));
-    }
-    let is_only = is_new && added.len() == 1;
-    for (label, store) in added.iter().cloned() {
-        state.add(label, store, Vec::new(), is_only)?;
-    }
-    state.add_witness_if_needed()?;
-    layout::check(&args.dir, &state)?;
-    probe::try_writing(&added).await?;
-    let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
-    Ok((state, has_new_lock || !added.is_empty()))
-}
-
-/// Refuses a directory whose CA a new cluster would overwrite.
-fn check_unused(dir: &Path, has_no_stores: bool) -> Result<(), Exit> {
-    if layout::CLUSTER_FILES.iter().any(|name| dir.join(name).exists()) {
-        return Err(Exit::failure(format!(
-            "{} holds a cluster that `up` did not create; give a new --dir",
-            dir.display()
-        )));
-    }
-    if has_no_stores {
-        return Err(Exit::failure(format!(
-            "{} holds no cluster; to create one, name its stores, as in aws/eu=s3://bucket/x home/nas=/mnt/nas/x",
-            dir.display()
-        )));
-    }
-    Ok(())
+async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), Exit> {
+    let (given, mut state) = (change::parse_stores(&args.labelled_stores)?, saved.unwrap_or_else(State::new));
+    flags::configure(&mut state, args)?;
+    let has_new_stores = plan::apply(&args.dir, &mut state, given, &args.removed_labels()?).await?;
+    Ok((state, has_new_stores))
 }
 
 async fn claim_new(dir: &Path) -> Result<(PathBuf, [std::fs::File; 2]), Exit> {
     let claimed = directory::claim(dir, "up").await?;
     // Another `up` may have used the directory meanwhile.
-    check_unused(dir, false)?;
+    plan::check_unused(dir, false)?;
     Ok(claimed)
 }
 
@@ -428,26 +386,6 @@ async fn serve(
     let given_up = &if args.accept_loss { args.removed_labels()? } else { Vec::new() };
     drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup, given_up).await?;
     if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
-}
-
-/// Waits for a quorum, however long the stores are away. Then writes `env`.
-async fn wait_until_ready(
-    dir: &Path,
-    state: &State,
-    supervisor: &Supervisor,
-    global: &Global,
-) -> Result<(Client, ClusterStatus), Exit> {
-    let ask = async || {
-        let client = Client::from_profile(dir.join("profile.toml")).await.ok()?;
-        let status = client.status().await.ok().filter(|status| !status.stale)?;
-        Some((status.nodes.iter().map(|known| (known.node.clone(), known.heard)).collect(), (client, status)))
-    };
-    let (client, status) = supervisor.settle(on_demand::is_enabled(dir), ask).await;
-    if let Err(exit) = read_prices::publish(state, &client).await {
-        warn(global, &format!("cannot set the stores' read prices: {}", exit.message));
-    }
-    directory::write_env(dir, "export FARSHORE_REPOSITORY=\"${FARSHORE_REPOSITORY:-main}\"\n")?;
-    Ok((client, status))
 }
 
 fn next_steps(dir: &Path, is_empty: bool) -> String {

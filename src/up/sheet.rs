@@ -1,11 +1,11 @@
 //! The recovery sheet: one page with all that a restore needs, except the secrets.
 
-use super::state::{Member, State};
-use crate::context::files::{self, shell_word};
-use crate::context::on_demand::{self, Settings};
 use crate::exit::Exit;
 use crate::provision::roster::{Roster, RosterNode};
 use farshore_client::local::host_name;
+use farshore_sdk::files::{self, shell_word};
+use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::up::state::{Member, State};
 use std::path::Path;
 
 pub(crate) const FILE: &str = "recovery-sheet.txt";
@@ -164,7 +164,7 @@ fn needs(state: &State, member: &Member) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::store::Store;
+    use farshore_sdk::store::Store;
 
     #[test]
     fn the_sheet_names_secrets_and_shows_none() {

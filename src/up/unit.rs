@@ -1,8 +1,8 @@
 //! The systemd unit that runs `farshore up`.
 
-use crate::context::{files, spawn};
 use crate::exit::Exit;
 use farshore_bucket::environment::Environment;
+use farshore_sdk::{files, spawn};
 use std::path::Path;
 
 /// Writes the unit to `file`, or prints it for `-`. Returns the command that starts it.

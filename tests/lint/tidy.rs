@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// A crate's folder and the workspace crates it may use.
-const DEPENDENCIES: [(&str, &[&str]); 8] = [
+const DEPENDENCIES: [(&str, &[&str]); 9] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("bucket", &["core", "proto"]),
     ("node", &["core", "proto", "bucket"]),
     ("client", &["core", "proto", "bucket"]),
-    ("sim", &["core", "proto", "node", "client"]),
+    ("sdk", &["core", "proto", "bucket", "node", "client"]),
+    ("sim", &["core", "proto", "node", "client", "sdk"]),
     ("fuzz", &["core", "proto", "bucket", "node", "client", "sim"]),
-    ("src", &["core", "proto", "bucket", "node", "client"]),
+    ("src", &["core", "proto", "bucket", "node", "client", "sdk"]),
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
@@ -29,7 +30,16 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["bucket/", "node/src/disk/", "sim/src/story/bucket.rs"]),
-    ("reqwest", &["src/notify/", "bucket/src/rclone/", "bucket/src/transport/", "bucket/src/address.rs"]),
+    (
+        "reqwest",
+        &[
+            "src/notify/",
+            "src/provision/ready.rs",
+            "bucket/src/rclone/",
+            "bucket/src/transport/",
+            "bucket/src/address.rs",
+        ],
+    ),
     ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
@@ -104,7 +114,17 @@ pub fn files(folders: &[&str], extension: &str) -> Vec<(String, String)> {
 
 pub fn sources() -> Vec<(String, String)> {
     files(
-        &["core/src", "proto/src", "bucket/src", "node/src", "client/src", "sim/src", "fuzz/src", "src"],
+        &[
+            "core/src",
+            "proto/src",
+            "bucket/src",
+            "node/src",
+            "client/src",
+            "sdk/src",
+            "sim/src",
+            "fuzz/src",
+            "src",
+        ],
         "rs",
     )
 }

@@ -1,12 +1,12 @@
 //! The part of `farshore backup` that concerns a machine's disks or an NBD export.
 
 use crate::args::{BackupArgs, Global};
-use crate::context::home;
 use crate::context::signals::interruptible;
 use crate::exit::Exit;
 use crate::output::terminal::warn;
 use farshore_client::BackupReport;
 use farshore_client::vm::{DiskReport, DiskSource};
+use farshore_sdk::home;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -8,9 +8,8 @@ use crate::args::{BackupArgs, Global};
 use crate::context::backup_options::options;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
-use crate::context::{local_cluster, patterns, profile};
+use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
-use crate::health::status::until_full;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
@@ -18,12 +17,12 @@ use farshore_client::api::ClusterStatus;
 use farshore_client::backup::{Gaps, Options, Parent};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::client::Access;
-use farshore_client::files::{Source, StreamSource};
 use farshore_client::format::UnreadablePath;
 use farshore_client::list::Filter;
 use farshore_client::{Backup, BackupReport, Client};
-use farshore_core::host::Host;
 use farshore_core::retention::BackupResult;
+use farshore_sdk::health::status::until_full;
+use farshore_sdk::local_cluster;
 use path_lists::Expanded;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -55,7 +54,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let backup = backup
         .force(args.force)
         .accept(accepted)
-        .expect_absent(local_cluster::expected_absent(global))
+        .expect_absent(local_cluster::expected_absent(global.profile()))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
     let meter = Arc::new(Meter::new(global, Work::Backup));
     let saved = run_with_progress(&meter, backup.progress(meter.clone()).run_with_report()).await;
@@ -67,12 +66,10 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
 
 /// A backup of files, buckets or a stream.
 fn of_paths(opened: &Access, paths: Vec<OsString>, args: &BackupArgs) -> Result<Backup, Exit> {
-    let mut backup = Backup::with_access(opened, paths).atime(args.with_atime).share_threads();
+    let backup = of_stream(opened, args)?.unwrap_or_else(|| Backup::with_access(opened, paths));
+    let mut backup = backup.atime(args.with_atime).share_threads();
     if let Some(path) = &args.recorded_as {
         backup = backup.recorded_as(path);
-    }
-    if let Some(stream) = stream(args, opened.client().host())? {
-        backup = backup.source(stream);
     }
     Ok(backup)
 }
@@ -162,10 +159,10 @@ async fn stores_down(
     let is_well = now.is_none_or(|now| {
         now.nodes.iter().all(|n| !n.node.state.counts() || n.heard && n.node.state.takes_shards())
     });
-    if is_well && degraded == 0 || local_cluster::up(global).is_none() {
+    if is_well && degraded == 0 || local_cluster::up(global.profile()).is_none() {
         return Vec::new();
     }
-    let Ok(report) = local_cluster::report(client, global).await else { return Vec::new() };
+    let Ok(report) = local_cluster::report(client, global.profile()).await else { return Vec::new() };
     report.describe_only_copy().inspect(|text| terminal::warn(global, text));
     report.stores().iter().filter(|store| store.is_down()).map(|store| store.info.address.clone()).collect()
 }
@@ -241,17 +238,14 @@ fn stream_path(args: &BackupArgs) -> OsString {
 }
 
 /// Opens standard input or the output of a command, if that is the source.
-fn stream(args: &BackupArgs, host: &Host) -> Result<Option<Arc<dyn Source>>, Exit> {
-    let path = absolute(&stream_path(args))?;
-    let stream = |stream, verdict| -> Option<Arc<dyn Source>> {
-        Some(Arc::new(StreamSource::new(path, host.clock.now_ms(), stream, verdict)))
-    };
+fn of_stream(opened: &Access, args: &BackupArgs) -> Result<Option<Backup>, Exit> {
+    let path = stream_path(args);
     if args.input.stdin {
         use std::os::fd::AsFd as _;
         let input = std::io::stdin().as_fd().try_clone_to_owned();
         let input = input.map_err(|e| Exit::failure(format!("cannot read standard input: {e}")))?;
         let input = tokio::fs::File::from_std(input.into());
-        return Ok(stream(Box::pin(input), Box::pin(async { Ok(()) })));
+        return Ok(Some(Backup::of_stream(opened.clone(), path, input)));
     }
     if let (true, Some((program, arguments))) = (args.input.stdin_from_command, args.paths.split_first()) {
         let failed = |e: std::io::Error| Exit::failure(format!("cannot start {}: {e}", program.display()));
@@ -267,7 +261,7 @@ fn stream(args: &BackupArgs, host: &Host) -> Result<Option<Arc<dyn Source>>, Exi
             }
             Err(std::io::Error::other(format!("{name} failed ({status}); no snapshot was saved")))
         };
-        return Ok(stream(Box::pin(output), Box::pin(verdict)));
+        return Ok(Some(Backup::of_stream(opened.clone(), path, output).confirm_with(verdict)));
     }
     Ok(None)
 }

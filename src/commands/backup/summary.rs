@@ -1,7 +1,6 @@
 //! The summary of a backup, as JSON and as text. JSON fields follow restic, with additions.
 
 use super::disks::DiskJson;
-use crate::health::status::is_away;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
@@ -12,6 +11,7 @@ use farshore_core::id::hex;
 use farshore_core::policy::Policy;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::units::{Bytes, clock};
+use farshore_sdk::health::status::is_away;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
@@ -217,10 +217,10 @@ pub fn survives(under_target: u32, new_degraded: u64, policy: Policy, now: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::report;
     use crate::output::json::testing::{assert_lines, tagged};
     use crate::output::progress::lines::{BackupItem, BackupStatus};
     use farshore_core::topology::NodeState;
+    use farshore_sdk::health::report;
 
     /// An unreachable node counts as missing even while it is draining.
     #[test]

@@ -2,7 +2,6 @@
 
 use crate::admin::grants::{FIRST_GRANT, scope};
 use crate::args::{Global, GrantArgs, RevokeArgs};
-use crate::context::local_cluster;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::http::json::Grant;
@@ -12,6 +11,7 @@ use crate::provision::roster::Roster;
 use farshore_core::catalogue::Role;
 use farshore_core::id::RepoId;
 use farshore_core::topology::Name;
+use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -107,7 +107,7 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
 
 /// Takes a client off the roster, so that `cluster renew` does not wait for a machine that is gone.
 fn forget_machine(name: &Name, global: &Global) -> Result<(), Exit> {
-    let Some(dir) = local_cluster::with_authority(global) else { return Ok(()) };
+    let Some(dir) = local_cluster::with_authority(global.profile()) else { return Ok(()) };
     let mut roster = Roster::load(&dir)?;
     roster.clients.remove(name).map_or(Ok(()), |_| roster.save(&dir))
 }

@@ -1,16 +1,16 @@
 //! `farshore cluster init`: writes the files of a new cluster.
 
 use crate::args::{CONFIG_DIR, ClusterInitArgs, DATA_DIR};
-use crate::context::files;
-use crate::context::store::{self, Store, parse_capacity};
 use crate::exit::{self, Exit};
 use crate::output::json::to_value;
 use crate::output::table::{Table, left};
 use crate::provision::addresses::{assign_http_ports, host_of, parse_node};
 use crate::provision::installed::NodeFiles;
-use crate::provision::setup::{self, Layout, NewNode, Storage};
 use farshore_bucket::environment::Environment;
 use farshore_core::topology::Name;
+use farshore_sdk::files;
+use farshore_sdk::provision::setup::{self, Layout, NewNode, Storage};
+use farshore_sdk::store::{self, Store, parse_capacity};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -5,23 +5,24 @@ use crate::admin::growth::{self, VOIDS_SHEET};
 use crate::admin::invitation::{Invitation, endpoints, refuse_revoked};
 use crate::admin::topology::hypothetical_node;
 use crate::args::{Global, InviteArgs};
-use crate::context::local_cluster::given_or_with_authority;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::provision::addresses::{HTTP_PORT, host_of, parse_node};
 use crate::provision::node_config::NodeConfig;
 use crate::provision::roster::{Roster, RosterNode};
-use crate::provision::setup::NewNode;
 use crate::up::sheet;
 use farshore_client::Client;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::join::Guest;
 use farshore_proto::tls::Caller;
+use farshore_sdk::local_cluster::given_or_with_authority;
+use farshore_sdk::provision::setup::NewNode;
 use std::path::Path;
 
 /// Prints a code and waits until a machine redeems it.
 pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
-    let (client, dir) = (connect(global).await?, given_or_with_authority(args.dir.as_deref(), global)?);
+    let (client, dir) =
+        (connect(global).await?, given_or_with_authority(args.dir.as_deref(), global.profile())?);
     let open = Invitation::open(&dir, &args.invitation, &client, global);
     match (&args.node, &args.client) {
         (Some(text), _) => invite_node(parse_node(text)?, open.await?, &dir, &client).await?,

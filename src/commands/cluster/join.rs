@@ -2,9 +2,9 @@
 
 use crate::admin::invitation::Welcome;
 use crate::args::JoinArgs;
-use crate::context::files::write;
 use crate::exit::{self, Exit};
 use crate::provision::enrol::{check_writable, profile_of, read_code, redeem};
+use farshore_sdk::files::write;
 
 /// Redeems the code and writes the profile.
 pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {

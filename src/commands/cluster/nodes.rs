@@ -4,15 +4,19 @@ use crate::args::{Global, NodesArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::health::json::Nodes;
-use crate::health::report::load_report;
 use crate::output::json::to_value;
 use crate::output::watch;
+use farshore_sdk::health::report::load_report;
 
 pub async fn run(args: &NodesArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     let render = || async {
         let report = load_report(&client).await?;
-        Ok(if global.json { format!("{}\n", to_value(&Nodes::new(&report))) } else { report.node_table() })
+        Ok(if global.json {
+            format!("{}\n", to_value(&Nodes::new(&report)))
+        } else {
+            crate::health::text::node_table(&report)
+        })
     };
     if let Some(seconds) = args.watching.watch {
         return watch::every(seconds, global, render).await;

@@ -1,20 +1,20 @@
 //! `farshore cluster renew`: issues new certificates before the old ones expire.
 
 use crate::args::{Global, RenewArgs};
-use crate::context::files::{read, read_pem, write};
-use crate::context::local_cluster::given_or_with_authority;
 use crate::exit::{self, Exit};
 use crate::machines::trust::Holders;
 use crate::provision::enrol::authority;
-use crate::provision::local_node::{move_away, read_config};
 use crate::provision::roster::Roster;
-use crate::provision::setup;
 use farshore_core::host::{WallClock, real};
 use farshore_core::topology::Name;
 use farshore_core::units::rfc3339;
 use farshore_proto::pki::{Authority, Validity, cluster_of_authority, pem_blocks, public_key_of};
 use farshore_proto::profile::{Profile, UP_DIR_KEY, up_dir};
 use farshore_proto::tls::{Caller, Credentials, days_left, identify_pem};
+use farshore_sdk::files::{read, read_pem, write};
+use farshore_sdk::local_cluster::given_or_with_authority;
+use farshore_sdk::provision::local_node::{move_away, read_config};
+use farshore_sdk::provision::setup;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ const UNKNOWN_ENDPOINT: &str = "localhost:7400";
 /// Issues new certificates for the existing keys, or performs one step of a CA rotation. The machines that
 /// are known through SSH get the result at once.
 pub async fn run(args: &RenewArgs, global: &Global) -> Result<u8, Exit> {
-    let dir = given_or_with_authority(args.dir.as_deref(), global)?;
+    let dir = given_or_with_authority(args.dir.as_deref(), global.profile())?;
     let trusted = read_pem(&dir.join("pki/ca.pem"))
         .map_err(|exit| Exit::failure(format!("{}; every node has a copy of ca.pem", exit.message)))?;
     let (roster, cluster) = (Roster::load(&dir)?, cluster_of_authority(&trusted).map_err(Exit::failure)?);
@@ -210,7 +210,7 @@ fn new_profile(dir: &Path, authority: &Authority) -> Result<Profile, Exit> {
 mod tests {
     use super::*;
     use crate::provision::addresses::parse_node;
-    use crate::provision::setup::Layout;
+    use farshore_sdk::provision::setup::Layout;
 
     fn laid_out() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

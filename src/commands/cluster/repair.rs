@@ -3,10 +3,7 @@
 use crate::args::{Global, RepairArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::health::checks::names;
 use crate::health::json::Repair;
-use crate::health::repair::{eta, is_failing, rate};
-use crate::health::status::name_of;
 use crate::output::json::to_value;
 use crate::output::table::{Table, left, right, wrapped};
 use crate::output::text::period;
@@ -15,6 +12,9 @@ use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock};
+use farshore_sdk::health::checks::names;
+use farshore_sdk::health::repair::{eta, is_failing, rate};
+use farshore_sdk::health::status::name_of;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -6,7 +6,6 @@ mod summary;
 
 use crate::admin::drill::{Loss, Request, SAMPLE_DEFAULT};
 use crate::args::{DrillArgs, Global, Gone};
-use crate::context::files;
 use crate::context::filter::parse_filter;
 use crate::context::profile::{self, connect};
 use crate::context::signals::run_with_progress;
@@ -15,6 +14,7 @@ use crate::output::progress::{Meter, Work};
 use crate::output::{json, terminal};
 use farshore_client::drill::Options;
 use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_sdk::files;
 use std::time::Instant;
 use summary::Summary;
 

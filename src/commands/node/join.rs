@@ -1,13 +1,10 @@
 //! `farshore node join`: gives this machine a node, with a one-time code or a bundle of `cluster init`.
 
 use crate::args::{CONFIG_DIR, DATA_DIR, NodeJoinArgs};
-use crate::context::files::{self, write};
-use crate::context::store::{self, Store};
 use crate::exit::{self, Exit};
 use crate::provision::enrol::{check_writable, read_code, redeem};
 use crate::provision::installed::{self, Installed, NodeFiles, write_for_node};
 use crate::provision::node_config::NodeConfig;
-use crate::provision::setup::Storage;
 use crate::provision::systemd::{self, Unit};
 use farshore_bucket::environment::Environment;
 use farshore_client::local::{read_bounded, read_text};
@@ -16,6 +13,9 @@ use farshore_core::text::decode_string;
 use farshore_node::config::{Config, parse_store};
 use farshore_proto::join::Joined;
 use farshore_proto::pki::NewKey;
+use farshore_sdk::files::{self, write};
+use farshore_sdk::provision::setup::Storage;
+use farshore_sdk::store::{self, Store};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::admin::topology;
 use crate::args::{DrainArgs, Global, NodeLeaveArgs};
 use crate::exit::Exit;
-use crate::provision::local_node::read_config;
+use farshore_sdk::provision::local_node::read_config;
 
 /// Runs `cluster drain` for the node that the configuration names.
 pub async fn run(args: NodeLeaveArgs, global: &Global) -> Result<u8, Exit> {

@@ -3,14 +3,14 @@
 use crate::args::NodeRecoverArgs;
 use crate::context::signals::stop_signal;
 use crate::exit::{self, Exit};
-use crate::provision::local_node::{
-    self, Prepared, credentials, end_with_parent, move_away, prepare, read_config,
-};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{Host, KvError, KvRole};
 use farshore_node::config::Config;
 use farshore_node::identity::{IDENTITY_FILE, Identity};
 use farshore_node::recovery::{self, RecoveryNode, refuse_foreign_shards};
+use farshore_sdk::provision::local_node::{
+    self, Prepared, credentials, end_with_parent, move_away, prepare, read_config,
+};
 use std::path::Path;
 
 /// `farshore node recover`.

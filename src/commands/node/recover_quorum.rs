@@ -2,8 +2,8 @@
 
 use crate::args::RecoverQuorumArgs;
 use crate::exit::{self, Exit};
-use crate::provision::local_node::{Prepared, prepare};
 use farshore_node::recovery;
+use farshore_sdk::provision::local_node::{Prepared, prepare};
 
 /// `farshore node recover-quorum`.
 pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {

@@ -2,9 +2,9 @@
 
 use crate::args::RejoinArgs;
 use crate::exit::{self, Exit};
-use crate::provision::local_node::{Prepared, move_away, prepare};
 use farshore_node::catalogue_rebuild;
 use farshore_node::recovery;
+use farshore_sdk::provision::local_node::{Prepared, move_away, prepare};
 
 /// `farshore node rejoin`.
 pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {

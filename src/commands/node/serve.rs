@@ -3,9 +3,10 @@
 use crate::args::NodeRunArgs;
 use crate::context::signals::{listen, stop_signal};
 use crate::exit::Exit;
-use crate::provision::local_node::end_with_parent;
-use crate::provision::service::{Ended, Hosting, serve};
+use crate::notify::watch_node;
 use farshore_bucket::environment::Environment;
+use farshore_sdk::provision::local_node::end_with_parent;
+use farshore_sdk::provision::service::{Ended, Hosting, serve};
 use futures_util::FutureExt;
 use tokio::signal::unix::SignalKind;
 
@@ -15,8 +16,10 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     }
     let hosting = Hosting::Alone { hangup: listen(SignalKind::hangup())? };
     // A retired node exits successfully, or a service manager would restart it forever.
+    let mut services = crate::http::services();
+    services.watch = Some(|node, config, data_dir| Box::pin(watch_node(node, config, data_dir)));
     if let Ended::Retired(why) =
-        serve(&args.config, &Environment::of_process(), hosting, stop_signal().boxed()).await?
+        serve(&args.config, &Environment::of_process(), hosting, services, stop_signal().boxed()).await?
     {
         println!("{why}");
     }

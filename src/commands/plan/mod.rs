@@ -10,13 +10,14 @@ mod profile;
 pub mod site;
 
 use crate::args::{Global, SitePlanArgs};
+use crate::context::layout;
 use crate::context::profile::connect;
-use crate::context::{files, layout};
 use crate::exit::{self, Exit};
 use crate::output::json::to_value;
 use crate::output::table::{Table, left, right, wrapped};
 use farshore_client::format::RepoConfig;
 use farshore_core::policy::{Policy, compile};
+use farshore_sdk::files;
 use figures::{Figure, bytes, time, tolerance};
 use json::{Candidate, Monthly, Output, Schedule};
 

@@ -4,9 +4,10 @@ use super::json::Monthly;
 use super::profile::Profile;
 use super::site::Site;
 use crate::cost::traffic::{Layout, Model};
-use crate::cost::{REMOTE_TIMING, Usage, prices};
+use crate::cost::{REMOTE_TIMING, Usage};
 use crate::exit::Exit;
 use farshore_node::config::parse_timing;
+use farshore_sdk::prices;
 use std::time::Duration;
 
 const MONTHS: f64 = 12.0;
@@ -28,7 +29,8 @@ pub fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit
     let bill = |(nodes_run, label, timing, is_outside)| {
         let (timing, options) = parse_timing(timing).map_err(Exit::failure)?;
         let counts = Model { layout, timing, options, usage, is_on_demand: false }.counts(nodes);
-        let (storage, requests) = (counts.stored * price.store, prices::S3.requests(counts.month));
+        let (storage, requests) =
+            (counts.stored * price.store, prices::S3.requests(counts.month.writes, counts.month.reads));
         let maintenance = counts.month.downloaded * price.egress;
         let egress = if is_outside { maintenance + restores } else { between_regions };
         Ok(Monthly { nodes_run, label, storage, requests, egress, total: storage + requests + egress })

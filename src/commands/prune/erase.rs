@@ -1,8 +1,8 @@
 //! `farshore prune --erase`: erases what no snapshot contains, or says what still holds it.
 
 use crate::args::Global;
+use crate::context::profile;
 use crate::context::signals::run_with_progress;
-use crate::context::{local_cluster, profile};
 use crate::exit::{self, Exit};
 use crate::output::json::{self, Id, Time};
 use crate::output::progress::{Meter, Work};
@@ -10,6 +10,7 @@ use crate::output::terminal::{print_info, sanitize_for_stdout};
 use crate::output::text::count;
 use crate::output::zone;
 use farshore_client::erase::Erasure;
+use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ pub(super) async fn run(dry_run: bool, global: &Global) -> Result<u8, Exit> {
 fn by_store(done: &Erasure, global: &Global) -> Holders {
     let mut holders = Holders::new();
     for holder in &done.holders {
-        let store = holder.node.as_ref().map(|node| local_cluster::name_store(global, node.as_str()));
+        let store =
+            holder.node.as_ref().map(|node| local_cluster::name_store(global.profile(), node.as_str()));
         let until_ms = holders.entry((store, holder.what.clone())).or_default();
         *until_ms = holder.until_ms.max(*until_ms);
     }

@@ -1,9 +1,9 @@
 //! Tests the metrics, and generates their reference page and the Prometheus alert rules.
 
 use super::*;
-use crate::health::codes::Severity;
-use crate::health::report::{report, sample};
 use crate::output::json::testing::assert_generated;
+use farshore_sdk::health::Severity;
+use farshore_sdk::health::report::{report, sample};
 use std::collections::BTreeSet;
 
 /// The metrics of a node, with at least one sample in every family. Node 1 is the leader.

@@ -10,9 +10,9 @@ use crate::output::terminal::warn;
 use crate::provision::addresses::HTTP_PORT;
 use crate::provision::node_config::NodeConfig;
 use crate::provision::roster::Roster;
-use crate::provision::setup::{NewNode, Storage};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, Region};
+use farshore_sdk::provision::setup::{NewNode, Storage};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

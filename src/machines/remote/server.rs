@@ -3,7 +3,6 @@
 use super::{Inspection, MARK, Release, Request, STAGED};
 use crate::admin::joining;
 use crate::args::{CONFIG_DIR, Global};
-use crate::context::files;
 use crate::exit::{self, Exit};
 use crate::notify::{Message, Target, send};
 use crate::output::json::to_value;
@@ -17,6 +16,7 @@ use farshore_core::id::ClusterId;
 use farshore_core::topology::Name;
 use farshore_proto::pki::NewKey;
 use farshore_proto::profile::Profile;
+use farshore_sdk::files;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};

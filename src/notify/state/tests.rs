@@ -1,7 +1,7 @@
 //! Tests of hold times, flap damping, the rate limit and restarts, in virtual time.
 
 use super::*;
-use crate::health::finding::Subject;
+use farshore_sdk::health::Subject;
 
 const MINUTE: u64 = 60_000;
 

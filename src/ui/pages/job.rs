@@ -2,8 +2,6 @@
 
 use super::jobs::{link, run_button, tone};
 use crate::agent::history::{History, Kind, Run, RunResult};
-use crate::context::spawn;
-use crate::health::codes::Severity;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::output::text::period;
@@ -13,6 +11,8 @@ use crate::ui::failure::{Failure, Result};
 use crate::ui::layout::Page;
 use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{banner, counted, name, sentence, size, visible};
+use farshore_sdk::health::Severity;
+use farshore_sdk::spawn;
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -117,7 +117,7 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
         let view = JobView::new(&file.config, job, &console.global);
         (view.is_requested, view.last_run.map(|run| run.number))
     };
-    let ((_, before), mut command) = (state(), spawn::detached()?);
+    let ((_, before), mut command) = (state(), spawn::detached(&spawn::program()?));
     command.args(["schedule", "run", "--quiet", "--config"]).arg(&file.path).args(["--", job.name.as_str()]);
     let mut child = command.spawn().map_err(Failure::invalid)?;
     loop {

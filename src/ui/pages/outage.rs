@@ -4,12 +4,12 @@ use crate::admin::outage::{asked, resolve};
 use crate::admin::what_if::prediction::Prediction;
 use crate::admin::what_if::text::sections;
 use crate::args::Gone;
-use crate::context::local_cluster;
-use crate::health::report::Report;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
 use crate::ui::query::Query;
 use crate::ui::widgets::{counted, deferred, sentence, size};
+use farshore_sdk::health::report::Report;
+use farshore_sdk::local_cluster;
 use maud::{Markup, html};
 
 /// The link speed that estimates assume, in bytes per second. `cluster what-if` has the same default.
@@ -60,7 +60,7 @@ pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
     Ok(html! {
         p class={ "notice " (tone) } { (summary) }
         @if prediction.reply.stale { p.dim { "No leader confirmed this, so it may be out of date." } }
-        @if local_cluster::up(&console.global).is_some() {
+        @if local_cluster::up(console.global.profile()).is_some() {
             details { summary { "Details for the nodes that run the stores" } (details) }
         } @else { (details) }
     })

@@ -1,9 +1,6 @@
 //! The overview: whether the data is safe, and what needs attention. It needs no passphrase.
 
 use super::{outage, topology};
-use crate::health::codes::Severity;
-use crate::health::report::Report;
-use crate::health::{jobs, repair};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::MachineBackup;
 use crate::output::text::{ago, span};
@@ -18,6 +15,8 @@ use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::{Severity, jobs, repair};
 use maud::{Markup, html};
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! The progress and the result of a restore or a drill.
 
 use crate::admin::drill::Drill;
-use crate::health::codes::Severity;
 use crate::output::zone;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
@@ -9,6 +8,7 @@ use crate::ui::layout::Page;
 use crate::ui::query::{Link, Query};
 use crate::ui::tasks::{Counts, Kind, Outcome, Task};
 use crate::ui::widgets::{banner, bar, counted, name, sentence, size};
+use farshore_sdk::health::Severity;
 use maud::{Markup, html};
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
 //! The picture of providers, regions, and their stores or nodes.
 
-use crate::health::facts::{describe_ages, describe_unexplained};
-use crate::health::report::Report;
-use crate::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
-use crate::health::stores::StoreStatus;
 use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{bar, name, size};
 use farshore_client::api::NodeStatus;
 use farshore_core::topology::NodeState;
+use farshore_sdk::health::facts::{describe_ages, describe_unexplained};
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
+use farshore_sdk::health::stores::StoreStatus;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Explains a health code.
 
-use crate::health::codes::Code;
+use crate::health::figures;
 use crate::health::json::severities;
-use crate::health::report::Report;
 use crate::output::table::{Table, left, wrapped};
+use farshore_sdk::health::Code;
+use farshore_sdk::health::report::Report;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -47,7 +48,7 @@ impl Json {
             meaning: about.meaning,
             raised: !found.is_empty(),
             found,
-            numbers: code.numbers(report).into_iter().collect(),
+            numbers: figures::numbers(code, report).into_iter().collect(),
             next_command: about.command,
         }
     }
@@ -68,7 +69,7 @@ pub fn text(code: Code, report: &Report) -> String {
             if is_local { "only `farshore status` or `doctor` can tell" } else { "not raised" },
         ]);
     }
-    for (index, (path, value)) in code.numbers(report).into_iter().enumerate() {
+    for (index, (path, value)) in figures::numbers(code, report).into_iter().enumerate() {
         table.row([if index == 0 { "numbers" } else { "" }, &format!("{path} = {value}")]);
     }
     table.row(["advice", code.advice()]);

@@ -8,12 +8,12 @@ use crate::admin::topology;
 use crate::args::{ExplainArgs, Global};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::health::codes::Code;
-use crate::health::report::load_report;
 use crate::output::json;
 use farshore_client::Client;
 use farshore_core::id::hex;
 use farshore_proto::wire::StripeExplained;
+use farshore_sdk::health::Code;
+use farshore_sdk::health::report::load_report;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,8 +1,6 @@
 //! Explains the state of a node, and what repair does about it.
 
-use crate::health::checks::{DRAINING_DOWN_ADVICE, NODE_DOWN_ADVICE, STORE_DOWN_ADVICE};
 use crate::health::json::{Margin, node_states};
-use crate::health::status::{break_before_command, describe_latency, is_away, latency_ms};
 use crate::output::table::{Table, left, wrapped};
 use crate::output::text::{self, count, period};
 use farshore_core::id::NodeId;
@@ -10,6 +8,8 @@ use farshore_core::limits::FLAP_WINDOW_MS;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, rfc3339};
 use farshore_proto::wire::{Node, NodeExplained, NodeStatus};
+use farshore_sdk::health::checks::{DRAINING_DOWN_ADVICE, NODE_DOWN_ADVICE, STORE_DOWN_ADVICE};
+use farshore_sdk::health::status::{break_before_command, describe_latency, is_away, latency_ms};
 use schemars::JsonSchema;
 use serde::Serialize;
 

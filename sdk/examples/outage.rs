@@ -1,0 +1,38 @@
+//! Saves a stream, kills a region of the cluster, and restores: the whole file, and then a part of it.
+#![allow(clippy::disallowed_methods)]
+
+use farshore_sdk::health::Verdict;
+use farshore_sdk::{Backup, CreateOptions, Embedded, Restore};
+use std::io::{Cursor, SeekFrom};
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let temp = tempfile::tempdir()?;
+    let mut options = Embedded::at(temp.path().join("state"));
+    for label in ["aws/eu", "gcp/eu", "home/cellar"] {
+        options = options.store(label, temp.path().join(label));
+    }
+    let cluster = options.start().await?;
+    let repository = cluster.client().create("main", "a passphrase", CreateOptions::default()).await?;
+
+    let dump: String = (0..500_000).map(|row| format!("row {row:06}\n")).collect();
+    Backup::of_stream(&repository, "/dump.sql", Cursor::new(dump.clone())).run().await?;
+
+    cluster.kill("aws/eu").await?;
+
+    let (latest, back) = (repository.latest().await?, temp.path().join("back"));
+    Restore::new(&repository, &latest, &back).run().await?;
+    assert!(std::fs::read_to_string(back.join("dump.sql"))? == dump);
+
+    let (mut file, mut last_row) = (repository.open_file(&latest, "/dump.sql").await?, String::new());
+    file.seek(SeekFrom::End(-11)).await?;
+    file.read_to_string(&mut last_row).await?;
+    assert_eq!(last_row, "row 499999\n");
+
+    let health = cluster.connector().repository("main").health().await?;
+    println!("{}", health.summary);
+    assert_ne!(health.verdict, Verdict::Safe);
+    cluster.stop().await;
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! Gathers what the cluster and its machine know, and comes to one verdict.
+
+use crate::error::{Error, Result};
+use crate::health::report::Report;
+use crate::health::{Code, Finding, Health, Severity, Verdict, jobs};
+use crate::text::span;
+use crate::{home, local_cluster, on_demand};
+use farshore_client::Client;
+use farshore_client::transport::jobs::KnownJob;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::units::DAY_MS;
+use farshore_proto::wire::LastBackup;
+use std::path::Path;
+
+/// Short runs that have not finished the maintenance for this long do not keep up with it.
+const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
+
+pub struct Assessment {
+    pub report: Report,
+    /// What the cluster has found, and what follows from its jobs.
+    pub of_cluster: Vec<Finding>,
+    /// What only the machine of a cluster can find.
+    pub of_machine: Vec<Finding>,
+    /// All jobs and last backups that the cluster has heard of, as far as this client may list them.
+    pub listed: Result<(Vec<KnownJob>, Vec<LastBackup>)>,
+    /// When the repository's newest snapshot was saved.
+    pub last_backup_ms: Result<Option<u64>>,
+}
+
+impl Assessment {
+    pub async fn load(client: &Client, profile: Option<&Path>, repository: Option<&str>) -> Result<Self> {
+        let report = local_cluster::report(client, profile).await?;
+        let listed = match report.status().stale {
+            true => Err(Error::failure("jobs cannot be listed without a quorum")),
+            false => list_jobs(client, repository).await,
+        };
+        let known = listed.iter().flat_map(|(jobs, _)| jobs);
+        let unlisted = known.flat_map(|known| jobs::findings(known, report.machine()));
+        let mut of_cluster = report.problems();
+        of_cluster.extend(unlisted.filter(|found| matches!(found.code, Code::DrillFailed | Code::JobNew)));
+        let of_machine =
+            local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
+        let last_backup_ms = last_backup_ms(client, repository).await;
+        Ok(Assessment { report, of_cluster, of_machine, listed, last_backup_ms })
+    }
+
+    /// The verdict, given all `findings`. If the repository `needs_backup`, the data of others is not enough.
+    pub fn judge(&self, findings: Vec<Finding>, needs_backup: bool) -> Health {
+        let (mut verdict, mut severity, mut summary) = self.report.verdict_with(&findings);
+        if needs_backup && matches!(self.last_backup_ms, Ok(None)) && severity < Severity::Error {
+            (verdict, severity, summary) =
+                (Verdict::Empty, Severity::Warn, "Nothing is backed up yet.".into());
+        }
+        Health {
+            verdict,
+            severity,
+            summary,
+            findings,
+            last_backup_ms: self.last_backup_ms.clone().ok().flatten(),
+        }
+    }
+}
+
+fn inspect(dir: &Path, profile: Option<&Path>, report: &Report) -> Vec<Finding> {
+    let age = on_demand::maintained_ms(dir).map(|at| SystemClock.now_ms().saturating_sub(at));
+    let late = age.filter(|age| *age > MAINTENANCE_LATE_MS).map(|age| {
+        let text = format!("maintenance has not finished for {}", span(age));
+        Finding::new(Code::MaintenanceLate, text, "farshore maintain")
+    });
+    let command = report.machine().change_command("LABEL=NEW-PLACE");
+    let next = format!("move one to a disk or bucket of its own, then give its new place{command}");
+    let shared = if report.has_store_down() { Vec::new() } else { local_cluster::shared_devices(profile) };
+    let shared = shared.into_iter().map(|text| Finding::new(Code::StoresShared, text, &next));
+    late.into_iter().chain(shared).collect()
+}
+
+async fn last_backup_ms(client: &Client, repository: Option<&str>) -> Result<Option<u64>> {
+    let repo = client.find_repository(home::require_repository(repository)?).await?.id();
+    Ok(client.last_commit_ms(repo).await?)
+}
+
+/// A client may have the right to list only the jobs of its repository.
+async fn list_jobs(client: &Client, repository: Option<&str>) -> Result<(Vec<KnownJob>, Vec<LastBackup>)> {
+    let operator = client.operator()?;
+    match (operator.jobs(None).await, repository) {
+        (Err(_), Some(name)) => {
+            Ok((operator.jobs(Some(client.find_repository(name).await?.id())).await?, Vec::new()))
+        }
+        (all, _) => Ok((all?, operator.last_backups().await?.unwrap_or_default())),
+    }
+}

@@ -1,0 +1,216 @@
+//! A cluster inside the program.
+
+use crate::connector::Connector;
+use crate::error::{Error, Result};
+use crate::process::{cluster_runtime, release_free_memory};
+use crate::provision::directory;
+use crate::provision::service::Services;
+use crate::up::state::State;
+use crate::up::supervisor::{self, Supervisor};
+use crate::up::{change, layout, line, plan};
+use crate::{files, on_demand};
+use farshore_client::Client;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The directory, stores and settings of an [`Embedded`] cluster.
+#[derive(Clone)]
+#[must_use = "no cluster runs before `start`"]
+pub struct EmbeddedOptions {
+    dir: PathBuf,
+    stores: Vec<OsString>,
+    settings: Vec<String>,
+}
+
+/// A cluster whose nodes run on threads of this program. It needs no `farshore` program.
+///
+/// Its directory is the same as that of `farshore up`, so either can start it, and commands can use its
+/// `profile.toml`. It repairs and collects garbage while it runs. It sends no notifications and serves no HTTP.
+///
+/// A backup succeeds only once the stores alone can restore it, so ending the program without
+/// [`stop`](Self::stop) loses nothing. Dropping the value stops the nodes in the background.
+///
+/// ```no_run
+/// # async fn example() -> farshore_sdk::Result<()> {
+/// use farshore_sdk::{CreateOptions, Embedded};
+///
+/// let cluster = Embedded::at("/var/lib/app/cluster")
+///     .store("aws/eu", "s3://bucket/app")
+///     .store("home/nas", "/mnt/nas/app")
+///     .start()
+///     .await?;
+/// let repository = cluster.client().create("main", "a passphrase", CreateOptions::default()).await?;
+/// cluster.stop().await;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Embedded {
+    client: Client,
+    profile: PathBuf,
+    supervisor: Arc<Supervisor>,
+    thread: Thread,
+}
+
+/// The thread that owns the nodes and the lock on their directory.
+struct Thread {
+    /// Dropping it stops the nodes.
+    running: oneshot::Sender<()>,
+    /// Closes when the lock is released.
+    ended: oneshot::Receiver<()>,
+}
+
+type Ready = oneshot::Sender<Result<(PathBuf, Arc<Supervisor>)>>;
+
+impl EmbeddedOptions {
+    /// Adds a store. The `label` is its failure domain, `PROVIDER/REGION`. The `address` is a directory, a
+    /// bucket's URL or a remote of rclone, with any options, as `farshore setup` takes it.
+    pub fn store(mut self, label: &str, address: impl AsRef<OsStr>) -> Self {
+        self.stores.push([label.as_ref(), "=".as_ref(), address.as_ref()].into_iter().collect());
+        self
+    }
+
+    /// Changes a setting of the nodes, such as `timing.grace` to `7d`.
+    pub fn set(mut self, key: &str, value: &str) -> Self {
+        self.settings.push(format!("{key}={value}"));
+        self
+    }
+
+    /// Creates the cluster or resumes it, and returns once it is ready.
+    ///
+    /// The directory remembers the stores and settings, so a store that is left out stays. New stores are
+    /// tested first, and one that holds another cluster's shards is refused.
+    pub async fn start(self) -> Result<Embedded> {
+        let ((running, stopped), (ending, ended)) = (oneshot::channel(), oneshot::channel());
+        let (thread, (ready, started)) = (Thread { running, ended }, oneshot::channel());
+        let cannot_start =
+            |why: &dyn std::fmt::Display| Error::failure(format!("cannot start the nodes: {why}"));
+        let runtime = cluster_runtime().map_err(|why| cannot_start(&why))?;
+        std::thread::spawn(move || {
+            let lock = runtime.block_on(self.run(ready, stopped));
+            // A store that hangs must not keep this thread.
+            runtime.shutdown_timeout(farshore_node::cohort::STOP_WAIT);
+            drop((lock, ending));
+        });
+        let connected = async {
+            let (dir, supervisor) = started.await.map_err(|why| cannot_start(&why))??;
+            let profile = dir.join("profile.toml");
+            Ok((Client::from_profile(&profile).await?, profile, supervisor))
+        };
+        match connected.await {
+            Ok((client, profile, supervisor)) => Ok(Embedded { client, profile, supervisor, thread }),
+            Err(error) => {
+                thread.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Runs the nodes until `stopped` closes. Returns the lock, which must outlast the runtime.
+    async fn run(self, ready: Ready, mut stopped: oneshot::Receiver<()>) -> Option<File> {
+        let prepared = self.prepare().await;
+        let started = prepared.and_then(|(dir, lock, state)| {
+            Ok((Arc::new(supervisor::start(&dir, &state, Services::default())?), dir, lock, state))
+        });
+        let (supervisor, dir, lock, state) = match started {
+            Ok(started) => started,
+            Err(error) => return ready.send(Err(error)).ok().and(None),
+        };
+        let mut ready = Some(ready);
+        let serve = async {
+            let levelled = async {
+                let (client, status) = supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
+                if status.packs == 0 { supervisor::await_level(&client).await } else { Ok(()) }
+            };
+            let started = tokio::select! {
+                biased;
+                started = levelled => started,
+                why = supervisor::stalled(&supervisor) => Err(Error::unavailable(why)),
+            };
+            supervisor.set_ready();
+            ready.take().map(|ready| ready.send(started.map(|()| (dir.clone(), supervisor.clone()))));
+            std::future::pending().await
+        };
+        let outdated = tokio::select! {
+            biased;
+            _ = &mut stopped => None,
+            why = supervisor.run(|| (), release_free_memory) => Some(why),
+            never = serve => never,
+        };
+        if let Some(why) = outdated {
+            let next = format!("farshore up --recover --dir {}", files::shell_word(&dir));
+            let text =
+                format!("the cluster's directory is older than its stores: {why}; continue with: {next}");
+            match ready {
+                Some(ready) => drop(ready.send(Err(Error::failure(text)))),
+                None => crate::process::warn(&text),
+            }
+        }
+        supervisor.stop().await;
+        Some(lock)
+    }
+
+    /// Locks the directory, tests the stores and writes the nodes' files.
+    async fn prepare(&self) -> Result<(PathBuf, File, State)> {
+        let given = change::parse_stores(&self.stores)?;
+        if on_demand::is_enabled(&self.dir) {
+            let dir = self.dir.display();
+            return Err(Error::failure(format!(
+                "{dir} belongs to `farshore setup`; use it through a Connector"
+            )));
+        }
+        let (dir, lock) = directory::lock(&self.dir, "cluster").await?;
+        let mut state = match State::load(&dir)? {
+            Some(state) if state.recovery.is_some() => {
+                let next = format!("farshore up --dir {}", files::shell_word(&dir));
+                return Err(Error::failure(format!("a recovery has not finished; finish it with: {next}")));
+            }
+            Some(state) => state,
+            None => plan::check_unused(&dir, given.is_empty()).map(|()| State::new())?,
+        };
+        state.apply_settings(&self.settings)?;
+        plan::apply(&dir, &mut state, given, &[]).await?;
+        line::configure(&state)?;
+        layout::write(&dir, &mut state)?;
+        Ok((dir, lock, state))
+    }
+}
+
+impl Embedded {
+    /// Begins to describe the cluster whose keys and catalogue are in `dir`, or will be.
+    pub fn at(dir: impl Into<PathBuf>) -> EmbeddedOptions {
+        EmbeddedOptions { dir: dir.into(), stores: Vec::new(), settings: Vec::new() }
+    }
+
+    /// A client with an administrator's rights.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Connects to this cluster, for example to ask for its [health](Connector::health).
+    pub fn connector(&self) -> Connector {
+        Connector::new(&self.profile)
+    }
+
+    /// Ends the nodes of a store without a shutdown, as an outage would. They return at the next start.
+    pub async fn kill(&self, label: &str) -> Result<()> {
+        match supervisor::kill(&self.supervisor, label).await {
+            0 => Err(Error::failure(format!("the cluster has no store with the label {label:?}"))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Stops the nodes, and returns once the directory is free.
+    pub async fn stop(self) {
+        self.thread.stop().await;
+    }
+}
+
+impl Thread {
+    async fn stop(self) {
+        drop(self.running);
+        let _closed = self.ended.await;
+    }
+}

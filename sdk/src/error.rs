@@ -1,0 +1,91 @@
+//! The error of this crate, which is also that of the command.
+
+use std::fmt;
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed. It displays as one line with the cause and the next step.
+///
+/// `?` converts the [client's errors](farshore_client::Error) to it.
+#[derive(Clone, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Error {
+    /// The command's exit code.
+    #[doc(hidden)]
+    pub code: u8,
+    #[doc(hidden)]
+    pub message: String,
+}
+
+/// The cases of an [`Error`] that a program may handle differently.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The repository does not exist.
+    RepositoryMissing,
+    /// A wrong passphrase, key or certificate.
+    WrongCredential,
+    /// Too few nodes or stores work. Trying again later may help.
+    Unavailable,
+    /// A check has found damage.
+    CheckFailed,
+    /// The key or the client may not do this.
+    Refused,
+    /// Any other failure.
+    Other,
+}
+
+impl ErrorKind {
+    const ALL: [ErrorKind; 5] =
+        [Self::RepositoryMissing, Self::WrongCredential, Self::Unavailable, Self::CheckFailed, Self::Refused];
+
+    /// The code with which the `farshore` command exits after such an error.
+    pub const fn exit_code(self) -> u8 {
+        match self {
+            ErrorKind::Other => 1,
+            ErrorKind::RepositoryMissing => 10,
+            ErrorKind::WrongCredential => 12,
+            ErrorKind::Unavailable => 13,
+            ErrorKind::CheckFailed => 15,
+            ErrorKind::Refused => 16,
+        }
+    }
+}
+
+impl Error {
+    /// What kind of failure it is.
+    pub fn kind(&self) -> ErrorKind {
+        ErrorKind::ALL.into_iter().find(|kind| kind.exit_code() == self.code).unwrap_or(ErrorKind::Other)
+    }
+
+    /// A failure with a specific exit code.
+    #[doc(hidden)]
+    pub fn code(code: u8, message: impl fmt::Display) -> Self {
+        Error { code, message: message.to_string() }
+    }
+
+    /// A failure of no particular kind.
+    #[doc(hidden)]
+    pub fn failure(message: impl fmt::Display) -> Self {
+        Self::code(ErrorKind::Other.exit_code(), message)
+    }
+
+    pub(crate) fn unavailable(message: impl fmt::Display) -> Self {
+        Self::code(ErrorKind::Unavailable.exit_code(), message)
+    }
+}
+
+/// This is what a user sees if `main` returns the error.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({:?})", self.message, self.kind())
+    }
+}
+
+impl From<farshore_client::Error> for Error {
+    fn from(error: farshore_client::Error) -> Self {
+        Error::code(error.exit_code(), error)
+    }
+}

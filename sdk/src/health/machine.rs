@@ -1,0 +1,68 @@
+//! What the machine of a cluster knows beyond the cluster's status.
+
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+#[derive(Default)]
+pub struct Machine {
+    /// Empty unless `up` runs the cluster here.
+    pub stores: Vec<StoreInfo>,
+    /// The name of the node that has no store.
+    pub witness: Option<String>,
+    pub is_on_demand: bool,
+    /// The cluster's directory.
+    pub dir: String,
+    /// What `up` and `setup` need to find the cluster.
+    pub dir_flag: String,
+    pub(crate) causes: Vec<JobCause>,
+}
+
+#[non_exhaustive]
+pub struct StoreInfo {
+    pub label: String,
+    pub address: String,
+    /// The names of its nodes.
+    pub nodes: Vec<String>,
+    /// Set if it is a directory that is not there now.
+    pub absence: Option<&'static str>,
+    /// How long it is expected to stay away.
+    pub away: Option<Duration>,
+    /// The time since it last worked.
+    pub unseen: Option<Duration>,
+    /// The free bytes that it is assumed to have if one of its nodes is full.
+    pub free: Option<u64>,
+    /// Why a node last failed to start.
+    pub error: Option<String>,
+}
+
+impl StoreInfo {
+    pub fn may_be_away(&self) -> bool {
+        self.away.is_some_and(|away| self.unseen.is_none_or(|unseen| unseen <= away))
+    }
+}
+
+/// Why the last run of a job has failed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JobCause {
+    pub repo: String,
+    /// Its name in the cluster.
+    pub job: String,
+    /// Its name on this machine.
+    pub local_name: Option<String>,
+    /// The exit code.
+    pub code: u8,
+    pub text: String,
+}
+
+impl Machine {
+    /// The cause of a failure that the cluster has recorded.
+    pub(crate) fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&JobCause> {
+        self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code))
+    }
+
+    /// The command that changes the stores by these arguments.
+    pub fn change_command(&self, arguments: &str) -> String {
+        let (before, verb) = if self.is_on_demand { ("", "setup") } else { (" after stopping `up`", "up") };
+        format!("{before}: farshore {verb} {arguments}{}", self.dir_flag)
+    }
+}

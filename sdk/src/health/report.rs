@@ -1,0 +1,158 @@
+//! A cluster's status together with the findings of the health checks.
+
+use super::codes::{Code, Severity};
+use super::finding::Finding;
+use super::machine::Machine;
+use super::protection::Protection;
+use super::status::is_away;
+use super::survival::Survival;
+use super::{checks, facts};
+use crate::error::Error;
+use farshore_client::Client;
+use farshore_client::api::{ClusterStatus, LateJob, NodeFacts, NodeStatus, StatusDetails};
+use farshore_core::topology::NodeState;
+use std::collections::BTreeMap;
+
+#[cfg(any(test, feature = "testing"))]
+pub use super::testing::sample;
+
+/// An evaluated cluster status.
+pub struct Report {
+    status: ClusterStatus,
+    details: StatusDetails,
+    machine: Machine,
+    findings: Vec<Finding>,
+    /// The addresses of the stores that are away as expected. What follows from that is no finding.
+    pub away: Vec<String>,
+}
+
+/// Fetches the cluster's status and evaluates it.
+pub async fn load_report(client: &Client) -> Result<Report, Error> {
+    Ok(detailed_report(client.detailed_status().await?))
+}
+
+/// Evaluates a status that comes without details.
+pub fn report(status: ClusterStatus) -> Report {
+    detailed_report((status, StatusDetails::default()))
+}
+
+/// Evaluates a status and its details.
+pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
+    Report { status, details, machine: Machine::default(), findings: Vec::new(), away: Vec::new() }
+        .on_machine(Machine::default())
+}
+
+impl Report {
+    /// Evaluates the status with what this machine knows.
+    pub(crate) fn on_machine(self, machine: Machine) -> Self {
+        let findings = checks::run(&self.status, &self.details, &machine);
+        let report = Report { findings, machine, away: Vec::new(), ..self };
+        let report = Report { away: report.find_expected_absences(), ..report };
+        let findings =
+            report.findings.iter().filter(|finding| !report.is_expected(finding)).cloned().collect();
+        Report { findings, ..report }
+    }
+
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// The packs that no finding is about, and the condition under which they are fully redundant.
+    /// Shards on a node that is down count until the node is lost.
+    pub fn whole_packs(&self) -> (u64, &'static str) {
+        let ClusterStatus { packs, under_target, endangered, unreadable, .. } = self.status;
+        let whole = packs.saturating_sub(under_target.max(endangered.saturating_add(unreadable)));
+        let is_waiting = self.has(Code::NodeDown)
+            || self.members().any(|n| self.store_error(n).is_some() && n.node.state.counts());
+        let lacks_store =
+            self.machine.stores.iter().any(|store| store.absence.is_some()) && !self.has(Code::NodeLost);
+        let condition = match (whole > 0 && (is_waiting || lacks_store), self.machine.stores.is_empty()) {
+            (false, _) => "",
+            (true, true) => " once all nodes are back",
+            (true, false) => " once all stores are back",
+        };
+        (whole, condition)
+    }
+
+    /// The status that was evaluated.
+    pub fn status(&self) -> &ClusterStatus {
+        &self.status
+    }
+
+    /// The findings under one code.
+    pub fn found(&self, code: Code) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.code == code)
+    }
+
+    /// Jobs whose last run failed or was incomplete.
+    pub fn failed_jobs(&self) -> &[LateJob] {
+        &self.details.failed_jobs
+    }
+
+    /// Why a running node cannot use its bucket or shard disk, if it cannot.
+    pub fn store_error(&self, node: &NodeStatus) -> Option<&String> {
+        self.details.store_errors.get(&node.node.id)
+    }
+
+    /// What a node has observed, if it answered.
+    pub fn facts(&self, node: &NodeStatus) -> Option<&NodeFacts> {
+        self.details.facts.get(&node.node.id)
+    }
+
+    pub fn cluster_facts(&self) -> Option<&NodeFacts> {
+        facts::of_cluster(&self.status, &self.details)
+    }
+
+    pub fn has(&self, code: Code) -> bool {
+        self.found(code).next().is_some()
+    }
+
+    /// Whether a leader confirmed that no pack is degraded, repair is idle and no unreachable node
+    /// is expected back. A lost node is not expected back.
+    pub fn settled(&self) -> bool {
+        let status = &self.status;
+        let is_awaited = |n: &NodeStatus| match n.node.state {
+            NodeState::Suspect => true,
+            NodeState::Lost => false,
+            state => is_away(state, n.silent_ms),
+        };
+        !status.stale
+            && status.under_target == 0
+            && status.unreadable == 0
+            && !self.has(Code::ShardsMissing)
+            && !self.has(Code::ExportWeak)
+            && status.repair.pending() == 0
+            && !status.nodes.iter().any(is_awaited)
+    }
+
+    pub fn protection(&self) -> Protection {
+        Protection::of(&self.details)
+    }
+
+    pub fn survival(&self) -> Survival<'_> {
+        Survival { status: &self.status, details: &self.details }
+    }
+
+    /// All findings, the most severe first.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    pub fn severity(&self) -> Severity {
+        self.findings.first().map_or(Severity::Ok, |finding| finding.code.about().severity)
+    }
+
+    /// The nodes that are not retired.
+    pub fn members(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.status.nodes.iter().filter(|n| n.node.state != NodeState::Retired)
+    }
+
+    /// The members of each region.
+    pub fn regions(&self) -> BTreeMap<&str, Vec<&NodeStatus>> {
+        let mut regions = BTreeMap::<&str, Vec<&NodeStatus>>::new();
+        for node in self.members() {
+            regions.entry(node.node.region.as_str()).or_default().push(node);
+        }
+        regions
+    }
+}

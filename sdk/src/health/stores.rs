@@ -1,0 +1,302 @@
+//! Restates a report in terms of stores, for a cluster that is all on this machine. Its user named
+//! stores and never saw a node.
+
+use super::codes::Code;
+use super::facts;
+use super::finding::{Finding, Subject};
+use super::machine::StoreInfo;
+use super::protection::{date, describe_locks};
+use super::report::Report;
+use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
+use crate::text::{count, period, span};
+use farshore_client::api::{NodeFacts, NodeStatus};
+use farshore_core::topology::NodeState;
+use farshore_core::units::total;
+
+/// The codes of a node that does not work, the most telling first.
+pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
+
+/// A store with the status of its nodes.
+#[non_exhaustive]
+pub struct StoreStatus<'a> {
+    pub info: &'a StoreInfo,
+    report: &'a Report,
+    nodes: Vec<&'a NodeStatus>,
+}
+
+impl Report {
+    /// Empty unless every node is on this machine.
+    pub fn stores(&self) -> Vec<StoreStatus<'_>> {
+        let machine = self.machine();
+        let is_in =
+            |names: &[String], node: &NodeStatus| names.iter().any(|name| name == node.node.name.as_str());
+        let is_here = |node| {
+            is_in(machine.witness.as_slice(), node)
+                || machine.stores.iter().any(|store| is_in(&store.nodes, node))
+        };
+        if !self.members().all(is_here) {
+            return Vec::new();
+        }
+        let nodes_of = |info: &StoreInfo| self.members().filter(|node| is_in(&info.nodes, node)).collect();
+        machine.stores.iter().map(|info| StoreStatus { info, report: self, nodes: nodes_of(info) }).collect()
+    }
+
+    pub fn has_store_down(&self) -> bool {
+        self.stores().iter().any(StoreStatus::is_down)
+    }
+
+    /// Says so if one of several stores gets all new data.
+    pub fn describe_only_copy(&self) -> Option<String> {
+        let (down, working): (Vec<_>, Vec<_>) = self.stores().into_iter().partition(StoreStatus::is_down);
+        let ([_, ..], [only]) = (&down[..], &working[..]) else { return None };
+        Some(format!("new data has one whole copy, in {}, until another store is back", only.info.label))
+    }
+
+    /// Whether the counts of packs still include the shards of a store that is down.
+    pub(crate) fn has_uncounted_outage(&self) -> bool {
+        let is_counted = |node: &&NodeStatus| node.node.state.answers() && self.store_error(node).is_none();
+        let is_scan_old = self.status().promised_fatal.is_none();
+        self.stores()
+            .iter()
+            .any(|store| store.is_down() && (is_scan_old || store.nodes.iter().any(is_counted)))
+    }
+
+    /// `2 of 3 stores work`, if the report is about stores.
+    pub fn stores_working(&self) -> Option<String> {
+        let stores = Some(self.stores()).filter(|stores| !stores.is_empty())?;
+        let working = stores.iter().filter(|store| !store.is_down()).count();
+        Some(format!("{working} of {} working", count(stores.len() as u64, "store")))
+    }
+
+    /// The findings for a person. Stores come first, and what follows from their outage has no next step.
+    pub fn problems(&self) -> Vec<Finding> {
+        let stores = self.stores();
+        if stores.is_empty() {
+            return self.findings().to_vec();
+        }
+        let others = self.findings().iter().filter_map(|finding| self.restate(finding));
+        let mut problems: Vec<Finding> =
+            stores.iter().flat_map(StoreStatus::problems).chain(others).collect();
+        problems.dedup_by(|a, b| a.text == b.text);
+        problems
+    }
+
+    /// `None` if a store's own problems cover the finding.
+    fn restate(&self, finding: &Finding) -> Option<Finding> {
+        let (text, next, machine) = (finding.text.clone(), finding.next.clone(), self.machine());
+        let unless_down = |next: &str| if self.has_store_down() { String::new() } else { next.into() };
+        let repair =
+            if machine.is_on_demand { "repair it now: farshore maintain" } else { "wait for repair" };
+        let (text, next) = match finding.code {
+            Code::ClockSkew => (
+                "this machine's clock differs from the time of the last run".into(),
+                "check the clock".into(),
+            ),
+            _ if finding.node().is_some() && finding.node() != machine.witness.as_ref() => return None,
+            Code::NodeFull if self.stores().iter().any(StoreStatus::is_blocked_by_home) => (
+                format!("the disk of {} is nearly full, which stops backups", machine.dir),
+                "free 1 GiB on that disk; forgetting snapshots does not help".into(),
+            ),
+            Code::NodeFull => return None,
+            Code::QuorumAtRisk | Code::RegionFatal | Code::RepairFailing if self.has_store_down() => {
+                return None;
+            }
+            // It leaves out the packs that wait for the store, so the two counts would disagree.
+            Code::UnderTarget if self.has_store_down() && self.has(Code::NoSpare) => return None,
+            Code::QuorumAtRisk => (
+                "the loss of one store would stop backups, though not restores".into(),
+                format!("if this lasts, add a store{}", machine.change_command("NEW-STORE")),
+            ),
+            Code::NoQuorum => (
+                "too few stores work, so this status may be out of date".into(),
+                unless_down("wait a minute"),
+            ),
+            Code::DataUnreadable | Code::ExportWeak | Code::LockTooFew => (text, unless_down(&next)),
+            Code::NoSpare
+            | Code::UnderTarget
+            | Code::RegionFatal
+            | Code::ExportLate
+            | Code::RepairFailing => (text, unless_down(repair)),
+            _ => return Some(finding.clone()),
+        };
+        Some(Finding::new(finding.code, text, next))
+    }
+}
+
+impl StoreStatus<'_> {
+    pub fn is_down(&self) -> bool {
+        self.outage().is_some()
+    }
+
+    /// Whether it is down, as its `away` option allows.
+    pub fn is_away(&self) -> bool {
+        self.report.away.contains(&self.info.address)
+    }
+
+    /// When a store that is down last worked.
+    pub fn last_seen(&self) -> Option<String> {
+        let unseen = self.info.unseen.filter(|_| self.is_down())?;
+        Some(format!("last seen {} ago; it lacks the backups since", span(unseen.as_millis() as u64)))
+    }
+
+    /// One word for its state.
+    pub fn state(&self) -> &'static str {
+        match self.outage() {
+            Some(Code::NodeLost) => "lost",
+            Some(_) => "down",
+            None if self.report.status().stale => "unknown",
+            None if self.has(Code::ShardsMissing) => "damaged",
+            None if self.nodes.iter().any(|node| node.node.state == NodeState::Draining) => "leaving",
+            None if self.is_full() => "full",
+            None if self.has(Code::NodeSlow) => "slow",
+            None => "ok",
+        }
+    }
+
+    /// The bytes of its shards, if it has reported them.
+    pub fn used(&self) -> Option<u64> {
+        (!self.is_down() && self.nodes.iter().all(|node| node.heard))
+            .then(|| total(self.nodes.iter().map(|node| node.used)))
+    }
+
+    /// When it was listed and read, its locks, and shards that nothing explains.
+    pub fn details(&self) -> Vec<String> {
+        let facts: Vec<_> = self.nodes.iter().map(|node| self.report.facts(node)).collect();
+        let lines =
+            [Some(facts::describe_ages(&facts)), describe_locks(&facts), facts::describe_unexplained(&facts)];
+        lines.into_iter().flatten().filter(|_| !self.is_down()).collect()
+    }
+
+    fn has(&self, code: Code) -> bool {
+        self.report
+            .found(code)
+            .any(|finding| finding.node().is_some_and(|name| self.info.nodes.contains(name)))
+    }
+
+    fn is_full(&self) -> bool {
+        self.nodes.iter().any(|node| is_full(node) && is_full_with(node, self.info.free.unwrap_or(u64::MAX)))
+    }
+
+    /// A node reports the space of its own directory if that is short, because it then takes no shards.
+    fn is_blocked_by_home(&self) -> bool {
+        !self.is_full() && self.nodes.iter().any(|node| is_full(node))
+    }
+
+    fn facts(&self) -> impl Iterator<Item = &NodeFacts> {
+        self.nodes.iter().filter_map(|node| self.report.facts(node))
+    }
+
+    pub fn outage(&self) -> Option<Code> {
+        let is_silent =
+            |node: &&NodeStatus| !self.report.status().stale && node.silent_ms > HEARTBEAT_OVERDUE_MS;
+        let never_started = self.nodes.is_empty() && self.info.error.is_some();
+        let is_unnoticed = self.is_away()
+            || self.info.absence.is_some()
+            || never_started
+            || self.nodes.iter().any(is_silent);
+        OUTAGES.into_iter().find(|code| self.has(*code)).or(is_unnoticed.then_some(Code::StoreDown))
+    }
+
+    fn problem(&self, code: Code, what: &str, next: &str) -> Finding {
+        let StoreInfo { label, address, .. } = self.info;
+        let text = format!("store {label} at {address} {what}");
+        Finding::new(code, text, next).about(Subject::Store(label.clone()))
+    }
+
+    fn problems(&self) -> Vec<Finding> {
+        if let Some(code) = self.outage() {
+            return Vec::from_iter((!self.is_away()).then(|| self.describe_outage(code)));
+        }
+        let missing = count(total(self.facts().map(|facts| facts.missing_shards)), "shard");
+        let lock_problem = self.facts().find_map(|facts| facts.lock_problem.as_deref()).unwrap_or_default();
+        let end = self
+            .facts()
+            .filter_map(|facts| facts.locked_until_ms)
+            .min()
+            .map(|ms| format!(", which end {}", date(ms)));
+        let all = [
+            (
+                Code::ShardsMissing,
+                &*format!("has {missing} missing or corrupt"),
+                "check that nothing else changes its files, and repair it: farshore maintain",
+            ),
+            (Code::ListingLate, "has not been listed for days", "farshore check"),
+            (
+                Code::LockExpiring,
+                &format!("cannot extend its locks{}: {lock_problem}", end.unwrap_or_default()),
+                "check that its keys may list versions and set retention",
+            ),
+            (
+                Code::NodeFull,
+                "is full",
+                &*format!("free space there, or forget old snapshots with --purge; {}", self.replacement()),
+            ),
+            (Code::NodeSlow, "is slow", "check its disk and its connection"),
+            (Code::NodeFlapping, "keeps failing and returning", "check its disk and its connection"),
+        ];
+        let found =
+            all.into_iter().filter(|(code, ..)| self.has(*code) || *code == Code::NodeFull && self.is_full());
+        found.map(|(code, what, next)| self.problem(code, what, next)).collect()
+    }
+
+    fn replacement(&self) -> String {
+        format!(
+            "or replace it{}",
+            self.report.machine().change_command(&format!("--remove {} NEW-STORE", self.info.label))
+        )
+    }
+
+    fn describe_outage(&self, code: Code) -> Finding {
+        let error =
+            self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
+        let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
+        let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
+            Some(ms @ 1..) => {
+                format!(" within {}, after which its shards are rebuilt in the others", period(ms))
+            }
+            _ => String::new(),
+        };
+        let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
+        self.problem(
+            code,
+            &format!("{what}: {why}"),
+            &format!("bring it back{deadline}; {}", self.replacement()),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::machine::Machine;
+    use crate::health::report::{report, sample};
+
+    #[test]
+    fn a_full_home_disk_is_not_blamed_on_the_store() {
+        for (free, blamed) in
+            [(Some(1 << 20), "store a/x"), (Some(1 << 40), "the disk of /home"), (None, "the disk of /home")]
+        {
+            let mut status = sample();
+            status.nodes.truncate(1);
+            status
+                .nodes
+                .iter_mut()
+                .for_each(|known| (known.free, known.node.capacity) = (200 << 20, 1 << 50));
+            let nodes = status.nodes.iter().map(|known| known.node.name.to_string()).collect();
+            let store = StoreInfo {
+                label: "a/x".into(),
+                address: "/a".into(),
+                nodes,
+                absence: None,
+                away: None,
+                unseen: None,
+                free,
+                error: None,
+            };
+            let machine = Machine { stores: vec![store], dir: "/home".into(), ..Machine::default() };
+            let mut problems = report(status).on_machine(machine).problems();
+            problems.retain(|problem| problem.code == Code::NodeFull);
+            assert!(matches!(&problems[..], [only] if only.text.starts_with(blamed)), "{problems:?}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The user's own directories, and the cluster and repository that commands use unless told otherwise.
+
+use crate::error::Error;
+use crate::files;
+use farshore_client::files::own::{JOBS, SECRETS};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+
+/// An XDG base directory. Without `HOME`, as under `env -i`, the user database names the home.
+fn base(variable: &str, in_home: &str) -> Result<PathBuf, Error> {
+    let named = std::env::var_os(variable).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let home = || Some(std::env::home_dir().filter(|home| home.is_absolute())?.join(in_home));
+    named.or_else(home).ok_or_else(|| Error::failure("this user has no home directory; set HOME"))
+}
+
+/// The configuration of all the user's programs.
+pub fn config_base() -> Result<PathBuf, Error> {
+    base("XDG_CONFIG_HOME", ".config")
+}
+
+/// The jobs of `farshore schedule`.
+pub fn jobs_file() -> Result<PathBuf, Error> {
+    Ok(config_base()?.join("farshore/agent.toml"))
+}
+
+/// Where `farshore setup` creates its cluster.
+pub(crate) fn cluster_dir() -> Result<PathBuf, Error> {
+    Ok(base("XDG_DATA_HOME", ".local/share")?.join("farshore/cluster"))
+}
+
+/// Passphrases of jobs, and the keys of a machine that has joined. Backups leave it out.
+pub fn secrets_dir() -> Result<PathBuf, Error> {
+    Ok(base(SECRETS.variable, SECRETS.in_home)?.join(SECRETS.name))
+}
+
+/// The records of backups with `--bitmap`.
+pub fn bitmaps_dir() -> Result<PathBuf, Error> {
+    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/bitmaps"))
+}
+
+/// The addresses that this user has learnt from each cluster.
+pub(crate) fn known_nodes_dir() -> Result<PathBuf, Error> {
+    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/nodes"))
+}
+
+/// The state and the history of jobs. Backups leave it out.
+pub fn state_dir() -> Result<PathBuf, Error> {
+    Ok(base(JOBS.variable, JOBS.in_home)?.join(JOBS.name))
+}
+
+/// The default directory of the local cache. `None` if the environment names none.
+pub fn cache_dir() -> Option<PathBuf> {
+    let named = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    Some(named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")))?.join("farshore"))
+}
+
+/// The contents of `defaults.toml`.
+#[derive(Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub struct Defaults {
+    pub profile: PathBuf,
+    pub repository: String,
+    /// Opens that repository if no other secret is given.
+    pub key_file: Option<PathBuf>,
+}
+
+impl Defaults {
+    pub fn path() -> Result<PathBuf, Error> {
+        Ok(config_base()?.join("farshore/defaults.toml"))
+    }
+
+    pub fn load() -> Result<Option<Self>, Error> {
+        let Some(path) = Self::path().ok().filter(|path| path.exists()) else { return Ok(None) };
+        files::read_toml(&path).map(Some)
+    }
+
+    pub fn save(&self) -> Result<(), Error> {
+        let (path, text) = (Self::path()?, toml::to_string(self).map_err(Error::failure)?);
+        path.parent().map_or(Ok(()), files::make_dir)?;
+        files::write(
+            &path,
+            &format!("# Used when neither --profile nor FARSHORE_PROFILE is given.\n{text}"),
+            false,
+        )
+    }
+}
+
+/// The profile to connect with, which may be that of the [`Defaults`].
+pub fn require_profile(profile: Option<&Path>, is_default: bool) -> Result<&Path, Error> {
+    let Some(path) = profile else {
+        return Err(Error::failure(
+            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; without a cluster, --store reads the stores",
+        ));
+    };
+    if is_default && matches!(path.try_exists(), Ok(false)) {
+        return Err(Error::failure(format!(
+            "the default cluster is gone: {} does not exist. Continue from its stores with `farshore setup --recover STORE...`",
+            path.display()
+        )));
+    }
+    Ok(path)
+}
+
+/// The name of the repository, unless there is none.
+pub fn require_repository(name: Option<&str>) -> Result<&str, Error> {
+    let given = name.filter(|name| !name.is_empty());
+    given.ok_or_else(|| Error::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY; `farshore setup` creates a default one"))
+}

@@ -1,0 +1,95 @@
+//! Farshore for Rust programs. This is the only dependency that a program needs.
+//!
+//! ```no_run
+//! use farshore_sdk::{Backup, Connector, Restore};
+//!
+//! # async fn example() -> farshore_sdk::Result<()> {
+//! let repository = Connector::from_env()?.open("its passphrase").await?;
+//! Backup::new(&repository, ["/home/me"]).run().await?;
+//! Restore::new(&repository, &repository.latest().await?, "/tmp/back").run().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! | to | start with |
+//! |---|---|
+//! | use the cluster that the `farshore` command uses | [`Connector`] |
+//! | run a cluster inside the program or its tests | [`Embedded`] |
+//! | restore from the stores while no cluster runs | [`Stores`] |
+//! | ask whether the data is safe | [`Connector::health`] |
+//! | save files or a stream, and get them back | [`Backup`], [`Restore`], [`SavedFile`] |
+//! | list, compare, check and forget snapshots | [`Repository`], and the rest of [`client`] |
+//!
+//! It needs a Tokio runtime with time and I/O enabled. It prints nothing; see [`process`].
+
+#![expect(clippy::disallowed_methods, reason = "this crate passes the real host to the libraries below it")]
+
+// Top-down: a module uses only those below it. Hidden modules are internal to this project's crates.
+
+mod embedded;
+
+mod connector;
+
+#[doc(hidden)]
+pub mod assessment;
+
+#[doc(hidden)]
+pub mod local_cluster;
+
+#[doc(hidden)]
+pub mod up;
+
+#[doc(hidden)]
+pub mod provision;
+
+#[doc(hidden)]
+pub mod stores;
+
+#[doc(hidden)]
+pub mod on_demand;
+
+#[doc(hidden)]
+pub mod control;
+
+#[doc(hidden)]
+pub mod presence;
+
+mod known_nodes;
+
+#[doc(hidden)]
+pub mod home;
+
+#[doc(hidden)]
+pub mod spawn;
+
+pub mod health;
+
+#[doc(hidden)]
+pub mod store;
+
+#[doc(hidden)]
+pub mod prices;
+
+#[doc(hidden)]
+pub mod place;
+
+#[doc(hidden)]
+pub mod files;
+
+#[doc(hidden)]
+pub mod text;
+
+pub mod process;
+
+mod error;
+
+pub use connector::Connector;
+pub use embedded::{Embedded, EmbeddedOptions};
+pub use error::{Error, ErrorKind, Result};
+/// The client library, for everything that is done with a repository.
+#[doc(no_inline)]
+pub use farshore_client as client;
+#[doc(inline)]
+pub use farshore_client::{Backup, Client, CreateOptions, Repository, Restore, SavedFile};
+#[doc(inline)]
+pub use stores::Stores;

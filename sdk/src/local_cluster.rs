@@ -1,0 +1,252 @@
+//! What this machine's files say about the profile's cluster: its directory, its stores, and why its
+//! jobs have failed.
+
+use crate::error::Error;
+use crate::files::{self, shell_word};
+use crate::health::machine::{JobCause, Machine, StoreInfo};
+use crate::health::report::{Report, load_report};
+use crate::home::{self, Defaults};
+use crate::provision::directory::UP_FILE;
+use crate::store::Store;
+use crate::up::state::{Member, State};
+use crate::{on_demand, presence};
+use farshore_client::Client;
+use farshore_client::local::{self, read_text};
+use farshore_core::host::WallClock;
+use farshore_core::host::real::SystemClock;
+use farshore_core::topology::Name;
+use farshore_node::offline::find_nodes;
+use farshore_proto::profile::up_dir;
+use serde::Deserialize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Holds a [`JobCause`] for each failed job. The catalogue gets none, because it is not encrypted.
+pub(crate) const CAUSES_DIR: &str = "failed-jobs";
+
+/// How long the timer waits for a store that was absent.
+const LOOKUP_MAX: Duration = Duration::from_secs(10);
+
+/// The directory of `up` or `dev` that the profile is in, or was copied from.
+pub fn dir(profile: Option<&Path>) -> Option<PathBuf> {
+    dir_of(profile?)
+}
+
+fn dir_of(path: &Path) -> Option<PathBuf> {
+    let path = path.canonicalize().ok().filter(|path| path.is_file())?;
+    let (cluster, named) = (local::profile(&path).ok()?.cluster, up_dir(&read_text(&path).ok()?));
+    let is_cluster = |dir: &&Path| {
+        [UP_FILE, "nodes.json"].iter().any(|name| dir.join(name).exists())
+            && local::profile(&dir.join("profile.toml")).is_ok_and(|own| own.cluster == cluster)
+    };
+    path.parent().into_iter().chain(named.as_deref()).find(is_cluster).map(Path::to_owned)
+}
+
+/// The directory with the CA of the profile's cluster, of whatever kind that is.
+pub fn with_authority(profile: Option<&Path>) -> Option<PathBuf> {
+    authority_dir_of(profile?)
+}
+
+fn authority_dir_of(profile: &Path) -> Option<PathBuf> {
+    let beside =
+        || Some(profile.canonicalize().ok()?.parent()?.to_owned()).filter(|dir| dir.join("pki").exists());
+    dir_of(profile).or_else(beside)
+}
+
+/// The directory of `--dir`, or else of the profile, for a command that needs the CA key.
+pub fn given_or_with_authority(given: Option<&Path>, profile: Option<&Path>) -> Result<PathBuf, Error> {
+    let elsewhere = || {
+        Error::failure(
+            "this needs the cluster's CA key; run it where that is, or name its directory with --dir",
+        )
+    };
+    given.map(Path::to_owned).or_else(|| with_authority(profile)).ok_or_else(elsewhere)
+}
+
+/// Like [`dir`], but only for a cluster of `up` or `setup`.
+pub fn up(profile: Option<&Path>) -> Option<PathBuf> {
+    dir(profile).filter(|dir| dir.join(UP_FILE).exists())
+}
+
+/// Like [`up`], but only for a cluster that commands start.
+pub fn on_demand(profile: Option<&Path>) -> Option<PathBuf> {
+    up(profile).filter(|dir| on_demand::maintained_ms(dir).is_some())
+}
+
+fn stores(profile: Option<&Path>) -> impl Iterator<Item = Store> {
+    let up = up(profile).and_then(|dir| State::load(&dir).ok()?);
+    up.into_iter().flat_map(|up| up.stores).map(|member| member.store)
+}
+
+/// Whether a cluster on this machine reaches a store through rclone, which may use the SSH agent.
+pub fn has_rclone_store(profile: Option<&Path>) -> bool {
+    stores(profile).any(|store| store.rclone().is_some())
+}
+
+/// A warning for each file system or bucket that stores of a cluster on this machine share.
+pub fn shared_devices(profile: Option<&Path>) -> Vec<String> {
+    let state = dir(profile).and_then(|dir| State::load(&dir).ok()?);
+    state.as_ref().map(crate::up::local::shared_devices).unwrap_or_default()
+}
+
+/// The number of directory stores of a cluster on this machine that are not attached.
+pub fn absent_stores(profile: Option<&Path>) -> usize {
+    stores(profile).filter(|store| store.absence().is_some()).count()
+}
+
+/// The directory for `up` and `setup` without `--dir`.
+pub fn default_dir() -> Result<PathBuf, Error> {
+    Defaults::load()?
+        .and_then(|defaults| authority_dir_of(&defaults.profile))
+        .map_or_else(home::cluster_dir, Ok)
+}
+
+/// ` --dir DIR` for a command in a message, unless that is the default.
+pub fn dir_flag(dir: &Path) -> String {
+    if default_dir().is_ok_and(|default| default == dir) {
+        String::new()
+    } else {
+        format!(" --dir {}", shell_word(dir))
+    }
+}
+
+/// The error for a cluster of `up` on this machine, if that does not run.
+pub fn stopped(profile: Option<&Path>) -> Option<Error> {
+    let dir = up(profile).filter(|dir| !on_demand::is_running(dir) && dir.join("lock").exists())?;
+    let message =
+        format!("the cluster on this machine is not running; start it with: farshore up{}", dir_flag(&dir));
+    Some(Error::unavailable(message))
+}
+
+/// Whether the cluster on this machine has stopped, or has failed to start. Its error then names the cause.
+pub fn is_off(profile: Option<&Path>) -> bool {
+    stopped(profile).is_some()
+        || up(profile).is_some_and(|dir| on_demand::is_enabled(&dir) && !dir.join("cluster.json").exists())
+}
+
+/// Fetches the cluster's status, and evaluates it with what this machine knows.
+pub async fn report(client: &Client, profile: Option<&Path>) -> Result<Report, Error> {
+    let report = load_report(client).await?;
+    let machine = up(profile).and_then(|dir| describe(&dir)).unwrap_or_default();
+    Ok(report.on_machine(Machine { causes: causes(profile), ..machine }))
+}
+
+/// Whether a store that has missed a run of an on-demand cluster is there again. It does not start the cluster.
+pub async fn has_returned_store(profile: Option<&Path>) -> bool {
+    let Some(dir) = on_demand(profile) else { return false };
+    let Ok(Some(State { stores, .. })) = State::load(&dir) else { return false };
+    let known = presence::load(&dir);
+    let is_behind =
+        |member: &&Member| known.get(&member.store.address()).is_some_and(|store| store.is_behind);
+    for Member { store, .. } in stores.iter().filter(is_behind) {
+        let has_nodes = async { find_nodes(&*store.open().await.ok()?).await.ok()?.pop() };
+        if store.absence().is_none()
+            && matches!(tokio::time::timeout(LOOKUP_MAX, has_nodes).await, Ok(Some(_)))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// The names of the nodes whose stores may be away now, by their `away` option.
+pub fn expected_absent(profile: Option<&Path>) -> Vec<String> {
+    let has_option = stores(profile).any(|store| store.away().is_some());
+    let machine = up(profile).filter(|_| has_option).and_then(|dir| describe(&dir)).unwrap_or_default();
+    machine.stores.into_iter().filter(StoreInfo::may_be_away).flat_map(|store| store.nodes).collect()
+}
+
+/// Names a node for a person: by its store if it is on this machine.
+pub fn name_store(profile: Option<&Path>, node: &str) -> String {
+    let machine = up(profile).and_then(|dir| describe(&dir)).unwrap_or_default();
+    let store = machine.stores.iter().find(|store| store.nodes.iter().any(|name| name == node));
+    store
+        .map_or_else(|| format!("node {node}"), |store| format!("store {} at {}", store.label, store.address))
+}
+
+/// The part of `cluster.json` that says why nodes do not run.
+#[derive(Deserialize, Default)]
+struct ClusterFile {
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    name: String,
+    error: Option<String>,
+}
+
+fn describe(dir: &Path) -> Option<Machine> {
+    let up = State::load(dir).ok()??;
+    let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
+    let known = presence::load(dir);
+    let info = |Member { label, store, nodes, .. }| {
+        let names: Vec<String> = nodes.into_iter().map(|node| node.name.into()).collect();
+        let error = running
+            .nodes
+            .iter()
+            .filter(|node| names.contains(&node.name))
+            .find_map(|node| node.error.clone());
+        let (absence, seen_ms) =
+            (store.absence(), known.get(&store.address()).and_then(|store| store.seen_ms));
+        StoreInfo {
+            // A disk that is mounted and fails is not away.
+            away: store.away().filter(|_| absence.is_some() || !store.is_directory()),
+            unseen: seen_ms.map(|ms| Duration::from_millis(SystemClock.now_ms().abs_diff(ms))),
+            label: label.to_string(),
+            address: store.address(),
+            absence,
+            free: store.free_bytes(dir),
+            error,
+            nodes: names,
+        }
+    };
+    Some(Machine {
+        stores: up.stores.into_iter().map(info).collect(),
+        witness: up.witness.map(|node| node.name.into()),
+        is_on_demand: on_demand::maintained_ms(dir).is_some(),
+        dir: dir.display().to_string(),
+        dir_flag: dir_flag(dir),
+        causes: Vec::new(),
+    })
+}
+
+fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
+    serde_json::from_str(&read_text(path).ok()?).ok()
+}
+
+fn causes_dir(profile: Option<&Path>) -> Option<PathBuf> {
+    let is_default =
+        || Defaults::load().ok().flatten().is_some_and(|defaults| Some(&*defaults.profile) == profile);
+    Some(dir(profile).or_else(|| home::state_dir().ok().filter(|_| is_default()))?.join(CAUSES_DIR))
+}
+
+fn causes(profile: Option<&Path>) -> Vec<JobCause> {
+    let files = causes_dir(profile).and_then(|dir| dir.read_dir().ok());
+    files.into_iter().flatten().flatten().filter_map(|file| read_json(&file.path())).collect()
+}
+
+/// Records why a job has failed, or with `None` that it has not. The job's history has the cause in any case.
+pub fn note_cause(
+    profile: Option<&Path>,
+    repo: Option<&str>,
+    job: &Name,
+    local_name: &Name,
+    failure: Option<&Error>,
+) {
+    let repo = repo.and_then(|name| name.parse::<Name>().ok());
+    let Some((dir, repo)) = causes_dir(profile).zip(repo) else { return };
+    let path = dir.join(format!("{repo}+{job}.json"));
+    let Some(Error { code, message }) = failure else { return drop(std::fs::remove_file(path)) };
+    let cause = JobCause {
+        repo: repo.into(),
+        job: job.to_string(),
+        local_name: Some(local_name.to_string()),
+        code: *code,
+        text: message.clone(),
+    };
+    let text = serde_json::json!(cause).to_string();
+    if let Err(error) = files::make_dir(&dir).and_then(|()| files::write(&path, &text, true)) {
+        tracing::debug!(error = %error.message, "the status will lack the cause of this failure");
+    }
+}

@@ -1,0 +1,120 @@
+//! Settings of the whole process: where warnings go, and how memory is allocated.
+
+use farshore_core::limits::DISK_THREADS_MAX;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::sync::{PoisonError, RwLock};
+use tokio::runtime::{Builder, Runtime};
+
+type Handler = Box<dyn Fn(&str) + Send + Sync>;
+
+static HANDLER: RwLock<Option<Handler>> = RwLock::new(None);
+
+/// Sends warnings, such as that of a missing store, to `handler`. Without one they are `tracing` events.
+pub fn on_warning(handler: impl Fn(&str) + Send + Sync + 'static) {
+    *HANDLER.write().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(handler));
+}
+
+pub(crate) fn warn(text: &str) {
+    match &*HANDLER.read().unwrap_or_else(PoisonError::into_inner) {
+        Some(handler) => handler(text),
+        None => tracing::warn!("{text}"),
+    }
+}
+
+/// What a process mostly does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Workload {
+    /// It makes backups.
+    Backup,
+    /// It restores or reads snapshots.
+    Restore,
+    /// It runs all nodes of a cluster.
+    Cluster,
+    /// It runs one node.
+    Node,
+}
+
+/// Tunes the process as the `farshore` command does: raises its limit on open files, and keeps glibc's
+/// allocator from holding on to freed buffers.
+///
+/// Call it first in `main`, before the runtime starts its threads. Nothing calls it for you, because it
+/// leaves all threads with one or two malloc arenas, which would slow a busy server.
+pub fn tune(workload: Workload) {
+    // A backup holds one directory open for each level of depth, a restore several hundred files, and a
+    // node its connections.
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::debug!(%error, "cannot raise the limit on open files");
+    }
+    tune_allocator(workload);
+}
+
+/// The catalogue's writes may block a thread for a moment, so there is one for each of the usual nodes.
+const CLUSTER_THREADS_MIN: usize = 6;
+/// So many nodes may hang in their stores before they block the others.
+const HUNG_NODES_MAX: usize = 16;
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// A runtime for the nodes of a whole cluster.
+#[doc(hidden)]
+pub fn cluster_runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread()
+        .worker_threads(processors().max(CLUSTER_THREADS_MIN))
+        .max_blocking_threads(HUNG_NODES_MAX * DISK_THREADS_MAX)
+        .enable_all()
+        .build()
+}
+
+/// Returns the allocator's free pages to the system.
+#[doc(hidden)]
+pub fn release_free_memory() {
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "there is no safe interface to malloc_trim")]
+    // SAFETY: the call is thread-safe, and touches no memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
+/// Limit on a client's malloc arenas.
+///
+/// The default is eight for each processor, and an arena keeps the memory that its threads free.
+/// Buffers of several megabytes move between threads here, so every arena grows to the overall
+/// peak. Two arenas halve the memory use, or better, with no measurable slowdown. Nodes keep the
+/// default, because many more of their threads allocate at once.
+const ARENAS_MAX: i32 = 2;
+/// Smaller buffers, such as frames and shards, come from the heap and are reused. Larger ones are
+/// mapped, so that they do not fragment it.
+const MMAP_BYTES_MIN: i32 = 12 << 20;
+/// Free memory that an arena keeps. Faulting in a returned page costs more than filling it.
+const SPARE_BYTES: i32 = 16 << 20;
+/// The same for commands that read, which allocate and free whole packs in turn.
+const SPARE_BYTES_READING: i32 = 64 << 20;
+
+/// Other allocators than glibc's are left alone.
+#[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
+fn tune_allocator(workload: Workload) {
+    // Two processors rarely meet in one arena.
+    let arenas = if processors() > 2 { ARENAS_MAX } else { 1 };
+    let (arenas, spare) = match workload {
+        Workload::Node => (None, SPARE_BYTES),
+        Workload::Cluster => (Some(ARENAS_MAX), SPARE_BYTES),
+        Workload::Backup => (Some(arenas), SPARE_BYTES),
+        Workload::Restore => (Some(arenas), SPARE_BYTES_READING),
+    };
+    let mapped = MMAP_BYTES_MIN;
+    #[cfg(target_env = "gnu")]
+    {
+        #[expect(unsafe_code, reason = "there is no safe interface to mallopt")]
+        // SAFETY: the call sets one number inside the allocator, under its lock. A
+        // failure only costs memory or time.
+        let set = |option, value| _ = unsafe { libc::mallopt(option, value) };
+        arenas.into_iter().for_each(|arenas| set(libc::M_ARENA_MAX, arenas));
+        set(libc::M_MMAP_THRESHOLD, mapped);
+        set(libc::M_TRIM_THRESHOLD, spare);
+    }
+}

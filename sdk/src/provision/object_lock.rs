@@ -1,0 +1,52 @@
+//! Refuses the `lock` option unless the bucket proves that it enforces locks.
+
+use crate::error::Error;
+use crate::files;
+use crate::text::span;
+use farshore_bucket::environment::Environment;
+use farshore_bucket::provider::BucketOptions;
+use farshore_bucket::versioned::VersionedBucket;
+use std::path::Path;
+
+/// In a node's data directory, names the bucket that has passed the test.
+const PROVEN_FILE: &str = "lock-proven";
+/// A shorter period gets a warning, because `6m` may be meant as months.
+const SHORT_PERIOD_MS: u64 = 86_400_000;
+
+/// Tests a bucket that is to lock its shards, which takes a few seconds. Returns warnings.
+pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
+    let Some(period) = bucket.active_period() else { return Ok(Vec::new()) };
+    let mut warnings = bucket.prove_locks().await.map_err(|why| {
+        Error::failure(format!(
+            "lock={period} is refused: {why}. It needs a bucket that enforces Object Lock, and the \
+             permissions in docs/how-to/ransomware.md"
+        ))
+    })?;
+    if period.as_ms() < SHORT_PERIOD_MS {
+        warnings.push(format!(
+            "its locks last only {} and take many requests; a month is lock=30d",
+            span(period.as_ms())
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Like [`prove`], at a node's first start with locks in this bucket.
+pub(crate) async fn prove_once(
+    bucket: &VersionedBucket,
+    options: &BucketOptions,
+    env: &Environment,
+    data_dir: &Path,
+) -> Result<(), Error> {
+    let file = data_dir.join(PROVEN_FILE);
+    let place = format!(
+        "{} {}\n",
+        options.url,
+        options.endpoint.as_deref().or(env.s3_endpoint()).unwrap_or_default()
+    );
+    if bucket.active_period().is_none() || files::read(&file).is_ok_and(|proven| proven == place) {
+        return Ok(());
+    }
+    prove(bucket).await?.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));
+    files::write(&file, &place, false)
+}

@@ -1,0 +1,150 @@
+//! Loads the catalogue from node directories, and makes a client of it.
+
+use super::as_of;
+use super::catalogue::ExportedCatalogue;
+use crate::error::{Error, ErrorKind};
+use crate::process::warn;
+use crate::text::count;
+use farshore_client::Client;
+use farshore_core::host::Host;
+use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
+use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::topology::NodeRecord;
+use farshore_node::offline::as_of::PastStore;
+use farshore_node::offline::{self, Forks, NodeDir, Offline, OfflineError, Shortfall};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a client will read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Need {
+    /// Only the catalogue, which far fewer stores suffice for.
+    Catalogue,
+    /// Directories or files of snapshots.
+    Data,
+}
+
+/// A cluster as some of its stores describe it.
+#[non_exhaustive]
+pub struct StoredCluster {
+    pub offline: Offline,
+    pub forks: Forks,
+    /// Whether the stores are those of `up`, which hold all nodes of a region.
+    by_region: bool,
+}
+
+impl StoredCluster {
+    /// Loads the catalogue, and warns of anything that could not be read.
+    pub async fn open(nodes: Vec<NodeDir>, history: Option<String>) -> Result<Self, Error> {
+        let by_region = nodes.iter().any(|node| !node.prefix.is_empty());
+        Self::of(offline::open_history(nodes, history).await, by_region)
+    }
+
+    /// Like [`StoredCluster::open`], for stores as of some time.
+    pub async fn open_as_of(stores: &[PastStore], history: Option<String>) -> Result<Self, Error> {
+        let by_region = stores.iter().flat_map(|store| &store.nodes).any(|node| !node.prefix.is_empty());
+        match offline::as_of::open(stores, history).await {
+            Err(OfflineError::NoExport) => Err(as_of::too_early()),
+            Err(few @ OfflineError::TooFew { .. }) => {
+                Err(Error::unavailable(format!("{few}; or its versions of that time have expired")))
+            }
+            opened => Self::of(opened, by_region),
+        }
+    }
+
+    fn of(opened: Result<(Offline, Forks), OfflineError>, by_region: bool) -> Result<Self, Error> {
+        let (offline, forks) = opened.map_err(|error| match error {
+            OfflineError::NoExport | OfflineError::TooFew { .. } => Error::unavailable(error),
+            _ => Error::failure(error),
+        })?;
+        offline.doubts.iter().for_each(|doubt| warn(doubt));
+        Ok(StoredCluster { offline, forks, by_region })
+    }
+
+    /// A read-only client for one repository, and whether that has snapshots and all its packs. `prices` has
+    /// the read price of each node directory, or is empty.
+    pub fn into_client(
+        mut self,
+        host: Host,
+        name: &str,
+        need: Need,
+        prices: &[u64],
+    ) -> Result<(Client, bool), Error> {
+        if !self.forks.described.is_empty() {
+            warn(
+                "these stores hold several histories, and the snapshots of all are shown; --history ID reads one",
+            );
+            self.forks.described.iter().for_each(|line| warn(line));
+        }
+        let forks = std::mem::take(&mut self.forks.views);
+        let repo = self.offline.view.repo_by_name(name).map_err(Error::failure)?;
+        let repo = repo.ok_or_else(|| self.no_repository(name))?;
+        let mut is_whole =
+            !self.offline.view.snapshots(repo.id, None, 1, false).map_err(Error::failure)?.rows.is_empty();
+        if let Some((shortfall, advice)) = self.shortfall(Some(repo.id))? {
+            if need == Need::Data && shortfall.unreadable == shortfall.packs && forks.is_empty() {
+                return Err(Error::unavailable(advice));
+            }
+            warn(&advice);
+            is_whole = false;
+        }
+        let prices = prices_by_node(&self.offline, repo.id, prices)?;
+        let Offline { cluster, view, shards, .. } = self.offline;
+        let catalogue = ExportedCatalogue { cluster, view, forks, shards: shards.clone() };
+        Ok((Client::from_parts(host, Arc::new(catalogue), shards).with_read_prices(prices), is_whole))
+    }
+
+    /// If some packs cannot be read: how many, and a sentence on the stores that are needed.
+    pub fn shortfall(&self, repo: Option<RepoId>) -> Result<Option<(Shortfall, String)>, Error> {
+        let store_of = |node: &NodeRecord| {
+            if self.by_region {
+                node.region.to_string()
+            } else {
+                format!("node {} in {}", node.name, node.region)
+            }
+        };
+        let found = self.offline.shortfall(repo, store_of).map_err(Error::failure)?;
+        let candidates = Vec::from_iter(found.candidates.iter().map(String::as_str)).join(", ");
+        let remedy = match found.needed {
+            0 => "no other store has their shards".into(),
+            1 => format!("1 more store is needed, out of: {candidates}"),
+            needed => format!("{needed} more stores are needed, out of: {candidates}"),
+        };
+        let packs = count(found.packs, "pack");
+        let advice = format!("{} of {packs} cannot be read from these stores; {remedy}", found.unreadable);
+        Ok((found.unreadable > 0).then_some((found, advice)))
+    }
+
+    /// The first few repositories, for a user who has to remember a name.
+    pub fn repositories(&self) -> Vec<String> {
+        let repos = self.offline.view.repos(None, 20).map(|page| page.rows).unwrap_or_default();
+        repos.iter().map(|repo| repo.name.to_string()).collect()
+    }
+
+    fn no_repository(&self, name: &str) -> Error {
+        let known = self.repositories();
+        let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+        Error::code(
+            ErrorKind::RepositoryMissing.exit_code(),
+            format!("these stores have no repository {name:?}; they have: {known}"),
+        )
+    }
+}
+
+/// Gives each node the read price of the directory that its shards are found in.
+fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTreeMap<NodeId, u64>, Error> {
+    let (mut by_node, mut next) = (BTreeMap::new(), Some(PackNo(0)));
+    while let Some(from) = next {
+        let page = offline.view.packs(repo, from, PAGE_ROWS_MAX).map_err(Error::failure)?;
+        for stripe in page.rows.iter().map(|pack| &pack.stripe) {
+            let price =
+                |index| prices.get(offline.shards.source_of(ShardId { stripe: stripe.id, index })?).copied();
+            by_node.extend(
+                stripe.shards.iter().zip(0..).filter_map(|(shard, index)| shard.node.zip(price(index))),
+            );
+        }
+        next = page.next;
+    }
+    Ok(by_node)
+}

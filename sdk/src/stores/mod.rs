@@ -1,0 +1,101 @@
+//! Opens a repository from the stores themselves, while no cluster runs.
+
+mod cluster;
+
+pub mod as_of;
+mod catalogue;
+mod survey;
+
+pub use cluster::{Need, StoredCluster};
+pub use survey::nodes_of;
+
+use crate::error::Result;
+use crate::store::{self, Store};
+use farshore_client::{Client, Repository, Secret};
+use farshore_core::host::real;
+use farshore_core::transfer::Scheduler;
+use std::ffi::OsStr;
+
+/// Some stores of a cluster, read without it: the disaster path of `farshore --store`.
+///
+/// It needs no running node and nothing of the cluster's directory, and it writes nothing. A store that is
+/// gone causes a [warning](crate::process::on_warning), since the others may suffice.
+///
+/// ```no_run
+/// # async fn example() -> farshore_sdk::Result<()> {
+/// use farshore_sdk::{Restore, Stores};
+///
+/// let repository = Stores::new(["s3://bucket/x", "/mnt/nas/x"])?.open("main", "its passphrase").await?;
+/// Restore::new(&repository, &repository.latest().await?, "/tmp/back").run().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct Stores {
+    /// The cheapest to read comes first.
+    stores: Vec<Store>,
+    as_of_ms: Option<u64>,
+    history: Option<String>,
+}
+
+impl Stores {
+    /// Parses directories, buckets' URLs and remotes of rclone, each with any options.
+    pub fn new(addresses: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Self> {
+        let stores =
+            addresses.into_iter().map(|address| Ok(store::parse(store::to_text(address.as_ref())?)?.1));
+        let mut stores = stores.collect::<Result<Vec<Store>>>()?;
+        stores.sort_by_cached_key(Store::read_price);
+        Ok(Stores { stores, as_of_ms: None, history: None })
+    }
+
+    /// Reads versioned S3 buckets as they were at a time, in Unix milliseconds.
+    pub fn as_of(self, unix_ms: u64) -> Self {
+        Stores { as_of_ms: Some(unix_ms), ..self }
+    }
+
+    /// Reads only one history, if the stores hold several.
+    pub fn history(self, id: impl Into<String>) -> Self {
+        Stores { history: Some(id.into()), ..self }
+    }
+
+    /// Opens a repository for reading, with a passphrase or another [`Secret`]. If too few stores work,
+    /// the error says which others would help.
+    pub async fn open(&self, name: &str, secret: impl Into<Secret>) -> Result<Repository> {
+        let (secret, client) = (secret.into(), self.connect(name, Need::Data).await?);
+        Ok(client.unlock_with(client.find_repository(name).await?, secret).await?)
+    }
+
+    /// A read-only client for one repository.
+    #[doc(hidden)]
+    pub async fn connect(&self, name: &str, need: Need) -> Result<Client> {
+        let loaded = self.load().await;
+        let connected =
+            loaded.and_then(|(stored, prices)| stored.into_client(real::client_host(), name, need, &prices));
+        if self.as_of_ms.is_none() && !matches!(connected, Ok((_, true))) {
+            as_of::suggest(&self.stores).await;
+        }
+        connected.map(|(client, _)| client).inspect(|_| Scheduler::of_process().outlast_outages())
+    }
+
+    #[doc(hidden)]
+    pub fn list(&self) -> &[Store] {
+        &self.stores
+    }
+
+    /// Loads the catalogue. Also returns the read price of each node directory.
+    async fn load(&self) -> Result<(StoredCluster, Vec<u64>)> {
+        let (stores, history) = (&self.stores, self.history.clone());
+        if self.as_of_ms.is_none() {
+            let (nodes, prices) = survey::reachable_nodes(stores).await?.into_iter().unzip();
+            return Ok((StoredCluster::open(nodes, history).await?, prices));
+        }
+        let (positions, past) = as_of::open_reachable(stores, self.as_of_ms).await?;
+        let prices = positions
+            .iter()
+            .zip(&past)
+            .flat_map(|(at, past)| vec![stores[*at].read_price(); past.nodes.len()]);
+        let prices = prices.collect();
+        Ok((StoredCluster::open_as_of(&past, history).await?, prices))
+    }
+}

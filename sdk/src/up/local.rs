@@ -1,0 +1,42 @@
+//! Warns of stores that share a disk or a bucket.
+
+use super::state::State;
+use crate::place::{Place, with_deadline};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// A warning for each file system or bucket that stores of different providers share.
+pub fn shared_devices(state: &State) -> Vec<String> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for member in state.staying() {
+        let (store, path) = (&member.store, PathBuf::from(&member.store.location));
+        let shared = match (store.url(), store.rclone().and_then(|path| path.rsplit_once(':'))) {
+            (Some(url), _) => {
+                Some(("in one bucket", format!("{:?}", (url.provider, url.bucket, store.server()))))
+            }
+            (_, Some((remote, _))) => Some(("on one remote of rclone", remote.to_owned())),
+            _ => with_deadline(move || Place::of(&path))
+                .map(|place| ("on one file system (is each disk mounted?)", place.device().to_string())),
+        };
+        shared.into_iter().for_each(|shared| groups.entry(shared).or_default().push(&member.label));
+    }
+    groups.retain(|_, labels| labels.iter().map(|label| label.provider()).collect::<BTreeSet<_>>().len() > 1);
+    let warnings = groups.iter().map(|((shared, _), labels)| {
+        let labels = labels.iter().map(|label| label.as_str()).collect::<Vec<_>>().join(", ");
+        format!("the stores {labels} are {shared}, so one failure can take them all")
+    });
+    warnings.collect()
+}
+
+/// A warning of the stores that would be lost with the cluster's directory.
+pub fn on_home_disk(dir: &Path, state: &State) -> Option<String> {
+    let device = |path: PathBuf| with_deadline(move || Place::of(&path).device());
+    let home = device(dir.into())?;
+    let stores =
+        state.staying().filter(|member| member.store.is_directory() && member.store.absence().is_none());
+    let stores = stores.filter(|member| device(member.store.location.clone().into()) == Some(home));
+    let labels = Vec::from_iter(stores.map(|member| member.label.as_str())).join(", ");
+    (!labels.is_empty()).then(|| {
+        format!("this machine's own disk holds {labels}, which would be lost with it; is each disk mounted?")
+    })
+}

@@ -1,0 +1,16 @@
+//! A cluster in one process, over the user's buckets and directories: `plan` changes its `state`, `layout`
+//! writes its files, and the `supervisor` runs its nodes.
+
+pub mod plan;
+
+pub mod supervisor;
+pub mod update;
+
+pub mod change;
+pub mod layout;
+pub mod line;
+pub mod local;
+pub mod probe;
+mod read_prices;
+
+pub mod state;

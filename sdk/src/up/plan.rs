@@ -1,0 +1,67 @@
+//! Works out what the given stores change, and tests them before anything is written.
+
+use super::state::State;
+use super::{layout, probe, update};
+use crate::error::Error;
+use crate::store::Store;
+use crate::stores::as_of;
+use farshore_core::topology::Region;
+use std::path::Path;
+
+/// Adds, updates and removes stores in `state`. Returns whether there are new stores or new locks.
+pub async fn apply(
+    dir: &Path,
+    state: &mut State,
+    given: Vec<(Region, Store)>,
+    removed: &[Region],
+) -> Result<bool, Error> {
+    let is_new = state.stores.is_empty();
+    update::follow_moves(dir, state, &given).await?;
+    let before = state.stores.clone();
+    let replaced = update::find_replaced(dir, state, &given, removed).await;
+    let added = state.merge_replacing(given, removed, &replaced)?;
+    update::confirm(dir, &before, state).await?;
+    refuse_used(&added, is_new).await?;
+    let is_only = is_new && added.len() == 1;
+    for (label, store) in added.iter().cloned() {
+        state.add(label, store, Vec::new(), is_only)?;
+    }
+    state.add_witness_if_needed()?;
+    layout::check(dir, state)?;
+    probe::try_writing(&added).await?;
+    let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
+    Ok(has_new_lock || !added.is_empty())
+}
+
+async fn refuse_used(added: &[(Region, Store)], is_new: bool) -> Result<(), Error> {
+    let found = probe::inspect(added).await?;
+    as_of::suggest(&Vec::from_iter(added.iter().map(|(_, store)| store.clone()))).await;
+    let Some((_, (_, store))) = found.iter().zip(added).find(|(nodes, _)| !nodes.is_empty()) else {
+        return Ok(());
+    };
+    let advice = if is_new {
+        "If that cluster is lost, take its stores over with --recover"
+    } else {
+        "If it was a store of this cluster, take it back with --recover and without --remove"
+    };
+    Err(Error::failure(format!(
+        "{store} holds the shards of a cluster already. {advice}; otherwise give another prefix or directory"
+    )))
+}
+
+/// Refuses a directory whose CA a new cluster would overwrite.
+pub fn check_unused(dir: &Path, has_no_stores: bool) -> Result<(), Error> {
+    if layout::CLUSTER_FILES.iter().any(|name| dir.join(name).exists()) {
+        return Err(Error::failure(format!(
+            "{} holds a cluster that `up` did not create; give a new --dir",
+            dir.display()
+        )));
+    }
+    if has_no_stores {
+        return Err(Error::failure(format!(
+            "{} holds no cluster; to create one, name its stores, as in aws/eu=s3://bucket/x home/nas=/mnt/nas/x",
+            dir.display()
+        )));
+    }
+    Ok(())
+}

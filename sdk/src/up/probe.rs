@@ -1,0 +1,144 @@
+//! Tests stores before a cluster relies on them.
+
+use crate::error::Error;
+use crate::process::warn;
+use crate::provision::object_lock;
+use crate::store::Store;
+use crate::stores::nodes_of;
+use farshore_core::host::real::OsEntropy;
+use farshore_core::host::{Disk, publish, random};
+use farshore_core::topology::Region;
+use farshore_node::disk::RealDisk;
+use farshore_node::disk::bucket::BucketDisk;
+use farshore_node::offline::NodeDir;
+use futures_util::future::join_all;
+use rustix::fs::{Access, access};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+/// A disk may have to spin up.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(60);
+
+/// Lists each store and returns the node directories that it has. Writes nothing.
+pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Error> {
+    let inspected = stores.iter().map(async |(_, store)| {
+        if store.is_directory() {
+            check_writable(Path::new(&store.location))?;
+        }
+        nodes_of(store).await
+    });
+    all_or_every_failure(stores, join_all(inspected).await)
+}
+
+/// Writes to each store, and refuses two that turn out to be one place.
+pub async fn try_writing(stores: &[(Region, Store)]) -> Result<(), Error> {
+    let tried = stores.iter().enumerate().map(async |(at, (_, store))| match store.is_directory() {
+        true => try_directory(Path::new(&store.location)).await,
+        false => write_to(store, &[&stores[..at], &stores[at + 1..]].concat()).await,
+    });
+    all_or_every_failure(stores, join_all(tried).await).map(drop)
+}
+
+/// Writes, reads and deletes a small object in a remote store. It must not appear in the `others`. Also
+/// tests its locks, if it is to have any.
+pub(crate) async fn write_to(store: &Store, others: &[(Region, Store)]) -> Result<(), Error> {
+    let env = store.environment()?;
+    let Some(remote) = store.remote(&env) else { return Ok(()) };
+    let disk = BucketDisk::connect(&remote, &env).await.map_err(Error::failure)?;
+    let name = probe_name();
+    disk.put_like_data(&name, name.clone().into()).await.map_err(Error::failure)?;
+    let read = disk.read(&name, 0, name.len()).await;
+    let seen = join_all(others.iter().map(|(_, other)| sees(other, store, &name))).await;
+    let rewritten = rewrite(&disk, &name).await;
+    disk.remove(&name).await.map_err(Error::failure)?;
+    if read.map_err(Error::failure)? != name {
+        return Err(Error::failure("it returns other bytes than were written"));
+    }
+    rewritten?;
+    if let Some(((other, _), _)) = others.iter().zip(seen).find(|(_, is_seen)| *is_seen) {
+        return Err(Error::failure(format!(
+            "{store} overlaps the store of {other}; give each a place of its own"
+        )));
+    }
+    if let Some(bucket) = disk.versioned() {
+        object_lock::prove(&bucket).await?.iter().for_each(|warning| warn(&format!("{store}: {warning}")));
+    }
+    Ok(())
+}
+
+fn probe_name() -> String {
+    format!("probe-{:016x}", u64::from_le_bytes(random(&OsEntropy)))
+}
+
+/// Changes a file as a node changes its ownership marker.
+async fn rewrite(disk: &dyn Disk, name: &str) -> Result<(), Error> {
+    let failed = |why: io::Error| Error::failure(format!("cannot change a file in place: {why}"));
+    disk.write_slot(name, 0, b"P").await.map_err(failed)?;
+    match disk.read(name, 0, 5).await.map_err(failed)? == "Probe" {
+        true => Ok(()),
+        false => Err(failed(io::Error::other("it returns other bytes than were written"))),
+    }
+}
+
+/// Does to a directory, or to the one that it would be created in, what a node will do.
+async fn try_directory(dir: &Path) -> Result<(), Error> {
+    let root = nearest_existing(dir).join(probe_name());
+    let disk = RealDisk::new(&root);
+    let store = async {
+        tokio::fs::create_dir(&root).await?;
+        let mut file = disk.create("tmp/shard").await?;
+        file.append("probe".into()).await?;
+        publish(&disk, file, "tmp/shard", "00/shard").await
+    };
+    let tried = async {
+        let used = match store.await {
+            Ok(()) => rewrite(&disk, "00/shard").await.map_err(|error| {
+                Error::failure(format!(
+                    "{}; for a mount of rclone, give rclone:REMOTE:PATH instead",
+                    error.message
+                ))
+            }),
+            Err(why) => Err(Error::failure(format!("cannot store a file: {why}"))),
+        };
+        let removed = tokio::fs::remove_dir_all(&root).await;
+        used.and(removed.map_err(|why| Error::failure(format!("cannot remove {}: {why}", root.display()))))
+    };
+    let hung = |_| Error::failure(format!("{} does not answer", dir.display()));
+    tokio::time::timeout(DIRECTORY_WAIT, tried).await.map_err(hung)?
+}
+
+fn nearest_existing(dir: &Path) -> &Path {
+    dir.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(dir)
+}
+
+/// Whether `other` has a file that was written to `store`.
+async fn sees(other: &Store, store: &Store, name: &str) -> bool {
+    let between = Path::new(&store.location).strip_prefix(&other.location).unwrap_or(Path::new(""));
+    let Ok(disk) = other.open().await else { return false };
+    matches!(disk.len(&between.join(name).to_string_lossy()).await, Ok(Some(_)))
+}
+
+fn all_or_every_failure<T>(
+    stores: &[(Region, Store)],
+    results: Vec<Result<T, Error>>,
+) -> Result<Vec<T>, Error> {
+    let failed =
+        stores.iter().zip(&results).filter_map(|((label, _), result)| Some((label, result.as_ref().err()?)));
+    let failed: Vec<String> =
+        failed.map(|(label, error)| format!("store {label}: {}", error.message)).collect();
+    if failed.is_empty() {
+        return Ok(results.into_iter().flatten().collect());
+    }
+    Err(Error::failure(format!("{}; nothing was changed", failed.join("; "))))
+}
+
+/// Checks the directory, or the one that it would be created in.
+fn check_writable(dir: &Path) -> Result<(), Error> {
+    let existing = nearest_existing(dir);
+    if !existing.is_dir() {
+        return Err(Error::failure(format!("{} is not a directory", existing.display())));
+    }
+    access(existing, Access::WRITE_OK | Access::EXEC_OK)
+        .map_err(|why| Error::failure(format!("cannot write to {}: {why}", existing.display())))
+}
