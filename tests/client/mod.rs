@@ -16,6 +16,7 @@ pub mod notifications;
 mod output;
 mod put_only;
 mod retention;
+mod sdk;
 mod selection;
 mod signals;
 mod sources;

@@ -1,0 +1,172 @@
+//! `farshore-sdk` beside the command: they share clusters, directories and verdicts.
+
+#[allow(dead_code, reason = "a program's main")]
+#[path = "../../sdk/examples/nightly.rs"]
+mod nightly;
+
+use crate::harness::home::Home;
+use crate::harness::{farshore, temp_dir};
+use farshore_client::keys::KdfParams;
+use farshore_sdk::health::{Code, Subject, Verdict};
+use farshore_sdk::{
+    Backup, Connector, CreateOptions, Embedded, EmbeddedOptions, ErrorKind, Repository, Stores,
+};
+use std::fs;
+use std::io::{self, Cursor, SeekFrom};
+use std::path::Path;
+use std::process::Command;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+
+const STORES: [&str; 3] = ["a/x=a", "b/x=b", "c/x=c"];
+
+fn three_stores(dir: &Path) -> EmbeddedOptions {
+    let add = |options: EmbeddedOptions, name| options.store(&format!("{name}/x"), dir.join(name));
+    ["a", "b", "c"].into_iter().fold(Embedded::at(dir.join("state")), add)
+}
+
+async fn create(cluster: &Embedded) -> Repository {
+    let options = CreateOptions::default().kdf(KdfParams::CHEAPEST);
+    cluster.client().create("main", "secret", options).await.unwrap()
+}
+
+fn noise(len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes
+}
+
+/// The environment is shared by all threads, so the example runs in another process of this test.
+#[test]
+fn a_program_starts_the_cluster_of_setup_and_agrees_with_status() {
+    if let Some(path) = std::env::var_os("NIGHTLY_PATH") {
+        return nightly::back_up(vec![path.into()]).unwrap();
+    }
+    let home = Home::set_up(&STORES);
+    let run = |path: &str| {
+        let mut program = home.enter(Command::new(std::env::current_exe().unwrap()));
+        program.args(["--nocapture", "a_program_starts_the_cluster_of_setup"]);
+        program.env("NIGHTLY_PATH", path).env("FARSHORE_PASSWORD", "a long passphrase").output().unwrap()
+    };
+    let without_program = run("source");
+    let error = String::from_utf8_lossy(&without_program.stderr);
+    assert!(!without_program.status.success() && error.contains("cannot run farshore"), "{error}");
+
+    std::os::unix::fs::symlink(farshore().get_program(), home.path("bin/farshore")).unwrap();
+    let done = run("source");
+    assert!(done.status.success(), "{done:?}");
+    assert!(String::from_utf8_lossy(&done.stdout).contains("STORES_SHARED"), "{done:?}");
+    assert!(!run("typo").status.success());
+    home.wait_until_stopped();
+
+    fs::rename(home.path("c"), home.path("unplugged")).unwrap();
+    let status = home.json(&["status"]);
+    let connector = Connector::new(home.cluster().join("profile.toml")).program(farshore().get_program());
+    let health =
+        tokio::runtime::Runtime::new().unwrap().block_on(connector.repository("main").health()).unwrap();
+    assert_eq!(
+        (health.verdict, &health.findings[0].subject),
+        (Verdict::AtRisk, &Subject::Store("c/x".into()))
+    );
+    assert_eq!(status["problems"][0]["code"], health.findings[0].code.name());
+    assert_eq!(status["severity"], health.severity.word());
+}
+
+#[tokio::test]
+async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
+    let home = Home::set_up(&STORES);
+    let connector = Connector::new(home.cluster().join("profile.toml")).program(farshore().get_program());
+    let is_running = || farshore_sdk::on_demand::is_running(&home.cluster());
+    let refused = connector.clone().start_cluster(false).connect().await.err().unwrap();
+    assert_eq!(refused.kind(), ErrorKind::Unavailable);
+    assert!(Embedded::at(home.cluster()).start().await.err().unwrap().to_string().contains("Connector"));
+
+    let repository = connector.repository("main").open("a long passphrase").await.unwrap();
+    assert!(is_running() && repository.snapshots(&Default::default()).await.unwrap().is_empty());
+    drop(repository);
+    let stopped = async {
+        while is_running() {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(180), stopped).await.expect("it stops");
+}
+
+#[tokio::test]
+async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
+    let temp = temp_dir();
+    let (dir, refusal) =
+        (temp.path(), async |options: EmbeddedOptions| options.start().await.err().unwrap().to_string());
+    assert!(refusal(Embedded::at(dir.join("state"))).await.contains("name its stores"));
+    assert!(refusal(three_stores(dir).set("timing.grase", "1d")).await.contains("grase"));
+
+    let cluster = tokio::spawn(three_stores(dir).start()).await.unwrap().unwrap();
+    let (repository, connector) = (create(&cluster).await, cluster.connector().repository("main"));
+    assert_eq!(connector.health().await.unwrap().verdict, Verdict::Empty);
+    assert_eq!(
+        connector.clone().repository("mian").health().await.unwrap_err().kind(),
+        ErrorKind::RepositoryMissing
+    );
+    Backup::of_stream(&repository, "file", Cursor::new("kept")).run().await.unwrap();
+    assert!(refusal(three_stores(dir)).await.contains("is running"));
+    assert!(cluster.kill("d/x").await.is_err());
+    cluster.stop().await;
+
+    assert!(
+        refusal(Embedded::at(dir.join("state")).store("a/x", dir.join("typo")))
+            .await
+            .contains("has not moved")
+    );
+    assert!(
+        refusal(Embedded::at(dir.join("new")).store("a/x", dir.join("a"))).await.contains("holds the shards")
+    );
+
+    fs::rename(dir.join("c"), dir.join("unplugged")).unwrap();
+    let cluster = three_stores(dir).start().await.unwrap();
+    let health = connector.health().await.unwrap();
+    assert!(health.findings.iter().any(|found| found.code == Code::StoreDown), "{health:?}");
+    assert!(!dir.join("c").exists());
+    let mut dump = farshore();
+    dump.args(["-r", "main", "--no-cache", "dump", "latest", "/file", "--profile"])
+        .arg(dir.join("state/profile.toml"));
+    assert_eq!(dump.env("FARSHORE_PASSWORD", "secret").output().unwrap().stdout, b"kept");
+    cluster.stop().await;
+
+    let open = |names: &[&str], secret: &'static str| {
+        let stores = Stores::new(names.iter().map(|name| dir.join(name))).unwrap();
+        tokio::spawn(async move { stores.open("main", secret).await.err().map(|error| error.kind()) })
+    };
+    assert_eq!(open(&["a", "b", "c"], "secret").await.unwrap(), None);
+    assert_eq!(open(&["a", "b"], "wrong").await.unwrap(), Some(ErrorKind::WrongCredential));
+    assert_eq!(open(&["c"], "secret").await.unwrap(), Some(ErrorKind::Unavailable));
+}
+
+#[tokio::test]
+async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
+    let temp = temp_dir();
+    let cluster = three_stores(temp.path()).start().await.unwrap();
+    let (repository, bytes) = (create(&cluster).await, noise(12 << 20));
+    let stream = |path: &str, bytes: &[u8]| Backup::of_stream(&repository, path, Cursor::new(bytes.to_vec()));
+    let cut_short = stream("a", b"half").confirm_with(async { Err(io::Error::other("the writer died")) });
+    assert!(cut_short.run().await.unwrap_err().to_string().contains("the writer died"));
+    assert!(stream("a/..", b"x").run().await.unwrap_err().to_string().contains("must name a file"));
+    assert!(repository.snapshots(&Default::default()).await.unwrap().is_empty());
+
+    for len in [0, 100, bytes.len()] {
+        stream("dir/file", &bytes[..len]).run().await.unwrap();
+        let (latest, mut all) = (repository.latest().await.unwrap(), Vec::new());
+        let mut file = repository.open_file(&latest, "/dir/file").await.unwrap();
+        file.read_to_end(&mut all).await.unwrap();
+        assert!(all == bytes[..len] && file.size() == len as u64);
+        for from in [len / 2, 1, len.saturating_sub(3), len + 5, len / 3] {
+            let mut part = Vec::new();
+            file.seek(SeekFrom::Start(from as u64)).await.unwrap();
+            (&mut file).take(1_500_000).read_to_end(&mut part).await.unwrap();
+            assert!(part == bytes[from.min(len)..(from + 1_500_000).min(len)], "{from} of {len}");
+        }
+        assert!(file.seek(SeekFrom::End(-1 - len as i64)).await.is_err());
+        for other in ["/", "/dir", "/none"] {
+            assert!(repository.open_file(&latest, other).await.is_err(), "{other}");
+        }
+    }
+    cluster.stop().await;
+}
