@@ -42,7 +42,7 @@ pub struct Starter {
     pub env: Environment,
 }
 
-/// The contents of [`SETTINGS_FILE`].
+/// The contents of `on-demand.toml`.
 #[derive(Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
