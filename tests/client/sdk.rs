@@ -148,7 +148,7 @@ async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
     let stream = |path: &str, bytes: &[u8]| Backup::of_stream(&repository, path, Cursor::new(bytes.to_vec()));
     let cut_short = stream("a", b"half").confirm_with(async { Err(io::Error::other("the writer died")) });
     assert!(cut_short.run().await.unwrap_err().to_string().contains("the writer died"));
-    assert!(stream("a/..", b"x").run().await.unwrap_err().to_string().contains("must name a file"));
+    assert!(stream("a/..", b"x").run().await.unwrap_err().to_string().contains("is a directory"));
     assert!(repository.snapshots(&Default::default()).await.unwrap().is_empty());
 
     for len in [0, 100, bytes.len()] {

@@ -326,7 +326,7 @@ impl Backup {
 
     fn open_stream(&self, options: &Options) -> Result<Option<Arc<dyn Source>>> {
         let Some(stream) = &self.stream else { return Ok(None) };
-        let path = options.paths.last().filter(|path| *path != b"/");
+        let path = options.paths.last();
         let path = path.ok_or_else(|| Error::Invalid("the path of a stream must name a file".into()))?;
         let taken = stream.lock().expect("lock poisoned").take();
         let (stream, verdict) =
