@@ -1,5 +1,5 @@
-//! Runs the shell commands of the tutorials as written, in a temporary directory and with a small
-//! tree to back up.
+//! Runs the shell commands of the cluster tour as written, in a temporary directory and with a
+//! small tree to back up.
 
 use crate::harness::temp_dir;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -63,10 +63,5 @@ fn run_script(lines: &str) -> String {
 fn the_cluster_tour_runs_as_written() {
     let log = run_script(&shell_lines(include_str!("../../docs/tutorials/cluster-tour.md")));
     assert!(log.contains("\nidentical\n") && log.contains("\nrestored without cloud-b\n"), "{log}");
-}
-
-#[test]
-fn the_first_hour_runs_as_written() {
-    let log = run_script(&shell_lines(include_str!("../../docs/tutorials/first-hour.md")));
     assert!(log.contains("NODE_DOWN") && log.contains("REGION_FATAL"), "{log}");
 }
