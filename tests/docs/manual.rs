@@ -66,8 +66,8 @@ fn the_newest_feature_level_is_documented() {
 }
 
 #[test]
-fn the_tests_that_the_security_page_names_exist() {
-    let docs = page("docs/explanation/security.md");
+fn the_tests_that_the_table_of_attacks_names_exist() {
+    let docs = page("docs/development/testing.md");
     let table = docs.split("\n## What attackers try").nth(1).unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| ") && line.contains('`'));
     let named = rows.flat_map(|row| code_spans(row.rsplit('|').nth(1).unwrap()));
