@@ -17,8 +17,9 @@ mkdir /home/me && cp -r documents /home/me/ && cp -r bin /mnt/ && cd /home/me
 export HOME=/home/me PATH=/mnt/bin:$PATH FARSHORE_PASSWORD='a long passphrase' TZ=UTC
 exec unshare --map-user=1000 --map-group=1000 sh -c \"$0\"";
 
-/// The page with fresh output, or `None` where user namespaces are not allowed.
-fn regenerate(page: &str) -> Option<String> {
+/// The page with fresh output, or `None` where user namespaces are not allowed. The commands in
+/// `before` run first, and their output is dropped.
+fn regenerate(page: &str, before: &str) -> Option<String> {
     let home = Home::empty();
     (0..28).for_each(|at| home.write(&format!("documents/{}/{at}.pdf", at % 4), noise(at, 90_000)));
     let call_timer = "farshore agent run --once --quiet --config ~/.config/farshore/agent.toml";
@@ -33,7 +34,8 @@ fn regenerate(page: &str) -> Option<String> {
     };
     run("true").ok().filter(|output| output.status.success())?;
 
-    let (mut script, mut command, mut is_in_block) = (String::new(), String::new(), false);
+    let mut script = format!("(set -e\n{before}) >&2 || exit\n");
+    let (mut command, mut is_in_block) = (String::new(), false);
     for line in page.lines() {
         let is_command = is_in_block && (line.starts_with("$ ") || !command.is_empty());
         if !is_in_block || is_command || line == "```" {
@@ -62,11 +64,11 @@ fn wording(text: &str) -> Vec<&str> {
         .collect()
 }
 
-fn check(page: &str) {
+fn check(page: &str, before: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
     let old = fs::read_to_string(&path).unwrap();
-    assert!(old.contains("```console\n$ farshore setup"));
-    let Some(new) = regenerate(&old) else { return skip("no user namespaces") };
+    assert!(old.contains("```console\n$ farshore "));
+    let Some(new) = regenerate(&old, before) else { return skip("no user namespaces") };
     if std::env::var_os("FARSHORE_BLESS").is_some() {
         return fs::write(path, new).unwrap();
     }
@@ -75,10 +77,12 @@ fn check(page: &str) {
 
 #[test]
 fn the_readme_shows_real_output() {
-    check("README.md");
+    let mut blocks = include_str!("../../README.md").split("```sh\n");
+    let start = blocks.find(|block| block.starts_with("farshore setup")).unwrap();
+    check("README.md", start.split("```").next().unwrap());
 }
 
 #[test]
 fn the_quick_start_shows_real_output() {
-    check("docs/tutorials/quick-start.md");
+    check("docs/tutorials/quick-start.md", "");
 }
