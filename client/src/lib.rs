@@ -73,6 +73,9 @@ pub mod stats;
 pub mod tag;
 
 #[doc(hidden)]
+pub mod attachment;
+
+#[doc(hidden)]
 pub mod client;
 
 pub mod check;

@@ -153,7 +153,7 @@ impl Rewrite<'_> {
         } else {
             let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
             replay
-                .commit(&draft, backup::record(ctx, id, &info)?, Revision::Dated { date_ms, forget })
+                .commit(&draft, backup::record(ctx, id, &info, None)?, Revision::Dated { date_ms, forget })
                 .await?;
         }
         Ok(outcome)

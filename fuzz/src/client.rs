@@ -204,6 +204,9 @@ const DESCRIPTIONS: &[Recode] = &[
 /// Decodes snapshot metadata and repository settings.
 fn description(bytes: &[u8]) {
     one_of(DESCRIPTIONS, settles, bytes);
+    let purpose = [b"snapshot".as_slice(), SNAPSHOT.as_bytes()].concat();
+    let sealed = seal_blob(&KEYS, &Counting, &purpose, bytes.get(1..).unwrap_or_default());
+    drop(SnapshotInfo::open_with_attachment(&KEYS, &SNAPSHOT, &sealed));
 }
 
 fn description_seeds() -> Vec<Vec<u8>> {

@@ -269,6 +269,8 @@ pub(crate) struct Extras<'a> {
     pub expected_absent: &'a [String],
     /// Collects what makes the snapshot incomplete.
     pub incomplete: Option<&'a Arc<IncompletePaths>>,
+    /// See [`Backup::attach`](crate::Backup::attach).
+    pub attachment: Option<&'a [u8]>,
 }
 
 pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_>) -> Result<Summary> {
@@ -436,8 +438,8 @@ impl<'a> Run<'a> {
             info.tags.push(ENCRYPTED_TAG.into());
         }
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
-        let committed =
-            self.commit(record(self.ctx, id, &info)?, &tracker, checkpoints.last(), revision).await?;
+        let record = record(self.ctx, id, &info, extras.attachment)?;
+        let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {
             self.report_cache_error(list.finish(&id, &info).await);
@@ -660,7 +662,12 @@ impl<'a> Run<'a> {
 }
 
 /// A snapshot's record, without its live set.
-pub(crate) fn record(ctx: &Context, id: SnapshotId, info: &SnapshotInfo) -> Result<SnapshotRecord> {
+pub(crate) fn record(
+    ctx: &Context,
+    id: SnapshotId,
+    info: &SnapshotInfo,
+    attachment: Option<&[u8]>,
+) -> Result<SnapshotRecord> {
     Ok(SnapshotRecord {
         id,
         repo: ctx.repo.id,
@@ -675,7 +682,7 @@ pub(crate) fn record(ctx: &Context, id: SnapshotId, info: &SnapshotInfo) -> Resu
             tags: label_tags(&ctx.keys, info, ctx.catalogue.feature_level()),
             partial: false,
         },
-        sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,
+        sealed: info.seal_with(attachment, &ctx.keys, &id, &*ctx.host.entropy)?,
         live: Vec::new(),
     })
 }

@@ -60,6 +60,7 @@ pub struct Backup {
     shares_threads: bool,
     force: bool,
     expected_absent: Vec<String>,
+    attachment: Option<Vec<u8>>,
     progress: Arc<dyn Progress>,
 }
 
@@ -117,6 +118,7 @@ impl Backup {
             shares_threads: false,
             force: false,
             expected_absent: Vec::new(),
+            attachment: None,
             progress: Arc::new(Silent),
         }
     }
@@ -165,6 +167,13 @@ impl Backup {
     /// is no error.
     pub fn expect_absent(mut self, nodes: impl IntoIterator<Item = String>) -> Self {
         self.expected_absent.extend(nodes);
+        self
+    }
+
+    /// Keeps up to 256 KiB in the snapshot's encrypted description. The command puts its jobs there.
+    #[doc(hidden)]
+    pub fn attach(mut self, bytes: Option<Vec<u8>>) -> Self {
+        self.attachment = bytes;
         self
     }
 
@@ -260,6 +269,7 @@ impl Backup {
             force: self.force,
             expected_absent: &self.expected_absent,
             incomplete: Some(&incomplete),
+            attachment: self.attachment.as_deref(),
             ..Extras::default()
         };
         let report = |summary: Summary| BackupReport {

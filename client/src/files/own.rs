@@ -20,6 +20,8 @@ type Marker = (&'static str, &'static [u8]);
 const SHARDS_MARKER: Marker = ("here", b"farshore shards\n");
 const NODE_MARKER: Marker = ("identity", b"FSNODE\0");
 const CLUSTER_MARKER: Marker = ("up.toml", b"# Written by `farshore up`.");
+/// The name of the plain-text note in a store, and its first line.
+pub const STORE_NOTE: (&str, &str) = ("FARSHORE-README.txt", "This is a Farshore backup store.\n");
 
 /// A directory of the user's, below one of the XDG base directories.
 #[derive(Clone, Copy)]
@@ -47,6 +49,7 @@ enum Candidate {
     ShardDir,
     InShardDir,
     InDataDir,
+    StoreNote,
     ClusterData,
     /// Keys and settings, which a user may want to save.
     ClusterSetting,
@@ -67,6 +70,7 @@ fn candidate(name: &[u8]) -> Option<Candidate> {
         | "recovery-sheet.txt" => Candidate::ClusterSetting,
         "secrets" => Candidate::User(SECRETS),
         "jobs" => Candidate::User(JOBS),
+        name if name == STORE_NOTE.0 => Candidate::StoreNote,
         name if is_hex(name, 2) => Candidate::InShardDir,
         name if name.ends_with(".shard") => Candidate::Shard,
         name => {
@@ -94,6 +98,7 @@ fn is_own(path: &Path) -> io::Result<bool> {
         Candidate::ShardDir => has(path, SHARDS_MARKER)? || has(dir, NODE_MARKER)?,
         Candidate::InShardDir => has(dir, SHARDS_MARKER)?,
         Candidate::InDataDir => has(dir, NODE_MARKER)?,
+        Candidate::StoreNote => has(dir, (STORE_NOTE.0, STORE_NOTE.1.as_bytes()))?,
         Candidate::ClusterData | Candidate::ClusterSetting => {
             has(dir, CLUSTER_MARKER)? || holds_nodes(&dir.join("nodes"))?
         }

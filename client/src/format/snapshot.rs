@@ -18,6 +18,8 @@ const SNAPSHOT_VERSION: u8 = 1;
 const UNREADABLE_BYTES_MAX: usize = SNAPSHOT_SEALED_BYTES_MAX / 2;
 /// Longest message kept with an unreadable path.
 const UNREADABLE_WHY_MAX: usize = 256;
+/// Largest attachment, before compression.
+const ATTACHMENT_BYTES_MAX: usize = 256 << 10;
 
 /// A path that could not be read, with the error.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -174,6 +176,44 @@ impl SnapshotInfo {
         self.seal_before(&later, keys, id, entropy)
     }
 
+    /// Like [`Self::seal`]. A backup must not fail for its attachment, so one that does not fit is left out.
+    pub(crate) fn seal_with(
+        &self,
+        attachment: Option<&[u8]>,
+        keys: &RepoKeys,
+        id: &SnapshotId,
+        entropy: &dyn Entropy,
+    ) -> Result<Vec<u8>> {
+        let field = attachment.and_then(|bytes| encode_attachment(bytes).ok());
+        let sealed = field.and_then(|field| self.seal_before(&field, keys, id, entropy).ok());
+        sealed.map_or_else(|| self.seal(keys, id, entropy), Ok)
+    }
+
+    /// Opens a description, and also returns its attachment if it has one that decodes.
+    #[doc(hidden)]
+    pub fn open_with_attachment(
+        keys: &RepoKeys,
+        id: &SnapshotId,
+        sealed: &[u8],
+    ) -> Result<(Self, Option<Vec<u8>>)> {
+        let (info, later) = Self::open_all(keys, id, sealed)?;
+        let decompress = |frame| zstd::bulk::decompress(frame, ATTACHMENT_BYTES_MAX).ok();
+        Ok((info, split_attachment(&later).0.and_then(decompress)))
+    }
+
+    /// Seals `former` again with another attachment.
+    pub(crate) fn reseal_with(
+        former: &[u8],
+        attachment: &[u8],
+        keys: &RepoKeys,
+        id: &SnapshotId,
+        entropy: &dyn Entropy,
+    ) -> Result<Vec<u8>> {
+        let (info, later) = Self::open_all(keys, id, former)?;
+        let later = [&encode_attachment(attachment)?, split_attachment(&later).1].concat();
+        info.seal_before(&later, keys, id, entropy)
+    }
+
     fn seal_before(
         &self,
         later: &[u8],
@@ -217,6 +257,17 @@ impl SnapshotInfo {
             _ => Err(corrupt("its version is unknown; a newer program wrote it")),
         }
     }
+}
+
+fn encode_attachment(bytes: &[u8]) -> Result<Vec<u8>> {
+    let frame = (bytes.len() <= ATTACHMENT_BYTES_MAX).then(|| zstd::bulk::compress(bytes, 0).ok()).flatten();
+    let frame = frame.ok_or_else(|| Error::Invalid("an attachment can have at most 256 KiB".into()))?;
+    Ok(postcard::to_stdvec(&frame).expect("plain data always encodes"))
+}
+
+/// The attachment's zstd frame, and the fields of later releases.
+fn split_attachment(trailing: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    postcard::take_from_bytes(trailing).map_or((None, &[]), |(frame, later)| (Some(frame), later))
 }
 
 fn purpose(id: &SnapshotId) -> Vec<u8> {
@@ -274,6 +325,23 @@ mod tests {
         let tagged = SnapshotInfo { tags: vec!["new".into()], ..info() };
         let sealed = tagged.seal_over(&former, &keys, &id, &OsEntropy).unwrap();
         assert_eq!(SnapshotInfo::open_all(&keys, &id, &sealed).unwrap(), (tagged, b"later".to_vec()));
+    }
+
+    #[test]
+    fn an_attachment_outlives_a_change_of_tags_and_never_fails_a_backup() {
+        let (keys, id) = (MasterKey::new(&OsEntropy).keys(RepoId([1; 16])), SnapshotId([3; 32]));
+        let seal = |bytes: &[u8]| info().seal_with(Some(bytes), &keys, &id, &OsEntropy).unwrap();
+        let attached = |sealed: &[u8]| SnapshotInfo::open_with_attachment(&keys, &id, sealed).unwrap().1;
+        let tagged = SnapshotInfo { tags: vec!["new".into()], ..info() };
+        let sealed = tagged.seal_over(&seal(b"jobs"), &keys, &id, &OsEntropy).unwrap();
+        assert_eq!(attached(&sealed).unwrap(), b"jobs");
+        assert_eq!(attached(&seal(&vec![0; ATTACHMENT_BYTES_MAX + 1])), None);
+
+        let trailing = [encode_attachment(b"old").unwrap(), b"later".into()].concat();
+        let former = info().seal_before(&trailing, &keys, &id, &OsEntropy).unwrap();
+        let sealed = SnapshotInfo::reseal_with(&former, b"new", &keys, &id, &OsEntropy).unwrap();
+        assert_eq!(attached(&sealed).unwrap(), b"new");
+        assert!(SnapshotInfo::open_all(&keys, &id, &sealed).unwrap().1.ends_with(b"later"));
     }
 
     #[test]

@@ -1,0 +1,49 @@
+//! Reads and replaces what [`Backup::attach`](crate::Backup::attach) has kept with snapshots.
+
+use crate::client::Repository;
+use crate::error::Result;
+use crate::format::SnapshotInfo;
+use crate::list::records;
+use farshore_core::catalogue::{RepoChange, SnapshotRecord};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// The attachment of a snapshot.
+#[non_exhaustive]
+pub struct Attachment {
+    /// What was attached.
+    pub bytes: Vec<u8>,
+    /// The description of its snapshot.
+    pub info: SnapshotInfo,
+    record: SnapshotRecord,
+}
+
+impl Repository {
+    /// The attachments of the snapshots, newest first. Of equal ones, only the newest is returned.
+    #[doc(hidden)]
+    pub async fn attachments(&self) -> Result<Vec<Attachment>> {
+        let (keys, mut listed) =
+            (self.newest_keys().await?, records(self.catalogue(), self.id(), false).await?);
+        listed.sort_by_key(|(record, _)| Reverse(record.committed_ms));
+        let mut seen = BTreeSet::new();
+        let opened = listed.into_iter().filter_map(|(record, _)| {
+            let (info, bytes) = SnapshotInfo::open_with_attachment(&keys, &record.id, &record.sealed).ok()?;
+            Some(Attachment { bytes: bytes?, info, record })
+        });
+        Ok(opened.filter(|found| seen.insert(*blake3::hash(&found.bytes).as_bytes())).collect())
+    }
+
+    /// Gives a snapshot another attachment. Fails if its description has changed since `old` was read.
+    #[doc(hidden)]
+    pub async fn replace_attachment(&self, old: &Attachment, bytes: &[u8]) -> Result<()> {
+        let (keys, record) = (self.newest_keys().await?, &old.record);
+        let entropy = self.host().entropy.as_ref();
+        let change = RepoChange::Describe {
+            snapshot: record.id,
+            expected: record.sealed_hash(),
+            sealed: SnapshotInfo::reseal_with(&record.sealed, bytes, &keys, &record.id, entropy)?,
+            tags: record.label.tags.clone(),
+        };
+        self.catalogue().change_repository(self.id(), change).await.map(drop)
+    }
+}
