@@ -7,7 +7,7 @@ use farshore_bucket::environment::Environment;
 use farshore_client::fetch::rate_limit::Limits;
 use farshore_core::units::Bytes;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Flags that every command takes. The first paragraph of each is shown in every command's help.
 #[derive(Args, Debug, Clone)]
@@ -22,6 +22,9 @@ pub struct Global {
     /// Whether the repository was named by a flag rather than by the environment.
     #[arg(skip)]
     pub repo_typed: bool,
+    /// The repository that was opened in the stores of `--store`.
+    #[arg(skip)]
+    pub(crate) found_repo: Arc<OnceLock<String>>,
     /// Whether the profile is that of `defaults.toml`.
     #[arg(skip)]
     pub(crate) is_default_profile: bool,
@@ -42,19 +45,20 @@ pub struct Global {
     pub profile: Option<PathBuf>,
     /// Read this store directly, without a cluster
     ///
-    /// Repeat it for each store. The value is what was given to `farshore up`, or a node's bucket
+    /// Repeat it for each store. The value is what was given to `farshore setup`, or a node's bucket
     /// prefix or data directory. Only read-only commands accept this flag, and they need no profile.
+    /// If the stores have one repository, they need no --repo either.
     #[arg(long = "store", global = true, value_name = "URL-OR-DIR")]
     pub stores: Vec<String>,
     /// Choose one of the stores' histories
     ///
-    /// For --store, `up --recover` and `cluster rebuild-catalogue`, which list the histories if the
+    /// For --store, `setup --recover` and `cluster rebuild-catalogue`, which list the histories if the
     /// stores hold more than one.
     #[arg(long, global = true, value_name = "ID")]
     pub history: Option<String>,
     /// Read the stores as they were at this time
     ///
-    /// For --store and `up --recover`, on S3 buckets with versions. The time is local unless it has a
+    /// For --store and `setup --recover`, on S3 buckets with versions. The time is local unless it has a
     /// zone, as in '2026-12-01 03:00' or 2026-12-01T02:00:00Z. `farshore timeline` helps to choose it.
     #[arg(long, global = true, value_name = "TIME")]
     pub as_of: Option<String>,
@@ -196,7 +200,7 @@ pub(super) fn given(matches: &ArgMatches) -> Vec<Given> {
 pub(super) fn summarize_in_subcommands(root: Command) -> Command {
     let flags: Vec<Arg> = root.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
     let lines: Vec<String> = flags.iter().map(summary_line).collect();
-    let summary = format!("Global options (details: farshore --help):\n{}", lines.join("\n"));
+    let summary = format!("Global options (details: farshore help options):\n{}", lines.join("\n"));
     root.mut_subcommands(|command| summarize(command, &flags, &summary))
 }
 

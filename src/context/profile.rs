@@ -31,9 +31,10 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
 /// Connects and finds the repository, so that a wrong name does not prompt for a passphrase.
 async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository), Exit> {
     if !global.stores.is_empty() {
-        let name = repo_name(global)?;
-        let client = configure(offline::stores(global)?.connect(name, need).await?, global).await?;
-        let sealed = client.find_repository(name).await?;
+        let (client, name) = offline::stores(global)?.connect(repo_name(global).ok(), need).await?;
+        let client = configure(client, global).await?;
+        let sealed = client.find_repository(&name).await?;
+        global.found_repo.get_or_init(|| name);
         return Ok((client, sealed));
     }
     let name = repo_name(global)?;
@@ -122,9 +123,10 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
     exit
 }
 
-/// The name of the repository, from the flags or the environment.
+/// The name of the repository, from the flags or the environment, or else the only one in the stores.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
-    home::require_repository(global.repo.as_deref())
+    let given = global.repo.as_ref().filter(|name| !name.is_empty());
+    home::require_repository(given.or(global.found_repo.get()).map(String::as_str))
 }
 
 /// Reads the name of a repository from a file.

@@ -12,6 +12,7 @@ use farshore_proto::tls::{Caller, identify_pem};
 use farshore_sdk::files;
 use farshore_sdk::provision::local_node::{credentials, move_away};
 use farshore_sdk::provision::setup::BOOTSTRAP;
+use farshore_sdk::up::note;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -100,7 +101,9 @@ pub(crate) fn check_data_dir(dir: &Path) -> Result<u64, Exit> {
     if dir.to_str().is_none_or(|text| text.contains(char::is_control)) {
         return Err(bad(&"a unit cannot name this path"));
     }
-    match dir.read_dir().map(|entries| entries.flatten().any(|entry| entry.file_name() != "lost+found")) {
+    let is_foreign =
+        |entry: std::fs::DirEntry| entry.file_name() != "lost+found" && entry.file_name() != note::FILE;
+    match dir.read_dir().map(|entries| entries.flatten().any(is_foreign)) {
         Ok(true) if dir.join(IDENTITY_FILE).exists() => {
             return Err(bad(
                 &"it holds the data of another node; choose a new directory, or delete that data",
@@ -140,6 +143,7 @@ pub(crate) fn install(mut files: NodeFiles) -> Result<PathBuf, Exit> {
     let zone = others.iter().find_map(|other| other.parsed().ok()?.zone).or(zone).unwrap_or(name);
     config.set("zone", zone.as_str());
     files.config = config.to_string();
+    write_for_node(&data_dir.join(note::FILE), &note::text())?;
     Unit::of(&dir).install(&data_dir)?;
     write_files(&dir, &files).map(|()| dir)
 }

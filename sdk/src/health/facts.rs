@@ -15,7 +15,7 @@ pub fn describe_ages(stores: &[Option<&NodeFacts>]) -> String {
         stores.iter().try_fold(0, |oldest: u64, facts| Some(oldest.max(age((*facts)?)?))).map(span)
     };
     match (oldest(|facts| facts.listed_ago_ms), oldest(|facts| facts.read_ago_ms)) {
-        (Some(listed), Some(read)) => format!("listed {listed} ago, read in full within {read}"),
+        (Some(listed), Some(read)) => format!("listed {listed} ago, all verified in the last {read}"),
         (Some(listed), None) => format!("listed {listed} ago, not yet read in full"),
         (None, _) => "not reported".into(),
     }

@@ -9,7 +9,7 @@ use farshore_client::Client;
 use farshore_core::host::Host;
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::topology::NodeRecord;
+use farshore_core::topology::{NodeRecord, Region};
 use farshore_node::offline::as_of::PastStore;
 use farshore_node::offline::{self, Forks, NodeDir, Offline, OfflineError, Shortfall};
 use std::collections::BTreeMap;
@@ -120,6 +120,43 @@ impl StoredCluster {
     pub fn repositories(&self) -> Vec<String> {
         let repos = self.offline.view.repos(None, 20).map(|page| page.rows).unwrap_or_default();
         repos.iter().map(|repo| repo.name.to_string()).collect()
+    }
+
+    pub(super) fn only_repository(&self) -> Result<String, Error> {
+        match &self.repositories()[..] {
+            [only] => Ok(only.clone()),
+            [] => {
+                Err(Error::code(ErrorKind::RepositoryMissing.exit_code(), "these stores have no repository"))
+            }
+            all => Err(Error::failure(format!(
+                "these stores have several repositories; choose one with -r: {}",
+                all.join(", ")
+            ))),
+        }
+    }
+
+    /// The region of each node directory, by its position, as its shards of exports and packs show it.
+    pub(super) fn labels(&self) -> Result<BTreeMap<usize, Region>, Error> {
+        let Offline { view, shards, .. } = &self.offline;
+        let nodes = view.nodes().map_err(Error::failure)?;
+        let exports = view.exports().map_err(Error::failure)?;
+        let packs = view.all_packs(PackNo(0), PAGE_ROWS_MAX).map_err(Error::failure)?.rows;
+        let parts = exports.iter().flat_map(|export| &export.parts).map(|part| (part.stripe(), &part.shards));
+        let mut labels = BTreeMap::new();
+        for (stripe, records) in parts.chain(packs.iter().map(|pack| (pack.stripe.id, &pack.stripe.shards))) {
+            for (record, index) in records.iter().zip(0..) {
+                let node = nodes.iter().find(|node| Some(node.id) == record.node);
+                // A shard that has moved may still have a copy in its old store.
+                if let Some((dir, node)) = shards.source_of(ShardId { stripe, index }).zip(node) {
+                    labels.entry(dir).or_insert_with(Vec::new).push(&node.region);
+                }
+            }
+        }
+        let most_common = |mut regions: Vec<&Region>| {
+            regions.sort();
+            regions.chunk_by(|a, b| a == b).max_by_key(|same| same.len()).map(|same| same[0].clone())
+        };
+        Ok(labels.into_iter().filter_map(|(dir, regions)| Some((dir, most_common(regions)?))).collect())
     }
 
     fn no_repository(&self, name: &str) -> Error {

@@ -1,5 +1,6 @@
 //! Opens a repository from the stores themselves, while no cluster runs.
 
+use farshore_core::topology::Region;
 mod cluster;
 
 pub mod as_of;
@@ -46,7 +47,7 @@ impl Stores {
             addresses.into_iter().map(|address| Ok(store::parse(store::to_text(address.as_ref())?)?.1));
         let mut stores = stores.collect::<Result<Vec<Store>>>()?;
         stores.sort_by_cached_key(Store::read_price);
-        Ok(Stores { stores, as_of_ms: None, history: None })
+        Ok(Stores::of(stores))
     }
 
     /// Reads versioned S3 buckets as they were at a time, in Unix milliseconds.
@@ -62,20 +63,40 @@ impl Stores {
     /// Opens a repository for reading, with a passphrase or another [`Secret`]. If too few stores work,
     /// the error says which others would help.
     pub async fn open(&self, name: &str, secret: impl Into<Secret>) -> Result<Repository> {
-        let (secret, client) = (secret.into(), self.connect(name, Need::Data).await?);
+        let (secret, (client, _)) = (secret.into(), self.connect(Some(name), Need::Data).await?);
         Ok(client.unlock_with(client.find_repository(name).await?, secret).await?)
     }
 
-    /// A read-only client for one repository.
+    /// A read-only client for one repository, and its name. Without a name, the stores must have only one.
     #[doc(hidden)]
-    pub async fn connect(&self, name: &str, need: Need) -> Result<Client> {
-        let loaded = self.load().await;
-        let connected =
-            loaded.and_then(|(stored, prices)| stored.into_client(real::client_host(), name, need, &prices));
-        if self.as_of_ms.is_none() && !matches!(connected, Ok((_, true))) {
+    pub async fn connect(&self, name: Option<&str>, need: Need) -> Result<(Client, String)> {
+        let connected = self.load().await.and_then(|(stored, sources)| {
+            let name = name.map_or_else(|| stored.only_repository(), |name| Ok(name.into()))?;
+            let prices = Vec::from_iter(sources.iter().map(|at| self.stores[*at].read_price()));
+            Ok((stored.into_client(real::client_host(), &name, need, &prices)?, name))
+        });
+        if self.as_of_ms.is_none() && !matches!(connected, Ok(((_, true), _))) {
             as_of::suggest(&self.stores).await;
         }
-        connected.map(|(client, _)| client).inspect(|_| Scheduler::of_process().outlast_outages())
+        let ((client, _), name) = connected?;
+        Scheduler::of_process().outlast_outages();
+        Ok((client, name))
+    }
+
+    /// Takes stores that are parsed already.
+    #[doc(hidden)]
+    pub fn of(stores: Vec<Store>) -> Self {
+        Stores { stores, as_of_ms: None, history: None }
+    }
+
+    /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
+    #[doc(hidden)]
+    pub async fn labels(&self) -> Result<Vec<Option<Region>>> {
+        let ((stored, sources), mut labels) = (self.load().await?, vec![None; self.stores.len()]);
+        for (dir, label) in stored.labels()? {
+            labels[sources[dir]] = Some(label);
+        }
+        Ok(labels)
     }
 
     #[doc(hidden)]
@@ -83,19 +104,16 @@ impl Stores {
         &self.stores
     }
 
-    /// Loads the catalogue. Also returns the read price of each node directory.
-    async fn load(&self) -> Result<(StoredCluster, Vec<u64>)> {
+    /// Loads the catalogue. Also returns the position of the store of each node directory.
+    async fn load(&self) -> Result<(StoredCluster, Vec<usize>)> {
         let (stores, history) = (&self.stores, self.history.clone());
         if self.as_of_ms.is_none() {
-            let (nodes, prices) = survey::reachable_nodes(stores).await?.into_iter().unzip();
-            return Ok((StoredCluster::open(nodes, history).await?, prices));
+            let (nodes, sources) = survey::reachable_nodes(stores).await?.into_iter().unzip();
+            return Ok((StoredCluster::open(nodes, history).await?, sources));
         }
         let (positions, past) = as_of::open_reachable(stores, self.as_of_ms).await?;
-        let prices = positions
-            .iter()
-            .zip(&past)
-            .flat_map(|(at, past)| vec![stores[*at].read_price(); past.nodes.len()]);
-        let prices = prices.collect();
-        Ok((StoredCluster::open_as_of(&past, history).await?, prices))
+        let sources =
+            positions.iter().zip(&past).flat_map(|(at, past)| vec![*at; past.nodes.len()]).collect();
+        Ok((StoredCluster::open_as_of(&past, history).await?, sources))
     }
 }

@@ -16,9 +16,9 @@ async fn warn_of_wait(store: &Store) -> std::convert::Infallible {
     std::future::pending().await
 }
 
-/// The nodes of the stores that can be read, with their read prices. The others get a warning, since
+/// The nodes of the stores that can be read, each with the position of its store. The others get a warning, since
 /// the rest may suffice.
-pub(super) async fn reachable_nodes(stores: &[Store]) -> Result<Vec<(NodeDir, u64)>, Error> {
+pub(super) async fn reachable_nodes(stores: &[Store]) -> Result<Vec<(NodeDir, usize)>, Error> {
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
     let surveys = stores.iter().map(|store| async move {
         let disk = store.open().await?;
@@ -29,7 +29,7 @@ pub(super) async fn reachable_nodes(stores: &[Store]) -> Result<Vec<(NodeDir, u6
         };
         Ok::<_, Error>((survey.map_err(|why| unreadable(store, &why))?, disk))
     });
-    for (store, found) in stores.iter().zip(join_all(surveys).await) {
+    for ((at, store), found) in stores.iter().enumerate().zip(join_all(surveys).await) {
         let Ok((survey, disk)) = found.map_err(|error| failures.push(error.message)) else { continue };
         failures.extend(
             survey
@@ -38,8 +38,7 @@ pub(super) async fn reachable_nodes(stores: &[Store]) -> Result<Vec<(NodeDir, u6
                 .map(|(dir, why)| format!("cannot read the folder {dir} of {store}: {why}")),
         );
         failures.extend((survey.nodes.is_empty() && survey.unreadable.is_empty()).then(|| no_shards(store)));
-        let node =
-            |prefix| (NodeDir { store: store.to_string(), disk: disk.clone(), prefix }, store.read_price());
+        let node = |prefix| (NodeDir { store: store.to_string(), disk: disk.clone(), prefix }, at);
         nodes.extend(survey.nodes.into_iter().map(node));
     }
     report_failures(&failures, nodes.is_empty())?;

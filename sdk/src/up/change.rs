@@ -16,7 +16,7 @@ const NODES_OF_ONLY_STORE: usize = 3;
 /// A stripe can use no more stores than this.
 const STORES_MAX: usize = STRIPE_SHARDS_MAX;
 
-/// Parses stores that are written as `LABEL=ADDRESS`.
+/// Parses stores that are written as `LABEL=ADDRESS`. A bucket at a known provider needs no label.
 pub fn parse_stores<T: AsRef<OsStr>>(texts: &[T]) -> Result<Vec<(Region, Store)>, Error> {
     if texts.len() > STORES_MAX {
         return Err(Error::failure(format!("at most {STORES_MAX} stores can be given")));
@@ -28,8 +28,9 @@ pub fn parse_stores<T: AsRef<OsStr>>(texts: &[T]) -> Result<Vec<(Region, Store)>
                 "store {store} needs a label: write PROVIDER/REGION={store}, such as home/nas={store}"
             ))
         };
-        let label = label.ok_or_else(unlabelled)?.parse();
-        Ok((label.map_err(|why| Error::failure(format!("the label of store {store}: {why}")))?, store))
+        let bad = |why| Error::failure(format!("the label of store {store}: {why}"));
+        let label = label.map(|label| label.parse().map_err(bad)).transpose()?;
+        Ok((label.or_else(|| super::label::of_bucket(&store)).ok_or_else(unlabelled)?, store))
     };
     texts.iter().map(labelled).collect()
 }

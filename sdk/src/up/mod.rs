@@ -3,10 +3,12 @@
 
 pub mod plan;
 
+pub mod note;
 pub mod supervisor;
 pub mod update;
 
 pub mod change;
+pub mod label;
 pub mod layout;
 pub mod line;
 pub mod local;

@@ -31,6 +31,21 @@ pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Er
     all_or_every_failure(stores, join_all(inspected).await)
 }
 
+/// Tests one store for a user who is waiting. Returns whether it holds shards already.
+pub async fn test(store: &Store) -> Result<bool, Error> {
+    if store.is_directory() {
+        check_writable(Path::new(&store.location))?;
+    }
+    if !nodes_of(store).await?.is_empty() {
+        return Ok(true);
+    }
+    match store.is_directory() {
+        true => try_directory(Path::new(&store.location)).await?,
+        false => write_to(store, &[]).await?,
+    }
+    Ok(false)
+}
+
 /// Writes to each store, and refuses two that turn out to be one place.
 pub async fn try_writing(stores: &[(Region, Store)]) -> Result<(), Error> {
     let tried = stores.iter().enumerate().map(async |(at, (_, store))| match store.is_directory() {

@@ -139,7 +139,7 @@ async fn test(dir: &Path, member: &Member, store: &Store) -> Result<(), Error> {
 }
 
 /// Whether `store` has the ownership markers of the member's nodes. `None` if they have never run.
-async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
+pub(super) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
     let (disk, mut found) = (store.open().await?, Vec::new());
     for node in &member.nodes {
         let data_dir = RealDisk::new(layout::data_dir(dir, &node.name));
