@@ -22,7 +22,14 @@ pub enum OverwriteMode {
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
     /// Snapshot: `latest`, an id or an id prefix, optionally followed by `:PATH`
-    pub snapshot: String,
+    #[arg(required_unless_present = "all")]
+    pub snapshot: Option<String>,
+    /// Restore the newest good snapshot of each job and each other set of paths of one machine
+    ///
+    /// It lists them first, and restores the oldest first. With `--target /`, it resumes the jobs that
+    /// `setup --recover` has paused.
+    #[arg(long, conflicts_with_all = ["snapshot", "delete", "ignore_format"])]
+    pub all: bool,
     /// Directory, or bucket such as s3://bucket/prefix, to restore into; each entry is placed at its absolute path below it.
     /// A block device or an NBD address takes the image SNAPSHOT:PATH
     #[arg(short, long, value_name = "DIR")]

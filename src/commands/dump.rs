@@ -1,7 +1,7 @@
 //! `farshore dump`: writes a file, or a directory as an archive, to standard output or to a file.
 
 use crate::args::{ArchiveKind, DumpArgs, Global};
-use crate::context::filter::filter_with_default_host;
+use crate::context::filter::{filter_with_default_host, name_other_snapshot};
 use crate::context::{paths, profile, signals};
 use crate::exit::{self, Exit};
 use crate::output::progress::Notices;
@@ -26,7 +26,10 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open_for_transfer(global).await?;
     let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
-    let dump = repository.dump(&snapshot, root.as_deref(), &what).await?;
+    let dump = match repository.dump(&snapshot, root.as_deref(), &what).await {
+        Ok(dump) => dump,
+        Err(error) => return Err(name_other_snapshot(&repository, &filter, error).await),
+    };
     if args.target.is_none() && dump.is_archive() && io::stdout().is_terminal() {
         return Err(Exit::failure(
             "refusing to write an archive to a terminal; redirect the output, or give --target FILE",

@@ -2,12 +2,17 @@
 
 use crate::args::Filter as FilterArgs;
 use crate::context::paths::in_snapshot;
+use crate::context::series::{is_within, source_of};
 use crate::exit::Exit;
-use farshore_client::Repository;
+use crate::output::zone;
 use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
+use farshore_client::{Error, Repository};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+
+/// Snapshots that are searched for a path which another lacks.
+const SEARCHED_MAX: usize = 50;
 
 /// Loads the named snapshots, or all that match the filter if none is named.
 pub async fn select_snapshots(
@@ -53,6 +58,27 @@ pub(crate) async fn select_image(
     }
     let (snapshot, stored) = repository.resolve(spec.as_bytes(), &filter).await?;
     Ok((snapshot, stored.unwrap_or(path)))
+}
+
+/// If a snapshot lacks a path, names the newest one that has it.
+pub(crate) async fn name_other_snapshot(repository: &Repository, filter: &Filter, error: Error) -> Exit {
+    let Error::PathMissing { snapshot: lacking, path } = &error else { return error.into() };
+    let absolute = format!("/{}", path.trim_matches('/'));
+    let (all, wanted) = (repository.snapshots(filter).await.unwrap_or_default(), absolute.as_bytes());
+    let may_have = |snapshot: &&Snapshot| {
+        snapshot.info.paths.iter().any(|source| is_within(wanted, source) || is_within(source, wanted))
+    };
+    for other in all.iter().rev().filter(may_have).take(SEARCHED_MAX) {
+        if repository.entry(other, wanted).await.is_ok() {
+            let (id, source, time) =
+                (other.id.short(), source_of(&other.info), zone::time(other.info.time_ms));
+            return Exit::failure(format!(
+                "snapshot {} has no {path:?}, but snapshot {id} ({source}, {time}) has it; give that id instead",
+                lacking.short()
+            ));
+        }
+    }
+    error.into()
 }
 
 /// Converts the filter flags to the library's filter.

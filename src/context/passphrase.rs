@@ -5,7 +5,7 @@ use crate::exit::{self, Exit, WRONG_CREDENTIAL};
 use farshore_client::local::read_bounded;
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{BufRead, IsTerminal};
 use std::path::Path;
 
 /// A passphrase, with the ways in which its source can be interpreted.
@@ -129,12 +129,12 @@ pub fn ask(prompt: &str) -> Result<String, Exit> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let stdin = std::io::stdin();
     let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot prompt on the terminal: {e}"));
-    eprint!("{prompt}");
-    std::io::stderr().flush().map_err(|e| failed(&e))?;
     let before = tcgetattr(&stdin).map_err(|e| failed(&e))?;
     let mut silent = before.clone();
     silent.local_modes -= LocalModes::ECHO;
     tcsetattr(&stdin, OptionalActions::Flush, &silent).map_err(|e| failed(&e))?;
+    // Only now, so that nothing typed after the prompt is echoed or dropped.
+    eprint!("{prompt}");
     let mut line = String::new();
     let read = stdin.lock().read_line(&mut line);
     tcsetattr(&stdin, OptionalActions::Flush, &before).map_err(|e| failed(&e))?;

@@ -3,7 +3,7 @@
 mod ncdu;
 
 use crate::args::{Global, LsArgs, SortBy};
-use crate::context::filter::filter_with_default_host;
+use crate::context::filter::{filter_with_default_host, name_other_snapshot};
 use crate::context::paths::{absolute, in_snapshot};
 use crate::context::profile;
 use crate::exit::{self, Exit};
@@ -53,7 +53,10 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
             entry.path = below.unwrap_or(entry.path);
             if is_sorted { buffered.push(entry) } else { print(&entry) }
         };
-        repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await?;
+        if let Err(error) = repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await
+        {
+            return Err(name_other_snapshot(&repository, &filter, error).await);
+        }
     }
     sort(&mut buffered, args.sort, args.reverse);
     buffered.iter().for_each(print);

@@ -15,8 +15,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::sync::Arc;
 
-pub(super) async fn run(repository: &Repository, args: &RestoreArgs, global: &Global) -> Result<u8, Exit> {
-    let (snapshot, path) = select_image(repository, &args.snapshot, args.filter.clone()).await?;
+pub(super) async fn run(
+    repository: &Repository,
+    spec: &str,
+    args: &RestoreArgs,
+    global: &Global,
+) -> Result<u8, Exit> {
+    let (snapshot, path) = select_image(repository, spec, args.filter.clone()).await?;
     let meter = Arc::new(Meter::new(global, Work::Restore));
     let image = repository.open_image(&snapshot, &path, meter.clone()).await?;
     let (size, dry_run, verifies) = (image.size(), args.dry_run, args.verify && !args.dry_run);

@@ -1,10 +1,16 @@
 //! `farshore restore`: restores a snapshot, or part of one, into a directory or a bucket, or onto a disk.
 
+use crate::context::series::{job_of, source_of};
+use crate::output::terminal::warn;
+use farshore_client::bucket::ObjectUrl;
+use std::collections::BTreeSet;
+use std::path::Path;
+mod all;
 mod image;
 mod summary;
 
 use crate::args::{Global, OverwriteMode, PathSelection, RestoreArgs};
-use crate::context::filter::filter_with_default_host;
+use crate::context::filter::{filter_with_default_host, name_other_snapshot};
 use crate::context::signals::run_with_progress;
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
@@ -14,7 +20,7 @@ use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use farshore_client::files::{TargetOptions, WriteMode};
 use farshore_client::image::BlockTarget;
-use farshore_client::list::{ListedEntry, Snapshot, Spec};
+use farshore_client::list::{Filter, LATEST, ListedEntry, Snapshot, Spec, pick};
 use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Verified};
 use farshore_client::{Repository, Restore, RestorePlan};
@@ -38,9 +44,9 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
             "--verify requires --overwrite always or if-changed: files that are kept may differ from the snapshot",
         ));
     }
-    let select =
-        select(&args.selection, &Spec::parse(args.snapshot.as_bytes()).path.unwrap_or_default(), global)?;
-    if BlockTarget::is_disk(&args.target) {
+    let spec = Spec::parse(args.snapshot.as_deref().unwrap_or(LATEST).as_bytes());
+    let select = select(&args.selection, spec.path.as_deref().unwrap_or_default(), global)?;
+    if let Some(name) = args.snapshot.as_ref().filter(|_| BlockTarget::is_disk(&args.target)) {
         if select != Select::default()
             || args.delete
             || matches!(overwrite, Overwrite::IfNewer | Overwrite::Never)
@@ -49,7 +55,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
                 "a disk is always overwritten, so patterns, --delete and --overwrite do not apply",
             ));
         }
-        return Box::pin(image::run(&open(&args, global).await?, &args, global)).await;
+        return Box::pin(image::run(&open(&args, global).await?, name, &args, global)).await;
     }
     if args.ignore_format {
         return Err(Exit::failure("--ignore-format applies only to a block device or an NBD address"));
@@ -57,21 +63,84 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let mut target_options = TargetOptions::default();
     target_options.in_place = args.in_place;
     target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;
-    let repository = open(&args, global).await?;
-    let filter = filter_with_default_host(args.filter.clone(), std::slice::from_ref(&args.snapshot))?;
-    let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
-    let dry_run = args.dry_run;
-    let delete = args.delete;
-    let options = Options { root, select, overwrite, delete, dry_run, ..Options::default() };
+    let repository = &open(&args, global).await?;
+    let filter = &filter_with_default_host(args.filter.clone(), args.snapshot.as_slice())?;
+    let options =
+        Options { select, overwrite, delete: args.delete, dry_run: args.dry_run, ..Options::default() };
+    let request = Request { repository, filter, options, target_options, args: &args, global };
+    let has_entries = match &args.snapshot {
+        None => Box::pin(all::run(&request)).await?,
+        Some(name) => {
+            let snapshot = find(&request, name).await?;
+            let root = spec.path.map(|path| ObjectUrl::stored_path(&path).unwrap_or(path));
+            restore(&request, &snapshot, &Options { root, ..request.options.clone() }, &args.target).await?
+        }
+    };
+    // Reporting success here could lead the user to delete the original.
+    if !has_entries && !request.options.select.include.is_empty() {
+        return Err(Exit::failure(
+            "nothing in the snapshot matches the include patterns: * ? [ and \\ are special characters, and with \
+             SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path",
+        ));
+    }
+    Ok(exit::OK)
+}
+
+/// What the restores of one command share.
+struct Request<'a> {
+    repository: &'a Repository,
+    filter: &'a Filter,
+    options: Options,
+    target_options: TargetOptions,
+    args: &'a RestoreArgs,
+    global: &'a Global,
+}
+
+/// Resolves a snapshot. Says so if a plain `latest` is only one of its machine's jobs.
+async fn find(
+    Request { repository, filter, global, .. }: &Request<'_>,
+    spec: &str,
+) -> Result<Snapshot, Exit> {
+    if spec != LATEST {
+        return Ok(repository.resolve(spec.as_bytes(), filter).await?.0);
+    }
+    let snapshots = repository.snapshots(filter).await?;
+    let latest = pick(&snapshots, LATEST)?;
+    let jobs = snapshots
+        .iter()
+        .filter(|other| other.info.host == latest.info.host)
+        .filter_map(|other| job_of(&other.info));
+    let others = BTreeSet::from_iter(jobs.filter(|job| Some(*job) != job_of(&latest.info)));
+    if !others.is_empty() && !global.quiet {
+        let (source, others) = (source_of(&latest.info), Vec::from_iter(others).join(", "));
+        warn(
+            global,
+            &format!("latest has only {source}; `restore --all` also restores these jobs: {others}"),
+        );
+    }
+    Ok(latest.clone())
+}
+
+/// Restores one snapshot and prints the outcome. Returns whether any entry was selected.
+async fn restore(
+    request: &Request<'_>,
+    snapshot: &Snapshot,
+    options: &Options,
+    target: &Path,
+) -> Result<bool, Exit> {
+    let (&Request { repository, args, global, .. }, dry_run) = (request, options.dry_run);
     let mode =
         WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     let meter = Arc::new(Meter::new(global, Work::Restore));
-    let restore = Restore::new(&repository, &snapshot, &args.target)
+    let restore = Restore::new(repository, snapshot, target)
         .options(|all, how| (*all, *how) = (options.clone(), mode))
-        .target_options(target_options)
+        .target_options(request.target_options.clone())
         .share_threads()
         .progress(meter.clone());
-    let restore = restore.open().await.inspect_err(|_| meter.finish())?;
+    let restore = match restore.open().await.inspect_err(|_| meter.finish()) {
+        Ok(restore) => restore,
+        Err(error) => return Err(name_other_snapshot(repository, request.filter, error).await),
+    };
     if options.root.is_none() && options.select == Select::default() {
         meter.set_snapshot_totals(&snapshot.info.stats);
     }
@@ -84,7 +153,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         let mut work = pin!(work);
         tokio::select! {
             done = &mut work => done,
-            () = count_subtree(&meter, &repository, &snapshot, &options) => work.await,
+            () = count_subtree(&meter, repository, snapshot, options) => work.await,
         }
     };
     let result = run_with_progress(&meter, counted).await;
@@ -100,36 +169,20 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         print!("{}", outcome.text());
     }
     match verified {
-        Some(Verified { wrong: wrong @ 1.., .. }) => {
-            return Err(Exit::code(
-                exit::CHECK_FAILED,
-                format!("{wrong} restored paths differ from the snapshot; they are listed above"),
-            ));
-        }
-        _ if summary.problems > 0 => {
-            return Err(Exit::failure(format!(
-                "{} paths could not be restored; they are listed above",
-                summary.problems
-            )));
-        }
+        Some(Verified { wrong: wrong @ 1.., .. }) => Err(Exit::code(
+            exit::CHECK_FAILED,
+            format!("{wrong} restored paths differ from the snapshot; they are listed above"),
+        )),
+        _ if summary.problems > 0 => Err(Exit::failure(format!(
+            "{} paths could not be restored; they are listed above",
+            summary.problems
+        ))),
         _ if summary.unreadable_packs > 0 => {
             let packs = count(summary.unreadable_packs, "pack");
-            return Err(Exit::failure(format!(
-                "{packs} cannot be read right now: their data would not be restored"
-            )));
+            Err(Exit::failure(format!("{packs} cannot be read right now: their data would not be restored")))
         }
-        // Reporting success here could lead the user to delete the original.
-        _ if !options.select.include.is_empty()
-            && summary.files + summary.dirs + summary.others + summary.kept + summary.removed == 0 =>
-        {
-            return Err(Exit::failure(
-                "nothing in the snapshot matches the include patterns: * ? [ and \\ are special characters, and with \
-                 SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path",
-            ));
-        }
-        _ => {}
+        _ => Ok(summary.files + summary.dirs + summary.others + summary.kept + summary.removed > 0),
     }
-    Ok(exit::OK)
 }
 
 /// Counts the totals of a subtree, which the snapshot does not record. It runs beside the restore
