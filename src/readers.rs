@@ -30,6 +30,10 @@ pub fn parse_store(text: &str) -> Result<(Option<&str>, Store), Exit> {
     store::parse(text)
 }
 
+pub fn is_record_of_jobs(bytes: &[u8]) -> bool {
+    crate::jobs::record::Record::decode(bytes).is_some_and(|record| AgentConfig::parse(&record.jobs).is_ok())
+}
+
 pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, String> {
     Environment::parse(text).map(|env| env.0)
 }

@@ -4,9 +4,9 @@
 use super::sample::node;
 use super::{Target, joined, pieces};
 use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, is_valid_machine, link_of,
-    open_blob, parse_index, parse_key, parse_node, parse_snapshots, parse_store, parse_time, parse_tree,
-    parse_variables, report,
+    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, is_record_of_jobs,
+    is_valid_machine, link_of, open_blob, parse_index, parse_key, parse_node, parse_snapshots, parse_store,
+    parse_time, parse_tree, parse_variables, report,
 };
 use farshore_bucket::{original_header, saved_header};
 use farshore_client::api::ClusterStatus;
@@ -98,7 +98,7 @@ fn settings(bytes: &[u8]) {
     let [which, text @ ..] = bytes else { return };
     let Ok(text) = std::str::from_utf8(text) else { return };
     match which % 3 {
-        0 => drop(AgentConfig::parse(text)),
+        0 => drop((AgentConfig::parse(text), is_record_of_jobs(text.as_bytes()))),
         1 => drop(Site::parse(text).map(|site| site.nodes())),
         _ => drop((
             parse_time(text),
@@ -119,6 +119,11 @@ fn settings(bytes: &[u8]) {
 fn setting_seeds() -> Vec<Vec<u8>> {
     let seeds = [
         "\0state = '/s'\n[[job]]\nname = 'a'\npaths = ['/a']\nschedule = 'daily'\nflags = ['--tag', 'x']\nwatch = { quiet = '1s' }",
+        concat!(
+            "\0",
+            r#"{"host":"h","user":"u","jobs":"state='/s'\n[[job]]\nname='a'\npaths=['/a']\nschedule='daily'","#,
+            r#""variables":{"a":["B"]},"lists":{"/l":"x"},"cluster_notify":[]}"#
+        ),
         "\x01[data]\nsize = '1T'\nchanged = 0.1\n[backup]\nevery = '6h'\n[[region]]\nname = 'a/b'\nnodes = 2",
         "\x02a/b=s3://bucket/x?endpoint=https://h:1&capacity=1T",
         "\x02version = 1\n[[stores]]\nlabel = 'a/b'\nstore.location = '/a'\nnodes = [{ name = 'n', prefix = '', port = 1, http_port = 2 }]",

@@ -3,8 +3,9 @@
 //! The doc comments of the fields become `docs/reference/agent-config.md`.
 
 use super::due::Plan;
+use super::hold::Hold;
 use super::schedule::Schedule;
-use crate::args::{BackupArgs, Global, has_drill_target, parse_backup, validate};
+use crate::args::{BackupArgs, ForgetArgs, Global, has_drill_target, parse_backup, parse_forget, validate};
 use crate::exit::Exit;
 use crate::notify::{DEFAULT_HOLD, Target};
 use farshore_client::bucket::ObjectUrl;
@@ -429,6 +430,28 @@ impl Job {
     pub(crate) fn dump_command(&self) -> Vec<String> {
         let words = self.backup().filter(|backup| backup.input.stdin_from_command).map(|backup| backup.paths);
         words.iter().flatten().map(|word| word.to_string_lossy().into()).collect()
+    }
+
+    /// Whether its source is files of this machine, which a restore in place brings back.
+    pub(crate) fn has_files(&self) -> bool {
+        let is_files =
+            |args: BackupArgs| !args.input.stdin_from_command && args.disks.qmp.is_none() && !args.image;
+        self.paths.iter().all(|path| path.is_absolute()) && self.backup().is_some_and(is_files)
+    }
+
+    /// What it waits for after a recovery, and the next step.
+    pub(crate) fn hold(&self, state: &Path) -> Option<(&'static str, String)> {
+        Some(Hold::of(state, &self.name)?.describe(&self.name, self.has_files()))
+    }
+
+    pub(crate) fn refuse_if_held(&self, state: &Path) -> Result<(), Exit> {
+        let refusal = |(what, next)| Err(Exit::failure(format!("job {} {what}; {next}", self.name)));
+        self.hold(state).map_or(Ok(()), refusal)
+    }
+
+    /// The flags with which it applies its retention to this host's snapshots.
+    pub(crate) fn forget(&self, cluster_name: &Name, host: &str) -> Option<ForgetArgs> {
+        parse_forget(forget_args(self, &tag(cluster_name), host, &[])).filter(|_| !self.keep.is_empty())
     }
 
     pub fn promised_ms(&self) -> Option<u64> {

@@ -31,7 +31,7 @@ pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
 
 /// A machine whose name changes with its network gives its jobs `--host`. The usual parser would also read
 /// `FARSHORE_HOST`, and the job's name would then depend on who asks.
-fn host(job: &Job) -> String {
+pub(crate) fn host(job: &Job) -> String {
     let flags = job.flags.iter().take_while(|flag| *flag != "--");
     let given =
         flags.zip(job.flags.iter().skip(1).map(Some).chain([None])).filter_map(

@@ -21,6 +21,7 @@ pub mod due;
 mod gaps;
 pub(crate) mod heartbeat;
 pub(crate) mod history;
+pub(crate) mod hold;
 mod power;
 mod process;
 pub(crate) mod requests;
@@ -78,6 +79,7 @@ pub(crate) async fn serve(path: &Path, scope: Scope, global: &Global) -> Result<
     let Some(store) = store? else { return Ok(Ended::Busy) };
     let agent = Agent {
         scope,
+        file: std::path::absolute(path).map_err(Exit::failure)?,
         notifier: Notifier::open(config.notify.clone(), state.join(STATE_FILE), hold(scope, &config, global)),
         config: Sender::new(Arc::new(config)),
         config_error: error.into(),

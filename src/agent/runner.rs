@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::Command;
 
+/// Gives a job's backup the path of the file of jobs, which it keeps with its snapshot.
+pub(crate) const JOBS_FILE_VARIABLE: &str = "FARSHORE_JOBS_FILE";
+
 const CANCEL_POLL: Duration = Duration::from_millis(250);
 
 pub(super) struct Runner<'a> {
@@ -85,6 +88,7 @@ impl<'a> Runner<'a> {
 
     /// Gives a command the job's directory and environment.
     fn enter(&self, mut command: Command) -> Result<Command, Exit> {
+        self.job.refuse_if_held(&self.config.state)?;
         self.environment_error.clone().map_or(Ok(()), Err)?;
         if let Some(environment) = &self.global.job_environment {
             command.env_clear().envs(&environment.0).current_dir("/");
@@ -98,7 +102,7 @@ impl<'a> Runner<'a> {
     /// A `farshore` command with the job's global flags in its environment.
     fn command(&self, args: Vec<OsString>) -> Result<Command, Exit> {
         let mut command = self.enter(Command::new(&self.agent.program))?;
-        command.args(args);
+        command.args(args).env(JOBS_FILE_VARIABLE, &self.agent.file);
         for (name, value) in variables(&self.global) {
             match value {
                 Some(value) => command.env(name, value),

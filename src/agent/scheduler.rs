@@ -3,6 +3,7 @@
 use super::config::{ConfigFile, Job};
 use super::drill;
 use super::due::{Due, Plan};
+use super::hold::Hold;
 use super::requests::Request;
 use super::run::{self, Outcome};
 use super::runner::Runner;
@@ -169,6 +170,11 @@ impl Scheduler {
 
     /// Applies requests and conditions to what is `due`. The error is that of a broken condition.
     async fn decide(&self, runner: &Runner<'_>, due: Action) -> (Action, Result<(), Exit>) {
+        let (state, name) = (&runner.config.state, &runner.job.name);
+        if Hold::of(state, name).is_some() {
+            Request::run(state, name).take();
+            return (Action::Postpone, Ok(()));
+        }
         let (action, waits_for) = match due {
             _ if is_requested(runner.config, runner.job) => (Action::Backup { changed: false }, Ok(None)),
             _ if self.agent.scope == Scope::Requested => return (Action::Wait(SLEEP_MAX), Ok(())),

@@ -28,6 +28,8 @@ pub(crate) enum Scope {
 
 pub(super) struct Agent {
     pub scope: Scope,
+    /// The absolute path of the configuration.
+    pub file: PathBuf,
     /// The newest valid configuration. A run keeps the one that it began with.
     pub config: watch::Sender<Arc<ConfigFile>>,
     /// Why the file cannot be used as it is now.

@@ -8,6 +8,7 @@ use super::shared::{Agent, Scope, is_shared};
 use super::state::CHECKED_FILE;
 use crate::args::Global;
 use crate::notify::{Cluster, Jobs};
+use crate::up::sheet;
 use farshore_core::catalogue::JobReport;
 use farshore_sdk::{local_cluster, on_demand};
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,6 +80,9 @@ async fn register_and_maintain(agent: &Agent, has_run: bool, maintenance_max: Du
             }
         }
         may_maintain = may_maintain || dir.is_some() && matches!(runner.waits_for().await, Ok(None));
+    }
+    if dir.is_some() {
+        sheet::update(&global(agent, &config)).await;
     }
     let Some(dir) = dir.filter(|_| may_maintain) else { return true };
     let Ok(done) = tokio::time::timeout(maintenance_max, on_demand::maintain(&dir, |_| {})).await else {

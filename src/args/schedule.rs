@@ -151,6 +151,22 @@ pub enum ScheduleCommand {
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
+    /// Bring back the jobs of a lost machine, which its snapshots record
+    ///
+    /// `setup --recover` does this too. Jobs that exist here stay. A recovered job is paused until its files are
+    /// back, and until you have agreed to its hooks.
+    #[command(after_help = "Examples:\n  farshore schedule recover")]
+    Recover {
+        /// The lost machine, if several have backups in the repository
+        #[arg(short = 'H', long, value_name = "NAME")]
+        host: Option<String>,
+        /// Enable the jobs' hooks and commands without asking
+        #[arg(long)]
+        yes: bool,
+        /// Only write the jobs, for an agent that you run yourself
+        #[arg(long)]
+        no_timer: bool,
+    },
     /// Remove a job. Its snapshots stay
     #[command(after_help = "Examples:\n  farshore schedule remove home")]
     Remove {

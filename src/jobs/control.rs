@@ -2,16 +2,21 @@
 
 use super::edit::{self, ACCEPT};
 use super::file::{JobsFile, path_text};
+use super::record;
 use super::{environment, timer};
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::history::History;
+use crate::agent::hold::Hold;
 use crate::agent::lease::{cluster_name, send_report};
 use crate::agent::requests::Request;
 use crate::agent::{self, state};
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::context::paths;
 use crate::exit::Exit;
+use crate::output::terminal::warn;
+use crate::up::sheet;
 use farshore_core::catalogue::JobReport;
+use farshore_core::host::{WallClock, real::SystemClock};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -27,6 +32,16 @@ const CANCEL_WAIT: Duration = Duration::from_secs(30);
 pub(crate) struct Notes {
     pub info: Vec<String>,
     pub warnings: Vec<String>,
+}
+
+impl Notes {
+    /// A crontab line must be seen, also with `--json` and `--quiet`.
+    pub fn print(&self, global: &Global) {
+        for text in &self.info {
+            if global.json || global.quiet { warn(global, text) } else { println!("{text}") }
+        }
+        self.warnings.iter().for_each(|text| warn(global, text));
+    }
 }
 
 /// Starts the clock of a new job now, or has a running agent do that.
@@ -47,8 +62,36 @@ fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
         .map(|run| run.number)
 }
 
+/// Lifts a hold. A job that has no other then backs up at the timer's next call.
+pub(crate) fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
+    if hold.is_on(&config.state, &job.name) {
+        hold.lift(&config.state, &job.name)?;
+        make_due(config, job)?;
+    }
+    Ok(())
+}
+
+/// Has a job that is neither held nor paused back up at the timer's next call.
+pub(super) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
+    if job.paused || Hold::of(&config.state, &job.name).is_some() {
+        return Ok(());
+    }
+    let Some(store) = agent::open_state(config)? else {
+        return Request::run(&config.state, &job.name).submit();
+    };
+    store.put(&job.name, state::Memory { retry_ms: Some(SystemClock.now_ms()), ..store.get(&job.name) });
+    Ok(())
+}
+
+/// Resuming a recovered job says that its source is back. It is no agreement to its commands.
 pub(crate) fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
-    let mut document = file.document()?;
+    let (mut document, job) = (file.document()?, file.config.job(name)?);
+    if !is_paused {
+        if Hold::Commands.is_on(&file.config.state, &job.name) {
+            job.refuse_if_held(&file.config.state)?;
+        }
+        lift(&file.config, job, Hold::Source)?;
+    }
     edit::set_switch(edit::job(&mut document, name)?, "paused", is_paused);
     file.write(&document).and_then(|()| announce(&file.config))
 }
@@ -100,7 +143,7 @@ pub(crate) fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Resul
 }
 
 /// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
-fn literal(path: &str) -> String {
+pub(crate) fn literal(path: &str) -> String {
     let escaped = path.chars().flat_map(|c| "*?[\\".contains(c).then_some('\\').into_iter().chain([c]));
     let escaped: String = escaped.collect();
     Vec::from_iter(escaped.split(char::REPLACEMENT_CHARACTER)).join("?*")
@@ -117,6 +160,7 @@ pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> 
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
+    Hold::ALL.into_iter().try_for_each(|hold| hold.lift(&file.config.state, &job.name))?;
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
@@ -125,6 +169,9 @@ pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> 
             "the cluster still expects the job ({}); run `farshore agent forget {name}`",
             exit.message
         ));
+    } else {
+        record::update(file, &global).await;
+        sheet::update(&global).await;
     }
     if file.config.jobs.is_empty() {
         notes.info.push(timer::remove(&file.path).await?);

@@ -166,7 +166,7 @@ pub(super) fn set_list(table: &mut Table, key: &str, texts: &[impl AsRef<str>]) 
     }
 }
 
-fn jobs(document: &mut DocumentMut) -> Result<&mut ArrayOfTables, Exit> {
+pub(super) fn jobs(document: &mut DocumentMut) -> Result<&mut ArrayOfTables, Exit> {
     let jobs = document.entry("job").or_insert(ArrayOfTables::new().into()).as_array_of_tables_mut();
     jobs.ok_or_else(|| Exit::failure("this file can be changed only if its jobs are [[job]] tables"))
 }

@@ -50,6 +50,8 @@ const OF_COMMANDS: [&str; 17] = [
 ];
 const OF_BUCKETS: [&str; 3] = ["AWS_*", "AZURE_*", "GOOGLE_*"];
 const SSH_AGENT: &str = "SSH_AUTH_SOCK";
+/// A login sets these, so nobody has to remember them.
+const OF_LOGIN: [&str; 2] = [SSH_AGENT, "DBUS_SESSION_BUS_ADDRESS"];
 /// The agent or the shell sets these for each run. A command that names one gets no old value.
 const SET_BY_RUN: [&str; 5] = ["FARSHORE_*", "PWD", "OLDPWD", "SHLVL", "_"];
 
@@ -177,6 +179,33 @@ pub(super) fn pin(
     Ok(Some(Saved { path, variables }))
 }
 
+/// The names of the saved variables that a new machine will not have by itself.
+pub(super) fn own_names(job: &Job) -> Vec<String> {
+    let variables = saved_environment(job).ok().flatten().unwrap_or_default();
+    Vec::from_iter(own(&variables).filter(|name| !OF_LOGIN.contains(&name.as_str())))
+}
+
+/// Saves the variables of a recovered job from this process. Returns those of `names` that it lacks.
+pub(super) fn save_again(
+    file: &JobsFile,
+    (config, job): (&ConfigFile, &Job),
+    names: &[String],
+    global: &Global,
+) -> Result<Vec<String>, Exit> {
+    let named = named_by(config, job).into_iter().chain(names.iter().cloned());
+    let mut variables =
+        Environment(wanted(config, job, &named.filter(|name| !is_in(&SET_BY_RUN, name)).collect(), global));
+    drop_unsavable(&mut variables);
+    let missing = Vec::from_iter(names.iter().filter(|name| variables.get(name).is_none()).cloned());
+    Saved { path: own_path(file, job)?, variables }.write().map(|()| missing)
+}
+
+/// The names that not every job has.
+fn own(variables: &Environment) -> impl Iterator<Item = String> {
+    let inherited = spawn::inherited(variables);
+    variables.0.keys().filter(move |name| !is_in(&BASIC, name) && !inherited.contains_key(*name)).cloned()
+}
+
 /// Parses the value of `--env`.
 fn parse_variable(given: &str) -> Result<(String, String), Exit> {
     let (name, value) =
@@ -256,7 +285,7 @@ fn wanted(
     all.0.into_iter().chain(inherited).collect()
 }
 
-fn own_path(file: &JobsFile, job: &Job) -> Result<PathBuf, Exit> {
+pub(super) fn own_path(file: &JobsFile, job: &Job) -> Result<PathBuf, Exit> {
     Ok(home::secrets_dir()?.join(format!("job{}.{}.env", suffix(&file.path), job.name)))
 }
 
@@ -274,10 +303,7 @@ impl Saved {
 
     /// Names those that not every job has.
     pub fn describe(&self, has_commands: bool) -> Option<String> {
-        let inherited = spawn::inherited(&self.variables);
-        let own =
-            self.variables.0.keys().filter(|name| !is_in(&BASIC, name) && !inherited.contains_key(*name));
-        let own: String = own.map(|name| format!(", {name}")).collect();
+        let own: String = own(&self.variables).map(|name| format!(", {name}")).collect();
         (has_commands || !own.is_empty())
             .then(|| format!("The job gets PATH, HOME, the locale{own}; --env NAME saves another variable."))
     }

@@ -4,6 +4,8 @@
 pub(crate) mod assessment;
 pub(crate) mod control;
 pub(crate) mod machines;
+pub(crate) mod record;
+pub(crate) mod recovery;
 pub(crate) mod save;
 pub(crate) mod view;
 

@@ -3,6 +3,7 @@
 use super::control::{Notes, announce};
 use super::edit::GROUP_BY;
 use super::file::{self, JobsFile, path_text};
+use super::record;
 use super::{credentials, edit, environment, timer};
 use crate::agent::config::{ConfigFile, Job, backup_args};
 use crate::agent::lease::send_report;
@@ -11,6 +12,7 @@ use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
 use crate::context::{backup_options, paths, patterns, profile};
 use crate::exit::Exit;
 use crate::notify::{Message, Target, send};
+use crate::up::sheet;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
 use farshore_core::catalogue::JobReport;
@@ -42,7 +44,7 @@ pub(crate) async fn save(
     if old.is_none() && !(global.is_default_profile && local_cluster::up(global.profile()).is_some()) {
         edit::set_switch(table, "per_machine", true);
     }
-    set_cluster(&mut document, file, &name, old.is_none(), global)?;
+    set_cluster(&mut document, file, Some((&name, old.is_none())), global)?;
     let targets = set_notifications(&mut document, &file.config, &args)?;
     let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
@@ -62,6 +64,10 @@ pub(crate) async fn save(
     notes.warnings.extend(check::warnings(&file.config, global, SystemClock.now_ms()));
     let planned = JobReport::Planned { promised_ms: job.promised_ms() };
     let registered = send_report(&file.config.global(global, job), job, planned).await;
+    if registered.is_ok() {
+        record::update(file, &file.config.global(global, job)).await;
+        sheet::update(&file.config.global(global, job)).await;
+    }
     notes.warnings.extend(
         registered.err().map(|exit| format!("the cluster does not know of the job yet: {}", exit.message)),
     );
@@ -257,14 +263,15 @@ fn promised_hours(schedule: &str) -> Option<u64> {
     Some(2 * if gap < 24 { gap } else { (gap + 12) / 24 * 24 } + 2)
 }
 
-/// Names the profile and the repository, which a timer has in no environment.
-fn set_cluster(
+/// Names the profile and the repository, which a timer has in no environment. `job` is the one that is saved,
+/// and whether it is new.
+pub(super) fn set_cluster(
     document: &mut DocumentMut,
     file: &JobsFile,
-    name: &Name,
-    is_new: bool,
+    job: Option<(&Name, bool)>,
     global: &Global,
 ) -> Result<(), Exit> {
+    let is_new = job.is_none_or(|(_, is_new)| is_new);
     let (config, cluster_of) = (&file.config, |path: &Path| {
         farshore_client::local::profile(path).ok().map(|profile| profile.cluster)
     });
@@ -288,7 +295,7 @@ fn set_cluster(
     let Some(repo) = global.repo.as_ref() else { return Ok(()) };
     if config.jobs.is_empty() || config.repository.is_none() && !global.repo_typed {
         edit::set(document.as_table_mut(), "repository", Some(repo.into()));
-    } else if is_new || global.repo_typed {
+    } else if let Some((name, _)) = job.filter(|_| is_new || global.repo_typed) {
         let own = (config.repository.as_ref() != Some(repo)).then(|| repo.into());
         edit::set(edit::job(document, name.as_str())?, "repository", own);
     }

@@ -75,6 +75,11 @@ pub(super) async fn remove(path: &Path) -> Result<String, Exit> {
     Ok("No job is left, so the timer is removed.".into())
 }
 
+/// The files of this user's units, whether they exist or not.
+pub(super) fn unit_files(path: &Path) -> Result<[PathBuf; 3], Exit> {
+    Systemd::new(path).map(|systemd| systemd.names().map(|name| systemd.dir.join(name)))
+}
+
 fn interval(config: &ConfigFile) -> u64 {
     let plans = config.jobs.iter().flat_map(|job| job.plan().ok().flatten());
     let mut times = plans.flat_map(|plan| upcoming(&plan.calendar, SystemClock.now_ms()));
@@ -89,11 +94,15 @@ struct Systemd {
 }
 
 impl Systemd {
-    async fn find(jobs: &Path) -> Result<Option<Self>, Exit> {
+    fn new(jobs: &Path) -> Result<Self, Exit> {
         let is_system = rustix::process::geteuid().is_root();
         let dir =
             if is_system { "/etc/systemd/system".into() } else { home::config_base()?.join("systemd/user") };
-        let systemd = Systemd { is_system, dir, stem: format!("farshore-jobs{}", suffix(jobs)) };
+        Ok(Systemd { is_system, dir, stem: format!("farshore-jobs{}", suffix(jobs)) })
+    }
+
+    async fn find(jobs: &Path) -> Result<Option<Self>, Exit> {
+        let systemd = Systemd::new(jobs)?;
         // In a chroot, systemctl succeeds and prints nothing.
         let answers =
             systemd.control(&["show", "--property=Version"]).await.is_ok_and(|version| !version.is_empty());

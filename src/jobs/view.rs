@@ -22,6 +22,7 @@ use farshore_sdk::files::shell_word;
 use farshore_sdk::health::{Code, Finding, Subject};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::path::PathBuf;
 
 /// A timer has called by then.
 const OVERDUE_MS: u64 = 15 * 60_000;
@@ -44,13 +45,13 @@ pub(crate) struct JobView {
     /// What a due run is waiting for; otherwise null.
     waits_for: Option<String>,
     /// Whether it is paused.
-    paused: bool,
+    pub paused: bool,
     /// Whether a run is long due, and no agent runs.
     overdue: bool,
     /// Its last backup, which may still run; null if there was none.
     pub last_run: Option<Run>,
     /// Its last drill; null if there was none.
-    last_drill: Option<Run>,
+    pub last_drill: Option<Run>,
     #[serde(skip)]
     next_ms: Option<u64>,
     #[serde(skip)]
@@ -81,7 +82,9 @@ impl JobView {
             });
         let is_running = last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
         let retry = record.memory.retry_ms.filter(|_| !is_running);
-        let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !job.paused);
+        let hold = job.hold(&config.state);
+        let paused = job.paused || hold.is_some();
+        let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !paused);
         let (global, has_agent) = (config.global(global, job), state::is_claimed(&config.state));
         let overdue = next_ms
             .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
@@ -91,6 +94,14 @@ impl JobView {
         }
         let mut findings = results.findings(job, &subject, now);
         findings.retain(|finding| finding.code != Code::RpoMissed || !is_shared(job, &global));
+        if let Some((what, next)) = hold {
+            findings.retain(|finding| !matches!(finding.code, Code::JobNew | Code::JobPaused));
+            findings.push(subject.finding(Code::JobPaused, what, next));
+        }
+        findings.extend(missing_secret(config, job).map(|path| {
+            let what = format!("cannot run: its passphrase, key or variables were in {}", path.display());
+            subject.finding(Code::ConfigInvalid, &what, "farshore schedule recover")
+        }));
         findings.extend(overdue.map(|at| {
             let what = format!("was due {}, and no timer has started it", ago(now.saturating_sub(at)));
             subject.finding(Code::TimerSilent, &what, install_timer(job))
@@ -103,7 +114,7 @@ impl JobView {
             schedule: job.schedule.clone(),
             next_run: next_ms.map(Time::from_ms),
             waits_for: record.waits_for,
-            paused: job.paused,
+            paused,
             overdue: overdue.is_some(),
             last_run,
             last_drill: job.drill.as_ref().and_then(|_| history.last(Kind::Drill)),
@@ -158,11 +169,17 @@ impl JobView {
     }
 }
 
+/// Backups leave these files out, so a restored file of jobs lacks them.
+pub(super) fn missing_secret<'a>(config: &'a ConfigFile, job: &'a Job) -> Option<&'a PathBuf> {
+    let files = [&config.password_file, &config.key_file, &job.environment_file];
+    files.into_iter().flatten().find(|path| matches!(path.try_exists(), Ok(false)))
+}
+
 fn install_timer(job: &Job) -> String {
     format!("install and test it again: farshore schedule --name {}", job.name)
 }
 
-fn describe_source(job: &Job) -> String {
+pub(super) fn describe_source(job: &Job) -> String {
     let (dump, backup) = (job.dump_command(), job.backup().filter(|_| job.paths.is_empty()));
     match backup.map(|backup| backup.disks.qmp) {
         _ if !dump.is_empty() => format!("the output of {}", dump[0]),

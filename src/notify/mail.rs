@@ -105,6 +105,10 @@ impl Mail {
         Ok(Mail { to, from, server, security, password_file, helo })
     }
 
+    pub fn logs_in(&self) -> bool {
+        !self.server.username().is_empty()
+    }
+
     /// One for each recipient, with its address, if there are several.
     pub fn split(&self) -> Vec<(&str, Mail)> {
         let several = self.to.iter().filter(|_| self.to.len() > 1);

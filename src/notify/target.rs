@@ -84,6 +84,32 @@ impl Target {
         &self.text
     }
 
+    /// The target without the password of its mail server, or the file that has it.
+    pub(crate) fn without_password(&self) -> String {
+        let Some((to, options)) = self.text.split_once('?').filter(|_| self.mail.is_some()) else {
+            return self.text.clone();
+        };
+        let strip = |option: &str| match option.strip_prefix("smtp=").and_then(|url| Url::parse(url).ok()) {
+            Some(mut url) if url.password().is_some() => {
+                url.set_password(None).ok().map(|()| format!("smtp={url}"))
+            }
+            _ => (!option.starts_with("password_file=")).then(|| option.to_owned()),
+        };
+        format!("{to}?{}", Vec::from_iter(options.split('&').filter_map(strip)).join("&"))
+    }
+
+    /// For a target [without its password](Self::without_password): the same with the server in
+    /// `FARSHORE_SMTP`, or `None` if that is needed and not set.
+    pub(crate) fn with_password(&self) -> Option<Target> {
+        if !self.mail.as_ref().is_some_and(Mail::logs_in) {
+            return Some(self.clone());
+        }
+        std::env::var("FARSHORE_SMTP").ok().filter(|server| !server.is_empty())?;
+        let (to, options) = self.text.split_once('?')?;
+        let options = Vec::from_iter(options.split('&').filter(|option| !option.starts_with("smtp=")));
+        Target::from_argument(&format!("{to}?{}", options.join("&"))).ok()
+    }
+
     /// Gives each recipient of a mail a target of its own, so that one which is refused holds up no other.
     /// Removes duplicates and keeps the order.
     pub(crate) fn recipients(targets: Vec<Target>) -> Vec<Target> {

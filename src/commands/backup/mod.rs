@@ -1,5 +1,6 @@
 //! `farshore backup`: saves a snapshot of the given paths, of a stream or of a machine's disks.
 
+use crate::jobs::record;
 mod disks;
 mod path_lists;
 mod summary;
@@ -54,6 +55,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let backup = backup
         .force(args.force)
         .accept(accepted)
+        .attach(record::for_backup(global))
         .expect_absent(local_cluster::expected_absent(global.profile()))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
     let meter = Arc::new(Meter::new(global, Work::Backup));

@@ -7,12 +7,12 @@ use crate::agent::history::{History, Run};
 use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
 use crate::health::text::problem_lines;
-use crate::jobs::control::{self, Notes};
+use crate::jobs::control;
 use crate::jobs::file::JobsFile;
-use crate::jobs::save;
 use crate::jobs::view::{self, JobView};
+use crate::jobs::{recovery, save};
 use crate::output::table::{Table, left, right};
-use crate::output::terminal::{print_info, warn};
+use crate::output::terminal::print_info;
 use crate::output::text::period;
 use crate::output::{json, zone};
 use farshore_core::units::Bytes;
@@ -58,13 +58,20 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
                 ),
             );
         }
+        (Some(ScheduleCommand::Recover { host, yes, no_timer }), _) => {
+            let choices = recovery::Choices { host, enables_commands: yes, no_timer };
+            Box::pin(recovery::run(&mut file, &choices, global)).await?.print(global);
+            if global.json {
+                json::print(&Jobs(JobView::all(&file, global)));
+            }
+        }
         (Some(ScheduleCommand::Remove { job }), _) => {
             let notes = control::remove(&mut file, &job, global).await?;
             print_info(
                 global,
                 &format!("Removed job {job}. Its snapshots stay: farshore snapshots --tag job-{job}"),
             );
-            tell(&notes, global);
+            notes.print(global);
         }
     }
     Ok(exit::OK)
@@ -134,18 +141,9 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
     if global.json {
         json::print(&Jobs(vec![view]));
     }
-    tell(&notes, global);
+    notes.print(global);
     print_info(global, &format!("Try it now: farshore schedule run {name}"));
     Ok(())
-}
-
-/// A crontab line must be seen, also with `--json` and `--quiet`.
-fn tell(notes: &Notes, global: &Global) {
-    notes
-        .info
-        .iter()
-        .for_each(|text| if global.json || global.quiet { warn(global, text) } else { println!("{text}") });
-    notes.warnings.iter().for_each(|text| warn(global, text));
 }
 
 fn list(file: &JobsFile, global: &Global) {

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(), Exit> {
+    job.refuse_if_held(&file.config.state)?;
     let (state, line) = (&file.config.state, Line::new(global));
     let (history, request) = (History::of(state, &job.name), Request::run(state, &job.name));
     let before = history.runs().next().map_or(0, |run| run.number);

@@ -1,0 +1,67 @@
+//! Keeps a recovered job from running. A hold is an empty file in the state directory, which no restore
+//! overwrites, so an old copy of the file of jobs cannot lift it.
+
+use crate::exit::Exit;
+use farshore_core::topology::Name;
+use farshore_sdk::files;
+use std::path::{Path, PathBuf};
+
+const DIR: &str = "holds";
+
+/// What a recovered job waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hold {
+    /// The user has not agreed to its commands, which any key holder could have written.
+    Commands,
+    /// Its source is not back, and an empty one must not become the newest backup.
+    Source,
+}
+
+impl Hold {
+    pub const ALL: [Hold; 2] = [Hold::Commands, Hold::Source];
+
+    /// The first hold on a job.
+    pub fn of(state: &Path, job: &Name) -> Option<Hold> {
+        Hold::ALL.into_iter().find(|hold| hold.is_on(state, job))
+    }
+
+    pub fn is_on(self, state: &Path, job: &Name) -> bool {
+        self.path(state, job).exists()
+    }
+
+    pub fn place(self, state: &Path, job: &Name) -> Result<(), Exit> {
+        files::make_dir(&state.join(DIR)).and_then(|()| files::write(&self.path(state, job), "", false))
+    }
+
+    pub fn lift(self, state: &Path, job: &Name) -> Result<(), Exit> {
+        let path = self.path(state, job);
+        match std::fs::remove_file(&path) {
+            Err(why) if path.exists() => {
+                Err(Exit::failure(format!("cannot remove {}: {why}", path.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What the job waits for, and the next step. `has_files` is false for a dump, a bucket or a machine.
+    pub fn describe(self, job: &Name, has_files: bool) -> (&'static str, String) {
+        let resume = format!("farshore schedule resume {job}");
+        match (self, has_files) {
+            (Hold::Commands, _) => {
+                ("is paused until you agree to its commands", "read them: farshore schedule recover".into())
+            }
+            (Hold::Source, true) => (
+                "is paused until its files are back",
+                format!("farshore restore --all --target /; or, if they are back: {resume}"),
+            ),
+            (Hold::Source, false) => (
+                "is paused until its source is back",
+                format!("load its last backup into the source, then: {resume}"),
+            ),
+        }
+    }
+
+    fn path(self, state: &Path, job: &Name) -> PathBuf {
+        state.join(DIR).join(format!("{}-{job}", ["commands", "source"][self as usize]))
+    }
+}
