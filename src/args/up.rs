@@ -3,6 +3,10 @@
 use crate::exit::Exit;
 use clap::Args;
 use farshore_core::topology::Region;
+use farshore_sdk::store::Store;
+use farshore_sdk::up::change::parse_stores;
+use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
@@ -19,7 +23,7 @@ pub struct UpArgs {
     pub on_demand: bool,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Clone)]
 pub struct SetupArgs {
     /// Directory of the cluster's keys and catalogue; an existing cluster in it is resumed
     ///
@@ -29,7 +33,10 @@ pub struct SetupArgs {
     /// That directory or the default, once the command has looked it up.
     #[arg(skip)]
     pub dir: PathBuf,
-    /// A store, as PROVIDER/REGION=URL or PROVIDER/REGION=DIRECTORY
+    /// A store, as [PROVIDER/REGION=]URL or [PROVIDER/REGION=]DIRECTORY
+    ///
+    /// Stores of one provider are taken to fail together. The label may be left out for a bucket at a well-known
+    /// provider, for the absolute directories of a new cluster, and with --recover.
     ///
     /// A URL starts with s3://, az:// or gs://, or is rclone:REMOTE:PATH. Options follow as
     /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, away, connections, class, lock, prices
@@ -40,6 +47,9 @@ pub struct SetupArgs {
     /// options are advertise, port, capacity and role.
     #[arg(value_name = "STORE")]
     pub labelled_stores: Vec<String>,
+    /// The keys that the guide has asked for, by the position of their store.
+    #[arg(skip)]
+    pub(crate) keys: Keys,
     /// Move the shards out of a store or a machine and stop using it; repeatable
     ///
     /// For machines, it can also be the name of one node.
@@ -52,7 +62,8 @@ pub struct SetupArgs {
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed
     /// instead if it starts and the stores have nothing newer. With --as-of, the stores are first rolled
-    /// back to that time. With machines, it regains the control of their running cluster.
+    /// back to that time. With machines, it regains the control of their running cluster. `setup` then
+    /// asks for the passphrase, and brings back this machine's jobs.
     #[arg(long, conflicts_with = "remove")]
     pub recover: bool,
     /// Recover even if some data or a later catalogue may be in stores that are not given
@@ -76,7 +87,35 @@ pub struct SetupArgs {
     pub settings: Vec<String>,
 }
 
+/// The variables of stores. They are secret.
+#[derive(Clone, Default)]
+pub(crate) struct Keys(pub Vec<BTreeMap<String, String>>);
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Keys")
+    }
+}
+
+impl Keys {
+    /// Gives the store at a position its keys, if it has any.
+    pub fn apply(&self, at: usize, store: &mut Store) {
+        self.0
+            .get(at)
+            .into_iter()
+            .filter(|keys| !keys.is_empty())
+            .for_each(|keys| store.variables.clone_from(keys));
+    }
+}
+
 impl SetupArgs {
+    /// The given stores, which must have their labels by now.
+    pub(crate) fn stores(&self) -> Result<Vec<(Region, Store)>, Exit> {
+        let mut stores = parse_stores(&self.labelled_stores)?;
+        stores.iter_mut().enumerate().for_each(|(at, (_, store))| self.keys.apply(at, store));
+        Ok(stores)
+    }
+
     /// The labels of the stores to remove.
     pub fn removed_labels(&self) -> Result<Vec<Region>, Exit> {
         self.remove
@@ -94,7 +133,7 @@ pub struct MachinesArgs {
     /// Check the machines and show the plan, without changing anything
     #[arg(long, conflicts_with = "recover")]
     pub dry_run: bool,
-    /// Do not ask whether to go on with the plan
+    /// Do not ask whether to go on with the plan, or whether to enable the hooks of recovered jobs
     #[arg(long)]
     pub yes: bool,
 }

@@ -9,6 +9,7 @@ use crate::exit::{self, Exit};
 use crate::http::is_loopback;
 use crate::machines::clients::{self, Newcomer};
 use crate::output::json;
+use crate::up::sheet;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
 use farshore_client::{Client, CreateOptions, Error, Repository, Secret};
@@ -74,6 +75,7 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         "{name} has joined. It can use the repository {name}, and no other. Your passphrase opens that too:\n  \
          farshore -r {name} snapshots"
     );
+    sheet::update(global).await;
     if let Some(login) = &login {
         clients::record(&dir, name, login, global).await?;
         println!("Next, on that machine:\n  farshore schedule PATH --at daily --keep-daily 7");

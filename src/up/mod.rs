@@ -8,7 +8,9 @@ mod drain;
 mod recover;
 
 pub(crate) mod flags;
+pub(crate) mod labels;
 pub(crate) mod sheet;
 pub mod unit;
 
+mod inventory;
 mod rollback;

@@ -19,7 +19,7 @@ use farshore_sdk::store::Store;
 use farshore_sdk::stores::{StoredCluster, as_of, nodes_of};
 use farshore_sdk::up::state::{self, Member, State};
 use farshore_sdk::up::supervisor::environment_of;
-use farshore_sdk::up::{change, layout, probe};
+use farshore_sdk::up::{layout, probe};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
         .stores
         .retain(|member| !member.leaving || !staying.iter().any(|store| store.is_same(&member.store)));
     let at_ms = as_of_ms(global)?;
-    let mut given = change::parse_stores(&args.labelled_stores)?;
+    let mut given = args.stores()?;
     let is_saved =
         |(_, store): &mut (Region, Store)| saved.stores.iter().any(|m| m.store.location == store.location);
     let again: Vec<_> = given.extract_if(.., is_saved).collect();

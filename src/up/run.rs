@@ -11,7 +11,7 @@ use crate::notify::Target;
 use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
 use crate::up::host::Host;
-use crate::up::{drain, recover, sheet};
+use crate::up::{drain, labels, recover, sheet};
 use farshore_client::Client;
 use farshore_node::cohort::ShortRun;
 use farshore_sdk::control::{self, Connection, Reply, Request};
@@ -22,7 +22,7 @@ use farshore_sdk::provision::setup::node_dir;
 use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};
-use farshore_sdk::up::{change, layout, line, local, plan, update};
+use farshore_sdk::up::{layout, line, local, note, plan, update};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -33,11 +33,13 @@ use tokio::time::Instant;
 /// How long `--recover` lets an existing cluster try to start.
 const RESUME_WAIT: Duration = Duration::from_secs(60);
 
-const AFTER_RECOVERY: &str = "The stores hold no settings of the lost machine. Set up again what you had:
-  notifications       --notify
-  scheduled backups   farshore schedule
+const AFTER_RECOVERY: &str = "The stores do not keep these settings. Give again those that you had:
   other machines      --advertise, then farshore invite
-  your own settings   --set, --systemd-unit, and store options such as lock, class and capacity";
+  your own settings   --set, limits, and store options such as lock, class and capacity";
+/// `setup` brings these back by itself.
+const AFTER_RECOVERY_BY_UP: &str = "
+  notifications       --notify
+  scheduled backups   farshore schedule recover";
 
 /// For how long a cluster runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +82,7 @@ pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result
     };
     drop(no_starts);
     let saved = State::load(&args.dir)?;
-    let is_new = saved.is_none();
+    let (args, is_new) = (&labels::complete(args, saved.as_ref(), global).await?, saved.is_none());
     if is_new {
         plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
     }
@@ -92,7 +94,8 @@ pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result
         None => claim_new(&args.dir).await?,
     };
     if recovers && is_new && mode != (Mode::Prepare { is_silent: true }) {
-        print_info(global, &format!("{AFTER_RECOVERY}\n"));
+        let more = if mode == Mode::Setup { "" } else { AFTER_RECOVERY_BY_UP };
+        print_info(global, &format!("{AFTER_RECOVERY}{more}\n"));
     }
     let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
     if let Ended::NeedsRecovery(why) = &ended
@@ -158,9 +161,7 @@ fn may_resume(args: &SetupArgs, saved: Option<&State>, global: &Global) -> Resul
     let is_saved = |store: &Store| saved.stores.iter().any(|member| member.store.location == store.location);
     let has_keys = saved.nodes().all(|(_, node)| node_dir(&args.dir, &node.name).exists());
     let is_whole = has_keys && layout::CLUSTER_FILES.iter().all(|name| args.dir.join(name).exists());
-    Ok(is_whole
-        && global.history.is_none()
-        && change::parse_stores(&args.labelled_stores)?.iter().all(|(_, store)| is_saved(store)))
+    Ok(is_whole && global.history.is_none() && args.stores()?.iter().all(|(_, store)| is_saved(store)))
 }
 
 /// Writes the cluster's files, finishes a pending recovery, and runs the cluster.
@@ -298,7 +299,7 @@ async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) ->
 
 /// Works out the new state and tests the new stores. Also returns whether there are any, or new locks.
 async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), Exit> {
-    let (given, mut state) = (change::parse_stores(&args.labelled_stores)?, saved.unwrap_or_else(State::new));
+    let (given, mut state) = (args.stores()?, saved.unwrap_or_else(State::new));
     flags::configure(&mut state, args)?;
     let has_new_stores = plan::apply(&args.dir, &mut state, given, &args.removed_labels()?).await?;
     Ok((state, has_new_stores))
@@ -382,6 +383,9 @@ async fn serve(
             print_info(global, &next_steps(dir, client.status().await.is_ok_and(|status| status.packs == 0)));
         }
         Mode::OnDemand | Mode::Setup => {}
+    }
+    if mode == Mode::Serve {
+        note::write_missing(dir, &state).await;
     }
     let given_up = &if args.accept_loss { args.removed_labels()? } else { Vec::new() };
     drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup, given_up).await?;

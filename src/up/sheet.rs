@@ -1,29 +1,69 @@
 //! The recovery sheet: one page with all that a restore needs, except the secrets.
 
+use super::inventory;
+use crate::args::Global;
+use crate::context::profile;
 use crate::exit::Exit;
+use crate::output::zone;
 use crate::provision::roster::{Roster, RosterNode};
 use farshore_client::local::host_name;
+use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files::{self, shell_word};
+use farshore_sdk::local_cluster;
 use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::up::note;
 use farshore_sdk::up::state::{Member, State};
 use std::path::Path;
 
 pub(crate) const FILE: &str = "recovery-sheet.txt";
+/// Starts the second line, which changes only together with the rest.
+const STAMP: &str = "Written on ";
 
-/// Brings the sheet up to date, for a cluster of `setup`.
+/// Brings the stores on the sheet up to date, for a cluster of `setup`.
 pub(crate) fn refresh(dir: &Path, state: &State) -> Result<(), Exit> {
-    if !on_demand::is_enabled(dir) {
-        return Ok(());
-    }
-    files::update(&dir.join(FILE), &text(state, &Roster::load(dir)?, &Settings::load(dir)?.repository), false)
+    save(dir, Some(state), None)
 }
 
 /// Writes the sheet of a cluster with other machines.
 pub(crate) fn write(dir: &Path) -> Result<(), Exit> {
-    match State::load(dir)? {
-        Some(state) => refresh(dir, &state),
-        None => files::update(&dir.join(FILE), &of_machines(&Roster::load(dir)?), false),
+    save(dir, State::load(dir)?.as_ref(), None)
+}
+
+/// Asks the cluster for the backups that the sheet lists, if this machine has the sheet, and gives each store its
+/// note. A failure leaves the sheet as it is.
+pub(crate) async fn update(global: &Global) {
+    let Some(dir) = local_cluster::with_authority(global.profile()).filter(|dir| dir.join(FILE).exists())
+    else {
+        return;
+    };
+    let updated = async {
+        let (client, state) = (profile::connect(global).await?, State::load(&dir)?);
+        if let Some(state) = &state {
+            note::write_missing(&dir, state).await;
+        }
+        save(&dir, state.as_ref(), Some(inventory::describe(&client, global).await?))
+    };
+    if let Err(exit) = Box::pin(updated).await {
+        tracing::debug!(error = %exit.message, "cannot update the recovery sheet");
     }
+}
+
+/// Without a new `inventory`, that of the old sheet stays.
+fn save(dir: &Path, state: Option<&State>, inventory: Option<String>) -> Result<(), Exit> {
+    let (path, roster) = (dir.join(FILE), Roster::load(dir)?);
+    let old = files::read(&path).unwrap_or_default();
+    let inventory = &inventory.unwrap_or_else(|| inventory::in_sheet(&old));
+    let new = match state {
+        Some(_) if !on_demand::is_enabled(dir) => return Ok(()),
+        Some(state) => text(state, &roster, &Settings::load(dir)?.repository, inventory),
+        None => of_machines(&roster, inventory),
+    };
+    if old.lines().filter(|line| !line.starts_with(STAMP)).eq(new.lines()) {
+        return Ok(());
+    }
+    let (time, version) = (zone::time(SystemClock.now_ms()), env!("VERSION_WITH_COMMIT"));
+    let date = time.split(' ').next().unwrap_or_default();
+    files::update(&path, &new.replacen('\n', &format!("\n{STAMP}{date} by Farshore {version}\n"), 1), false)
 }
 
 fn describe_nodes(roster: &Roster) -> String {
@@ -34,7 +74,7 @@ fn describe_nodes(roster: &Roster) -> String {
     roster.nodes.iter().map(line).collect()
 }
 
-fn of_machines(roster: &Roster) -> String {
+fn of_machines(roster: &Roster, inventory: &str) -> String {
     let given = |(node, address): (&RosterNode, _)| {
         format!(" \\\n    {}", shell_word(format!("{}={address}", node.label)))
     };
@@ -46,12 +86,11 @@ fn of_machines(roster: &Roster) -> String {
 Print this page, and keep it away from your computer. It holds no secret. You
 will also need the passphrase, and to log in to the machines with SSH.
 
-Repository: {repository}
 The passphrase is kept at:     _____________________________________________
 An SSH key is kept at:         _____________________________________________
 A VPN or proxy, if necessary:  _____________________________________________
 
-Nodes:
+{inventory}Nodes:
 {nodes}
 To get control back, install Farshore on any Linux machine and run this. It
 skips a machine that is lost, and backups go on meanwhile.
@@ -62,16 +101,15 @@ Then list all machines, and get the files of one back. For an invited machine,
 write its name after -r.
 
   farshore status
-  farshore -r {repository} snapshots
-  farshore -r {repository} restore ID --target ./restored
+  farshore -r {repository} restore --all --target ./restored
 
 If most nodes are lost, copy the directory of each that is left. Then add
-`--store COPY` for each to the last two commands; they need no cluster.
+`--store COPY` for each to the last command; it needs no cluster.
 "
     )
 }
 
-fn text(state: &State, roster: &Roster, repository: &str) -> String {
+fn text(state: &State, roster: &Roster, repository: &str, inventory: &str) -> String {
     let copies =
         String::from_iter(roster.nodes.iter().map(|node| format!(" \\\n    --store ./{}", node.name)));
     let nodes = match describe_nodes(roster) {
@@ -98,24 +136,24 @@ fn text(state: &State, roster: &Roster, repository: &str) -> String {
 Print this page, and keep it away from that machine. It holds no secret. You
 will also need the passphrase and the stores' credentials.
 
-Repository: {repository}
 The passphrase is kept at:    ______________________________________________
 The credentials are kept at:  ______________________________________________
 
-Stores:
+{inventory}Stores:
 {stores}
 {nodes}To get the files back, install Farshore on any Linux machine and run this. It
 changes nothing in the stores.{spare}
 
-  farshore -r {repository} restore latest --target ./restored{restore}{copies}
+  farshore -r {repository} restore --all --target ./restored{restore}{copies}
 
-That restores only the newest snapshot. Write `snapshots` instead of `restore
-latest --target ...` to list those of all jobs, then an ID instead of `latest`.
-For an invited machine, write its name after -r.
+That restores the newest good snapshot of every job. For another repository,
+write its name after -r.
 
-To continue backups on a new machine, which locks out the old one:
+To replace the machine instead, with its jobs, which locks out the old one:
 
   farshore -r {repository} setup --recover{recover}
+
+Then put its files back in place with `farshore restore --all --target /`.
 "
     )
 }
@@ -183,7 +221,7 @@ mod tests {
                 Store { location: location.into(), variables: variables.collect(), ..Store::default() };
             state.add(label.parse().unwrap(), store, Vec::new(), false).unwrap();
         }
-        let sheet = text(&state, &Roster::load(Path::new("/nonexistent")).unwrap(), "main");
+        let sheet = text(&state, &Roster::load(Path::new("/nonexistent")).unwrap(), "main", "");
         assert!(
             sheet.contains("--store 's3://two/x?endpoint=http://127.0.0.1:9&credentials=./b-x.env'"),
             "{sheet}"

@@ -1,10 +1,16 @@
 //! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
+mod first_job;
+mod guide;
+mod providers;
+
 use crate::admin::growth;
 use crate::args::{Global, MachinesArgs, SetupArgs};
-use crate::context::ssh::GivenNode;
-use crate::context::{profile, secret};
+use crate::context::{profile, prompt, secret};
 use crate::exit::{self, Exit};
+use crate::jobs::control::Notes;
+use crate::jobs::file::JobsFile;
+use crate::jobs::recovery::{self, Choices};
 use crate::machines;
 use crate::output::json;
 use crate::output::terminal::{print_info, warn};
@@ -13,7 +19,7 @@ use crate::up::run::{self, Mode};
 use crate::up::sheet;
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
-use farshore_core::topology::{Name, Region};
+use farshore_core::topology::Name;
 use farshore_sdk::home::Defaults;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
@@ -24,11 +30,6 @@ use serde::Serialize;
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
-const STORES_HELP: &str =
-    "Name the places for your backups, one a line, and end with an empty line. With three, any one
-may be lost. Each is PROVIDER/REGION=ADDRESS, where you choose the label:
-  aws/eu=s3://bucket/farshore    b2/eu=rclone:b2:farshore    home/nas=/mnt/nas/farshore";
-
 /// Runs `farshore setup`. After an interruption it can be run again.
 pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
@@ -38,8 +39,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         repository = name.parse::<Name>().map_err(Exit::failure)?.into();
     }
     let exists = before.is_some() || args.dir.join(roster::FILE).exists();
-    if !exists && args.labelled_stores.is_empty() && !flags.upgrade && stdin().is_terminal() {
-        args.labelled_stores = ask_for_stores()?;
+    let is_guided = !exists && args.labelled_stores.is_empty() && !flags.upgrade && prompt::is_possible();
+    if is_guided {
+        guide::ask_for_stores(&mut args).await?;
     }
     // The key that another cluster gave this machine is no secret for a new one.
     let joined_key = Defaults::load().ok().flatten().and_then(|defaults| defaults.key_file);
@@ -69,9 +71,17 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         repository = existing_or(&client, repository).await?;
     }
     save_repository(&dir, &repository)?;
-    let is_created = create_if_missing(&client, &repository, secret, global).await?;
+    let mut own = Global { repo: Some(repository.clone()), is_default_profile: true, ..own };
+    let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
     sheet::write(&dir)?;
+    sheet::update(&own).await;
     make_default(&dir, &repository, global)?;
+    let has_stores = State::load(&dir)?.is_some();
+    let notes = match (is_created, args.recover) {
+        (true, false) if is_guided && has_stores => Box::pin(first_job::offer(&own)).await?,
+        (false, true) => Box::pin(recover_jobs(flags, has_stores, &own)).await?,
+        _ => Notes::default(),
+    };
 
     let path = dir.join(sheet::FILE);
     if global.json {
@@ -83,7 +93,6 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             &format!("Backups are set up. The recovery sheet is unchanged:\n  {}", path.display()),
         );
     } else {
-        let has_stores = State::load(&dir)?.is_some();
         if before.is_some_and(|before| adds_store(&args, &before)) {
             let recoding = growth::predict(&client, &[], &[]).await?;
             growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| print_info(global, line));
@@ -94,9 +103,34 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             (false, _) => "status",
         };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
-        print_info(global, &format!("{advice}\n  {}\nNext: farshore {next}", path.display()));
+        let next = if notes.info.is_empty() { format!("Next: farshore {next}") } else { String::new() };
+        print_info(global, &format!("{advice}\n  {}\n{next}", path.display()));
     }
+    notes.print(global);
     Ok(exit::OK)
+}
+
+/// The cluster is recovered whatever happens here, so only an interruption is an error. A machine that may only
+/// have operated others is not asked for a passphrase.
+async fn recover_jobs(flags: &MachinesArgs, has_stores: bool, global: &Global) -> Result<Notes, Exit> {
+    let later = |why: &str| Notes {
+        warnings: vec![format!("to bring back this machine's jobs, run `farshore schedule recover`{why}")],
+        ..Notes::default()
+    };
+    if !has_stores || !secret::is_given(global) && !prompt::is_possible() {
+        return Ok(later(""));
+    }
+    let recovered = async {
+        let mut file = JobsFile::read(None)?;
+        if recovery::is_intact(&file.config) {
+            return Ok(Notes::default());
+        }
+        recovery::run(&mut file, &Choices { enables_commands: flags.yes, ..Choices::default() }, global).await
+    };
+    match recovered.await {
+        Err(exit) if exit.code != exit::INTERRUPTED => Ok(later(&format!(": {}", exit.message))),
+        recovered => recovered,
+    }
 }
 
 /// Creates or changes a cluster that runs on demand. `printed` is the state that has a recovery sheet.
@@ -135,26 +169,6 @@ fn save_repository(dir: &Path, repository: &str) -> Result<(), Exit> {
     roster.save(dir)
 }
 
-fn ask_for_stores() -> Result<Vec<String>, Exit> {
-    eprintln!("{STORES_HELP}");
-    let mut stores = Vec::new();
-    loop {
-        eprint!("store {}: ", stores.len() + 1);
-        let Some(Ok(line)) = stdin().lines().next() else {
-            return Err(Exit::code(exit::INTERRUPTED, "the input has ended; nothing was changed"));
-        };
-        // The manual quotes addresses for the shell.
-        let line = line.trim().trim_matches(['\'', '"']);
-        match store::parse(line) {
-            _ if line.is_empty() => return Ok(stores),
-            _ if GivenNode::is_meant(line) => stores.push(line.into()),
-            Ok((Some(label), _)) if label.parse::<Region>().is_ok() => stores.push(line.into()),
-            Ok((_, store)) => eprintln!("It needs a label of two parts, such as home/nas={store}"),
-            Err(exit) => eprintln!("{}", exit.message),
-        }
-    }
-}
-
 /// The repository to make the default. A recovered or adopted cluster may have others than `usual`.
 async fn existing_or(client: &Client, usual: String) -> Result<String, Exit> {
     let names: Vec<String> =
@@ -169,18 +183,16 @@ async fn existing_or(client: &Client, usual: String) -> Result<String, Exit> {
     }
 }
 
+/// A passphrase that is typed is kept in `global`, for the first job.
 async fn create_if_missing(
     client: &Client,
     name: &str,
     secret: Option<Secret>,
-    global: &Global,
+    global: &mut Global,
 ) -> Result<bool, Exit> {
     match client.find_repository(name).await {
         Err(Error::RepositoryMissing(_)) => {}
         found => return Ok(found.map(|_| false)?),
-    }
-    if !secret::is_given(global) {
-        eprintln!("Choose a passphrase. Without it, nobody can read or restore the backups.");
     }
     let again = |exit: Exit| {
         Exit::code(
@@ -191,6 +203,9 @@ async fn create_if_missing(
             ),
         )
     };
+    if !secret::is_given(global) && stdin().is_terminal() {
+        global.password = Some(prompt::new_passphrase().await.map_err(again)?);
+    }
     let secret = secret.map_or_else(|| secret::for_new_repository(global).map_err(again), Ok)?;
     supervisor::await_level(client).await.map_err(again)?;
     let policy = client.create(name, secret, CreateOptions::default()).await?.policy();

@@ -1,0 +1,72 @@
+//! Offers the first job at the end of the guide.
+
+use crate::args::{Global, JobArgs};
+use crate::context::prompt;
+use crate::exit::{self, Exit};
+use crate::jobs::control::Notes;
+use crate::jobs::file::JobsFile;
+use crate::jobs::save::save;
+use crate::notify::{Message, Target, send};
+use farshore_bucket::address::absolute;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+const RETENTION: &str = "It keeps a snapshot for each of 7 days, 4 weeks and 12 months.";
+
+/// Returns what the user should know about the job.
+pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
+    eprintln!();
+    if !prompt::confirm("Schedule a nightly backup?", true).await? {
+        return Ok(Notes::default());
+    }
+    let home = std::env::home_dir().unwrap_or_default();
+    let (mut path, mut at, mut notify) = (home.display().to_string(), "02:30".to_owned(), None);
+    loop {
+        path = prompt::text("Directory to back up", &path).await?;
+        at = prompt::text("Time; a missed one is caught up", &at).await?;
+        if notify.is_none() {
+            notify = Some(ask_for_mail().await?);
+        }
+        match prompt::interruptible(create(&path, &at, notify.clone().unwrap_or_default(), global)).await {
+            Err(exit) if exit.code != exit::INTERRUPTED => eprintln!("That does not work: {}", exit.message),
+            saved => return saved,
+        }
+        if !prompt::confirm("Correct your answers?", true).await? {
+            return Ok(Notes::default());
+        }
+    }
+}
+
+async fn create(path: &str, at: &str, notify: Vec<String>, global: &Global) -> Result<Notes, Exit> {
+    let [keep_daily, keep_weekly, keep_monthly] = ["7", "4", "12"].map(|count| Some(count.into()));
+    let (paths, at) = (vec![absolute(path).map_err(Exit::failure)?], Some(at.into()));
+    let args = JobArgs { paths, at, notify, keep_daily, keep_weekly, keep_monthly, ..JobArgs::default() };
+    let (name, mut notes) = Box::pin(save(&mut JobsFile::read(None)?, args, global, true)).await?;
+    notes.info.insert(0, format!("Saved job {name}. {RETENTION}"));
+    notes.info.push(format!("Next, make the first backup: farshore schedule run {name}"));
+    Ok(notes)
+}
+
+/// The value for `--notify`, if the user wants mail and a test message goes out.
+async fn ask_for_mail() -> Result<Vec<String>, Exit> {
+    let (mut address, mut server, mut user) = (String::new(), "smtp://localhost".to_owned(), String::new());
+    loop {
+        address = prompt::text("Mail failures to (or Enter for nobody)", &address).await?;
+        if address.is_empty() {
+            return Ok(Vec::new());
+        }
+        server = prompt::text("Mail server, such as smtps://smtp.example.org", &server).await?;
+        user = prompt::text("User there (or Enter for none)", &user).await?;
+        let mut url = server.clone();
+        if !user.is_empty() {
+            let password = prompt::hidden("Password (not shown)").await?;
+            let [user, password] = [&user, &password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+            url = server.replacen("://", &format!("://{user}:{password}@"), 1);
+        }
+        let text = format!("mailto:{address}?smtp={url}");
+        let tried = async { send(&text.parse::<Target>()?, &Message::test()).await };
+        match prompt::interruptible(async { Ok(tried.await) }).await? {
+            Ok(()) => return Ok(vec![text]),
+            Err(why) => eprintln!("The test message was not sent: {why}"),
+        }
+    }
+}

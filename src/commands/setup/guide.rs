@@ -1,0 +1,158 @@
+//! Asks for the stores of `setup`, and tests each at once. A mistake costs no other answer.
+
+use super::providers::{Field, GOOGLE_KEY_FILE, Provider, STORES};
+use crate::args::SetupArgs;
+use crate::context::prompt;
+use crate::context::ssh::GivenNode;
+use crate::exit::Exit;
+use crate::output::text::count;
+use crate::up::labels;
+use farshore_bucket::address::absolute;
+use farshore_core::topology::Region;
+use farshore_sdk::store::{self, Store};
+use farshore_sdk::up::{label, probe};
+
+const NEW: &str =
+    "Farshore spreads each backup over several stores. With three at different providers, any one
+may be lost, and they hold 1.5 times your data. Choose with the arrow keys; Ctrl-C changes nothing.";
+const RECOVERY: &str = "Name every store that is left. Choose with the arrow keys; Ctrl-C changes nothing.";
+const MACHINES: &str = "Other machines, reached with ssh, in place of stores";
+/// The guide suggests to stop at this many stores.
+const STORES_ADVISED: usize = 3;
+
+/// Fills in the stores and their keys.
+pub(super) async fn ask_for_stores(args: &mut SetupArgs) -> Result<(), Exit> {
+    eprintln!("{}", if args.recover { RECOVERY } else { NEW });
+    let mut stores = Vec::<Store>::new();
+    loop {
+        let last = match stores.len() {
+            0 => MACHINES.into(),
+            given => format!("No other: go on with {}", count(given as u64, "store")),
+        };
+        let items = STORES.iter().map(|provider| provider.name.into()).chain([last]).collect();
+        let default = if stores.len() < STORES_ADVISED { 0 } else { STORES.len() };
+        eprintln!();
+        match STORES.get(prompt::select(&format!("Store {}", stores.len() + 1), items, default).await?) {
+            Some(provider) => {
+                if let Some((text, store)) = ask_for_store(provider, &stores, args).await? {
+                    args.labelled_stores.push(text);
+                    args.keys.0.push(store.variables.clone());
+                    stores.push(store);
+                }
+            }
+            None if stores.is_empty() => return ask_for_machines(&mut args.labelled_stores).await,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// A store that has passed its test, and its argument. `None` if the user gives it up.
+async fn ask_for_store(
+    provider: &Provider,
+    others: &[Store],
+    args: &SetupArgs,
+) -> Result<Option<(String, Store)>, Exit> {
+    let recovers = args.recover;
+    if !recovers {
+        eprintln!("{}", provider.advice);
+    }
+    let mut answers = Vec::from_iter(provider.fields.iter().map(|field| field.initial.to_owned()));
+    loop {
+        for (field, answer) in provider.fields.iter().zip(&mut answers) {
+            *answer = ask(field, answer).await?;
+        }
+        eprintln!("Testing it...");
+        match prompt::interruptible(async { Ok(test(provider, &answers, others, recovers).await) }).await? {
+            Ok((address, store)) => {
+                eprintln!("It works.");
+                let text = if recovers {
+                    address
+                } else {
+                    format!("{}={address}", ask_for_label(&store, &args.labelled_stores).await?)
+                };
+                return Ok(Some((text, store)));
+            }
+            Err(exit) => eprintln!("It does not work: {}", exit.message),
+        }
+        if !prompt::confirm("Correct your answers?", true).await? {
+            return Ok(None);
+        }
+    }
+}
+
+/// Offers the last answer again. A secret one stays if nothing is typed.
+async fn ask(field: &Field, last: &str) -> Result<String, Exit> {
+    if !field.is_secret {
+        // The manual quotes addresses for the shell.
+        return Ok(prompt::text(field.question, last).await?.trim_matches(['\'', '"']).into());
+    }
+    let keep = if last.is_empty() { "" } else { ", or Enter to keep it" };
+    let typed = prompt::hidden(&format!("{}{keep}", field.question)).await?;
+    Ok(Some(typed.trim()).filter(|typed| !typed.is_empty()).unwrap_or(last).into())
+}
+
+async fn test(
+    provider: &Provider,
+    answers: &[String],
+    others: &[Store],
+    recovers: bool,
+) -> Result<(String, Store), Exit> {
+    // A bucket's client without keys would ask a cloud's metadata service.
+    let lacks = |(field, answer): &(&Field, &String)| answer.is_empty() && field.initial.is_empty();
+    if let Some((field, _)) = provider.fields.iter().zip(answers).find(lacks) {
+        return Err(Exit::failure(format!("an answer is missing: {}", field.question)));
+    }
+    let (address, mut keys) = provider.store(answers);
+    if let Some(file) = keys.get_mut(GOOGLE_KEY_FILE) {
+        *file = absolute(file).map_err(Exit::failure)?.display().to_string();
+    }
+    let (None, mut store) = store::parse(&address)? else {
+        return Err(Exit::failure("give only the directory, starting with /"));
+    };
+    if !keys.is_empty() {
+        // This shell's other variables may be meant for another store.
+        store.variables.retain(|name, _| name.ends_with("_CA_BUNDLE"));
+        store.variables.extend(keys);
+    }
+    if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
+        return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
+    }
+    match (probe::test(&store).await?, recovers) {
+        (true, false) => {
+            Err(Exit::failure("it holds backups already; to continue them, run `farshore setup --recover`"))
+        }
+        (false, true) => Err(Exit::failure("it holds no backups")),
+        _ => Ok((address, store)),
+    }
+}
+
+async fn ask_for_label(store: &Store, given: &[String]) -> Result<Region, Exit> {
+    if let Some(label) = label::of_bucket(store) {
+        return Ok(label);
+    }
+    let of_remote = store.rclone().and_then(|path| Some(format!("{}/main", path.split_once(':')?.0)));
+    let of_directory = || labels::of_directory(store, given).map(|label| label.to_string());
+    let mut text = of_remote.or_else(of_directory).unwrap_or_default();
+    eprintln!("Its label is PROVIDER/PLACE. Stores with one provider, such as home, may be lost together.");
+    loop {
+        text = prompt::text("Label", &text).await?;
+        match text.parse() {
+            Ok(label) => return Ok(label),
+            Err(_) => eprintln!("A label has two words of letters, digits and dashes, such as home/usb."),
+        }
+    }
+}
+
+/// `setup` checks all machines before it changes any.
+async fn ask_for_machines(machines: &mut Vec<String>) -> Result<(), Exit> {
+    eprintln!("Write each as PROVIDER/REGION=node://USER@HOST/DIRECTORY, and end with an empty line.");
+    let mut line = String::new();
+    loop {
+        line = prompt::text(&format!("Machine {}", machines.len() + 1), &line).await?;
+        match line.parse::<GivenNode>() {
+            _ if line.is_empty() => return Ok(()),
+            Ok(_) => machines.push(std::mem::take(&mut line)),
+            Err(why) => eprintln!("That is no machine: {why}"),
+        }
+    }
+}

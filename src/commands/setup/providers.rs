@@ -1,0 +1,145 @@
+//! The places that the guide offers, and what it must ask for each.
+
+use std::collections::BTreeMap;
+
+/// A question about a store.
+pub(super) struct Field {
+    pub question: &'static str,
+    /// The answer that is offered.
+    pub initial: &'static str,
+    /// The provider's variable that takes the answer, if it is no part of the address.
+    pub variable: Option<&'static str>,
+    pub is_secret: bool,
+}
+
+pub(super) struct Provider {
+    pub name: &'static str,
+    /// What to prepare first.
+    pub advice: &'static str,
+    /// The store's address. `{0}` stands for the first answer, and so on.
+    address: &'static str,
+    pub fields: &'static [Field],
+}
+
+const fn part(question: &'static str, initial: &'static str) -> Field {
+    Field { question, initial, variable: None, is_secret: false }
+}
+
+const fn key(question: &'static str, variable: &'static str, is_secret: bool) -> Field {
+    Field { question, initial: "", variable: Some(variable), is_secret }
+}
+
+const BUCKET: Field = part("Bucket", "");
+const FOLDER: Field = part("Folder in it", "farshore");
+const KEY_ID: Field = key("Access key ID", "AWS_ACCESS_KEY_ID", false);
+const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY", true);
+const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
+pub(super) const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
+
+pub(super) const STORES: [Provider; 9] = [
+    Provider {
+        name: "A directory: a disk, or a mounted NAS",
+        advice: "Mount it first. It should not be the disk that you back up.",
+        address: "{0}",
+        fields: &[part("Directory, such as /mnt/usb/farshore", "")],
+    },
+    Provider {
+        name: "Amazon S3",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?region={2}",
+        fields: &[BUCKET, FOLDER, part("Region, such as eu-central-1", ""), KEY_ID, SECRET_KEY],
+    },
+    Provider {
+        name: "Backblaze B2",
+        advice: "Create a bucket, and an application key for it. The master key does not work.",
+        address: "s3://{0}/{1}?endpoint=https://s3.{2}.backblazeb2.com",
+        fields: &[
+            BUCKET,
+            FOLDER,
+            part("Region in its endpoint, such as eu-central-003", ""),
+            KEY_ID,
+            SECRET_KEY,
+        ],
+    },
+    Provider {
+        name: "Cloudflare R2",
+        advice: "Create a bucket, and an API token with \"Object Read & Write\" for it.",
+        address: "s3://{0}/{1}?endpoint=https://{2}.r2.cloudflarestorage.com",
+        fields: &[BUCKET, FOLDER, part("Account ID", ""), KEY_ID, SECRET_KEY],
+    },
+    Provider {
+        name: "Wasabi",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?endpoint=https://s3.{2}.wasabisys.com",
+        fields: &[BUCKET, FOLDER, part("Region, such as eu-central-1", ""), KEY_ID, SECRET_KEY],
+    },
+    Provider {
+        name: "Google Cloud Storage",
+        advice: "Create a bucket, and a service account with the role Storage Object User on it.",
+        address: "gs://{0}/{1}",
+        fields: &[
+            BUCKET,
+            FOLDER,
+            key("File of the account's JSON key, which must stay there", GOOGLE_KEY_FILE, false),
+        ],
+    },
+    Provider {
+        name: "Azure Blob Storage",
+        advice: "Create a container in a storage account.",
+        address: "az://{0}/{1}?account={2}",
+        fields: &[
+            part("Container", ""),
+            FOLDER,
+            part("Storage account", ""),
+            key("Account key (not shown)", "AZURE_STORAGE_ACCOUNT_KEY", true),
+        ],
+    },
+    Provider {
+        name: "Another S3 server: Hetzner, MinIO, Garage, ...",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?endpoint={2}",
+        fields: &[BUCKET, FOLDER, part("Endpoint, such as https://s3.example.org", ""), KEY_ID, SECRET_KEY],
+    },
+    Provider {
+        name: "SFTP, WebDAV, Google Drive or OneDrive, through rclone",
+        advice: "Create a remote with `rclone config` first.",
+        address: "rclone:{0}:{1}",
+        fields: &[part("Name of the remote", ""), FOLDER],
+    },
+];
+
+impl Provider {
+    /// The store's address and its variables, given an answer for each field.
+    pub fn store(&self, answers: &[String]) -> (String, BTreeMap<String, String>) {
+        let fill =
+            |address: String, (at, answer): (usize, &String)| address.replace(&format!("{{{at}}}"), answer);
+        let parts = answers.iter().enumerate().filter(|(at, _)| self.fields[*at].variable.is_none());
+        let keys = self
+            .fields
+            .iter()
+            .zip(answers)
+            .filter_map(|(field, answer)| Some((field.variable?.into(), answer.clone())));
+        (parts.fold(self.address.into(), fill), keys.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_sdk::store;
+    use farshore_sdk::up::label;
+
+    #[test]
+    fn every_provider_makes_a_store_and_the_named_clouds_need_no_label() {
+        let labels = STORES.map(|provider| {
+            let answer = |field: &Field| {
+                if field.question.starts_with("Endpoint") { "http://127.0.0.1:9" } else { "abc" }
+            };
+            let (address, _) =
+                provider.store(&Vec::from_iter(provider.fields.iter().map(answer).map(String::from)));
+            let store = store::Store { variables: BTreeMap::new(), ..store::parse(&address).unwrap().1 };
+            label::of_bucket(&store).map(|label| label.provider().to_owned()).unwrap_or_default()
+        });
+        assert_eq!(labels, ["", "aws", "b2", "r2", "wasabi", "gcp", "azure", "", ""]);
+    }
+}
