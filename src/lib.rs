@@ -160,6 +160,7 @@ fn usage_error_line(error: &clap::Error) -> String {
     }
     let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
     let message: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
-    let message = message.join(" ");
+    let message =
+        message.join(" ").replace(" tip: ", "; ").replace(" For more information, try '--help'.", "");
     format!("{}; see farshore --help", message.trim_start_matches("error: ").trim_end_matches('.'))
 }

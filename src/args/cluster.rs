@@ -504,7 +504,7 @@ pub struct ClusterInitArgs {
     pub nodes: Vec<String>,
     /// A node's bucket or data directory, as NAME=URL or NAME=DIR; repeatable
     ///
-    /// A URL takes the options of `farshore up`, such as s3://bucket/a1?region=eu-west-1.
+    /// A URL takes the options of `farshore setup`, such as s3://bucket/a1?region=eu-west-1.
     #[arg(long = "store", value_name = "NAME=STORE")]
     pub stores: Vec<String>,
     /// Space for shards on every node, or on one as NAME=SIZE; repeatable [default: 1T]

@@ -25,6 +25,7 @@ mod filter;
 mod find;
 mod forget;
 mod global;
+mod help;
 mod import;
 mod init;
 mod invite;
@@ -107,12 +108,10 @@ use std::ffi::OsString;
 #[derive(Parser, Debug)]
 #[command(name = "farshore", version = env!("VERSION_WITH_COMMIT"), max_term_width = 100, args_override_self = true)]
 #[command(after_help = "Examples:
-  farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
-  farshore backup /home
+  farshore setup
   farshore schedule /home --at daily --keep-daily 7
   farshore status
-  farshore restore latest --target /srv/restored
-  farshore help backup")]
+  farshore restore --all --target ./restored")]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -126,6 +125,9 @@ pub struct Cli {
 /// Parses the arguments of this process.
 pub fn parse() -> Result<Cli, clap::Error> {
     let matches = matches(std::env::args_os())?;
+    if matches.subcommand_name() == Some(help::OPTIONS) {
+        command().try_get_matches_from(["farshore", "help", help::OPTIONS])?;
+    }
     let mut cli = Cli::from_arg_matches(&matches)?;
     let typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let global = &mut cli.global;
@@ -169,7 +171,7 @@ fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Err
 
 /// Builds the parser with every accepted command and flag.
 fn command() -> clap::Command {
-    restic_ignored::accept(global::summarize_in_subcommands(Cli::command()))
+    help::in_groups(restic_ignored::accept(global::summarize_in_subcommands(Cli::command())))
 }
 
 /// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.
@@ -210,6 +212,11 @@ pub(crate) fn parse_backup(args: impl IntoIterator<Item = OsString>) -> Option<B
     if let Command::Backup(args) = parse_from(args).ok()?.command { Some(args) } else { None }
 }
 
+/// The flags of a `forget` with these arguments.
+pub(crate) fn parse_forget(args: impl IntoIterator<Item = OsString>) -> Option<ForgetArgs> {
+    if let Command::Forget(args) = parse_from(args).ok()?.command { Some(args) } else { None }
+}
+
 /// A warning for each flag of a backup that has no effect beside the others.
 pub(crate) fn unused_backup_flags(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
     let matches = matches(std::iter::once("farshore".into()).chain(args)).ok();
@@ -232,18 +239,19 @@ fn parse_from(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Err
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Set up backups over your buckets and directories, or over other machines
+    /// Set up backups over buckets, disks or machines, or recover them
     ///
     /// Tests the stores, creates a cluster and the repository `main`, makes both the default, and
     /// writes a recovery sheet to print. Nothing keeps running: any command starts the cluster.
-    /// Without arguments it asks for the stores. Run it again to add, replace or remove one.
+    /// Without arguments it guides you. Run it again to add, replace or remove a store.
     ///
     /// Given machines, it installs and starts a node on each, through your own ssh.
     #[command(after_help = "Examples:
-  farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
+  farshore setup
+  farshore setup s3://bucket/x b2/eu=rclone:b2:x /mnt/nas/x
   farshore setup aws/eu=node://root@a/srv/x gcp/eu=node://root@b/srv/x home/nas=node://nas/tank/x
   farshore setup --remove home/nas home/usb=/mnt/usb/x
-  farshore setup --recover aws/eu=s3://bucket/x b2/eu=rclone:b2:x")]
+  farshore setup --recover s3://bucket/x rclone:b2:x")]
     Setup {
         #[command(flatten)]
         cluster: SetupArgs,
@@ -283,11 +291,11 @@ pub enum Command {
   farshore invite laptop
   farshore invite web1 --ssh root@web1")]
     Invite(InviteMachineArgs),
-    /// Join a cluster with a code from `farshore invite`, and make it the default
+    /// Join a cluster with a code from `invite`, and make it the default
     #[command(after_help = "Examples:
   farshore join")]
     Join(JoinMachineArgs),
-    /// Demonstrate backup, region loss, restore and repair on this machine
+    /// Demonstrate backup, region loss, restore and repair locally
     ///
     /// Starts a temporary cluster, backs up a directory, stops a region, restores and compares the
     /// data, and lets the cluster repair itself.
@@ -318,16 +326,16 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore node run --config /etc/farshore/node.toml")]
     Node(NodeCommand),
-    /// Set up, inspect and manage a cluster
+    /// Inspect and manage a cluster in detail
     #[command(subcommand)]
     #[command(after_help = "Examples:
   farshore cluster status
   farshore cluster nodes")]
     Cluster(ClusterCommand),
-    /// Create a repository
+    /// Create a further repository
     ///
     /// Chooses an erasure scheme for the failures that the repository must survive, and creates the
-    /// first key. The data cannot be recovered without a key.
+    /// first key. The data cannot be recovered without a key. `setup` and `invite` create their own.
     #[command(after_help = "Examples:
   farshore init -r laptop
   farshore init -r servers --survive \"1 region + 1 node\"
@@ -379,7 +387,7 @@ pub enum Command {
   farshore diff 4f1c9a2e latest
   farshore diff 4f1c9a2e:/etc latest:/etc --metadata")]
     Diff(DiffArgs),
-    /// Print the repository's settings, a snapshot or a directory as JSON
+    /// Print the settings, a snapshot or a directory as JSON
     #[command(after_help = "Examples:
   farshore cat config
   farshore cat tree latest:/etc")]
@@ -404,18 +412,19 @@ pub enum Command {
     /// Serve a web console on this machine
     ///
     /// Prints the console's URL and runs until Ctrl-C. The URL contains a secret token. The console
-    /// shows the cluster's health, edits and runs jobs, browses and restores snapshots, and runs drills. It
+    /// shows the cluster's health, edits, runs, pauses and deletes jobs, browses and restores snapshots, and runs drills. It
     /// cannot set commands, prune or change keys. Without a passphrase it shows the overview, and asks for one
     /// on the other pages.
     #[command(after_help = "Examples:
   farshore ui
   farshore ui --listen 127.0.0.1:8400")]
     Ui(UiArgs),
-    /// Restore a snapshot, or part of one
+    /// Restore a snapshot, part of one, or all of a machine
     ///
     /// With SNAPSHOT:PATH, the contents of PATH are restored directly into the target.
     #[command(after_help = "Examples:
   farshore restore latest --target /srv/restored
+  farshore restore --all --target /
   farshore restore 4f1c9a2e:/home/me --target ./me --include \"*.odt\" --verify")]
     Restore(RestoreArgs),
     /// Show the size of snapshots or of the stored data
@@ -530,7 +539,7 @@ pub enum Command {
   farshore cache
   farshore cache --cleanup --max-age 0")]
     Cache(CacheArgs),
-    /// Run backups on a schedule or on change, and show their status
+    /// Run a file of jobs; the timer of `schedule` calls this
     #[command(subcommand)]
     #[command(after_help = "Examples:
   farshore agent run --config /etc/farshore/agent.toml
@@ -539,9 +548,9 @@ pub enum Command {
     /// Test the addresses and webhooks that receive notifications
     #[command(subcommand)]
     #[command(after_help = "Examples:
-  farshore notify test --config /etc/farshore-agent/agent.toml")]
+  farshore notify test")]
     Notify(NotifyCommand),
-    /// Test a restore, optionally with part of the cluster treated as lost
+    /// Test a restore, also with part of the cluster treated as lost
     ///
     /// Reports whether the data came back, the recovery time and the age of the snapshot. No node
     /// is stopped. Exits with 15 if the drill fails.
@@ -549,12 +558,12 @@ pub enum Command {
   farshore drill --lose region=aws/eu-west-1
   farshore drill --full --target /srv/drill --report drill.html")]
     Drill(DrillArgs),
-    /// Compare the cost and durability of storage layouts, and recommend one
+    /// Compare the cost and durability of storage layouts
     #[command(after_help = "Examples:
   farshore plan --example > site.toml
   farshore plan --site site.toml --survive \"1 provider\"")]
     Plan(SitePlanArgs),
-    /// Diagnose problems with this machine and its connection to the cluster
+    /// Diagnose this machine and its connection to the cluster
     #[command(after_help = "Examples:
   farshore doctor
   farshore doctor --config /etc/farshore/node.toml --bundle support.json")]

@@ -1,6 +1,6 @@
 //! Flags of `farshore notify`.
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
@@ -8,7 +8,7 @@ pub enum NotifyCommand {
     /// Send a test message to each target
     ///
     /// Tries each target once, and exits with 1 if any fails. A healthchecks target gets a success
-    /// ping.
+    /// ping. Without arguments, it tests the targets of your jobs.
     #[command(after_help = "Examples:
   farshore notify test ntfy=https://ntfy.example.org/backups
   farshore notify test --config /etc/farshore-agent/agent.toml")]
@@ -16,7 +16,6 @@ pub enum NotifyCommand {
 }
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("source").args(["targets", "config", "dir"]).multiple(true).required(true))]
 pub struct NotifyTestArgs {
     /// mailto:ADDRESS, or a webhook as FORMAT=URL, where FORMAT is json, slack, ntfy or healthchecks; a bare URL
     /// means json
@@ -25,7 +24,7 @@ pub struct NotifyTestArgs {
     /// Test the targets in this agent configuration
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Test the targets of the cluster that `up` runs in this directory
+    /// Test the targets of the cluster of `setup` or `up` in this directory
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }

@@ -101,11 +101,11 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     };
     if global.history.is_some() && !reads_stores {
         return Err(Exit::failure(
-            "--history needs --store, `copy --from-store`, `up --recover` or `cluster rebuild-catalogue`",
+            "--history needs --store, `copy --from-store`, `setup --recover` or `cluster rebuild-catalogue`",
         ));
     }
     if as_of_ms(&global)?.is_some() && (!reads_stores || matches!(cli.command, Command::Cluster(_))) {
-        return Err(Exit::failure("--as-of needs --store, `copy --from-store` or `up --recover`"));
+        return Err(Exit::failure("--as-of needs --store, `copy --from-store` or `setup --recover`"));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {

@@ -3,6 +3,7 @@
 use crate::agent::config::ConfigFile;
 use crate::args::{Global, NotifyCommand, NotifyTestArgs};
 use crate::exit::{self, Exit};
+use crate::jobs::file::JobsFile;
 use crate::notify::{Message, Target, send, targets_in};
 use crate::output::json;
 use crate::output::text::count;
@@ -38,6 +39,10 @@ fn targets(args: &NotifyTestArgs) -> Result<Vec<Target>, Exit> {
         Target::from_argument(text).map_err(|why| Exit::failure(format!("target {number}: {why}")))
     };
     let mut targets: Vec<Target> = args.targets.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
+    if targets.is_empty() && args.config.is_none() && args.dir.is_none() {
+        let JobsFile { config, path, .. } = JobsFile::read(None)?;
+        targets = at_least_one(config.notify, &path)?;
+    }
     if let Some(file) = &args.config {
         targets.extend(at_least_one(ConfigFile::read(file)?.notify, file)?);
     }

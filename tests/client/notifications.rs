@@ -112,7 +112,7 @@ fn the_test_command_reports_each_target_and_no_secret() {
     test("@/private").ends(1, "1 of 1");
     test("@/private#header=Authorization:Bearer%20a%26b&header=X-Key:secret").ends(0, "");
 
-    test("").ends(1, "required");
+    test("").ends(1, "has no notify targets");
     test("@/json slak=@/secret").ends(1, "target 2: the format");
     write("up.toml", "notify = '@/secret'");
     test("--dir .").ends(1, "up.toml: line 1");

@@ -1,6 +1,7 @@
 //! Every command's help has a description and working examples, and its own flags come first.
 
 use super::documented::{commands, words};
+use crate::args::help::GROUPS;
 use crate::args::{Cli, command, matches};
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
@@ -50,6 +51,19 @@ fn every_command_has_a_description_and_an_example() {
         }
     }
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}
+
+#[test]
+fn the_first_page_lists_every_command_once_on_one_screen() {
+    let (root, page) = (Cli::command(), help("farshore"));
+    let mut visible =
+        Vec::from_iter(root.get_subcommands().filter(|sub| !sub.is_hide_set()).map(Command::get_name));
+    let mut listed = Vec::from_iter(GROUPS.iter().flat_map(|(_, names)| names.split(' ')));
+    visible.sort();
+    listed.sort();
+    assert_eq!(listed, visible);
+    assert!(page.lines().count() <= 80 && page.lines().all(|line| line.len() <= 80), "{page}");
+    assert!(help("farshore options").contains("FARSHORE_PASSWORD_FILE"));
 }
 
 #[test]
