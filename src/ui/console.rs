@@ -51,6 +51,10 @@ impl Console {
 
     /// The repository, which is opened on first use if a name and a secret were given.
     pub async fn repository(&self) -> Result<&Repository> {
+        // That finds the name of their only repository.
+        if !self.global.stores.is_empty() {
+            self.client().await?;
+        }
         match (profile::repo_name(&self.global), &self.secrets) {
             (Ok(name), Some(secrets)) => self.unlock(name, secrets.clone()).await,
             _ => self.repository.get().ok_or_else(|| Failure::locked("")),

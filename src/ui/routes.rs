@@ -4,7 +4,7 @@ use super::console::Console;
 use super::failure::{Failure, Result};
 use super::layout::Page;
 use super::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
-use super::pages::{job, job_form, jobs, snapshots, task, unlock, usage, versions};
+use super::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
 use super::query::{Link, Query};
 use super::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
@@ -51,9 +51,10 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
     }
     let page = match route {
         "" => overview::page(console, query).await,
-        "jobs" => jobs::page(console)?,
+        "jobs" => jobs::page(console, query)?,
         "job" => job::page(console, query)?,
         "edit-job" => job_form::page(console, query)?,
+        "delete-job" => job_actions::confirm_delete(console, query)?,
         "snapshots" => snapshots::page(console, query).await?,
         "files" => files::page(console, query).await?,
         "search" => search::page(console, query).await?,
@@ -65,6 +66,7 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "task" => task::page(console, query)?,
         "outage" => return Ok(fragment(outage::fragment(console, query).await)),
         "size" => return Ok(fragment(size_chart::fragment(console).await)),
+        "complete" => return Ok(fragment(Ok(completion::fragment(query).await))),
         "download" => return download::start(console, query).await,
         _ => return Err(no_such_page()),
     };
@@ -79,6 +81,10 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         "drills" => drills::start(console, form).await,
         "save-job" => job_form::submit(console, form).await,
         "run-job" => job::start(console, form).await,
+        "pause-job" => job_actions::set_paused(console, form, true),
+        "resume-job" => job_actions::set_paused(console, form, false),
+        "cancel-job" => job_actions::cancel(console, form).await,
+        "delete-job" => job_actions::delete(console, form).await,
         "cancel" => task::cancel(console, form),
         _ => Err(no_such_page()),
     }

@@ -151,9 +151,9 @@ class Tour(Visitor):
         self.page.get_by_label("Search for a name").fill("*.pdf")
         self.click("Search", "button")
         self.sees("Nothing found")
-        self.page.get_by_label("All snapshots").check()
+        self.page.get_by_label("All jobs and snapshots").check()
         self.click("Search", "button")
-        expect(self.page.locator("a.entry")).to_have_text(["documents/old-report.pdf"])
+        expect(self.page.locator("a.entry")).to_have_text([f"{self.source}/documents/old-report.pdf"])
         self.look("search")
         self.click("Files")
         self.click("Space")
@@ -246,11 +246,17 @@ class JobsTour(Visitor):
         self.click("New job")
         self.page.get_by_label("Name").fill("photos")
         self.page.get_by_label("When").fill("02:30")
-        for path, text in [("photos", "start each with /"), (self.source, "crontab")]:
-            self.page.get_by_label("Paths to back up").fill(str(path))
-            self.look("job-form")
-            self.click("Save", "button")
-            self.sees(text)
+        paths = self.page.get_by_label("Paths to back up")
+        paths.fill("photos")
+        self.click("Save", "button")
+        self.sees("start each with /")
+        paths.fill("~/ph")
+        expect(self.page.locator("#suggestions button")).to_have_text(["photos/"])
+        self.look("job-form")
+        self.click("photos/", "button")
+        expect(paths).to_have_value("~/photos/")
+        self.click("Save", "button")
+        self.sees("crontab")
         self.look("job-saved")
         self.source.rmdir()
         self.click("Run now", "button")
@@ -299,8 +305,51 @@ class JobsTour(Visitor):
         self.look("jobs")
         self.click("Overview")
         expect(self.page.locator("#findings")).to_contain_text(cause)
+        self.click("read its log")
+        expect(self.page.locator("#log")).to_contain_text(cause)
+
+    def pause_cancel_and_delete(self):
+        self.user.run("schedule", "--name", "database", "--before", "sleep 600")
+        self.click("Pause", "button")
+        expect(self.page.locator("#settings")).to_contain_text("paused")
+        self.click("Resume", "button")
+        self.click("Run now", "button")
+        expect(self.page.locator("#log")).to_contain_text("Log of run 2")
+        self.look("job-controls")
+        self.click("Cancel run", "button")
+        expect(self.state).to_contain_text("cancelled")
+        self.click("Delete…")
+        self.look("job-delete")
+        self.click("Delete the job", "button")
+        self.sees("The job is deleted")
+        expect(self.page.locator("#job-database")).to_have_count(0)
+
+    def across_jobs(self):
+        taxes = self.user.home / "taxes"
+        taxes.mkdir()
+        (taxes / "return.txt").write_text("nothing to declare")
+        self.user.run("schedule", taxes)
+        self.user.run("schedule", "run", "taxes")
+        self.click("Files")
+        self.sees("return.txt")
+        self.page.get_by_label("Search for a name").fill("harbour")
+        self.click("Search", "button")
+        self.click("Search all jobs and snapshots")
+        self.sees("harbour.jpg")
+        self.look("search-jobs")
+        self.click("job photos")
+        self.sees("cliffs.jpg")
+        self.look("files-jobs")
+        self.page.get_by_label("Snapshot", exact=False).first.select_option(index=0)
+        self.click("Show", "button")
+        self.sees("return.txt")
+        self.click("Snapshots")
+        expect(self.page.locator("#list tr", has_text="job-taxes")).to_contain_text("Job taxes keeps every snapshot")
+        expect(self.page.locator("#list tr", has_text="job-photos").first).to_contain_text("aily")
+        self.look("snapshots-jobs")
 
     def lost_store(self):
+        self.click("Overview")
         store = self.user.root / "usb"
         store.rename(store.with_name("unplugged"))
         self.sees("2 of 3 stores working")
@@ -320,13 +369,14 @@ def main():
         dev.run("init")
         page.goto(url)
         short = [tour.fill, tour.old_version, tour.restore, tour.hostile_names]
-        more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.jobs, tour.unlock]
+        more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.unlock, tour.jobs]
         for step in [tour.empty_states, *short, *more, tour.outage, tour.disaster] if args.all else [*short, tour.outage]:
             step()
     with machine(args.program) as user, browser() as page, user.console() as url:
         jobs = JobsTour(user, page, args.screenshots)
         page.goto(url)
-        for step in [jobs.create_and_fail, jobs.edit_and_succeed, jobs.failing_hook] + [jobs.lost_store] * args.all:
+        steps = [jobs.create_and_fail, jobs.edit_and_succeed, jobs.failing_hook, jobs.pause_cancel_and_delete, jobs.across_jobs]
+        for step in steps + [jobs.lost_store] * args.all:
             step()
     print("the console works in Chromium")
 

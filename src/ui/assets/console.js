@@ -51,6 +51,28 @@ async function refresh() {
   }
 }
 
+/** Suggests folders for the line of `paths` that has the cursor. */
+function completePaths(paths, suggestions) {
+  let asked = 0;
+  const line = () => paths.value.slice(0, paths.selectionStart).split("\n").length - 1;
+  async function suggest() {
+    const [number, path] = [++asked, paths.value.split("\n")[line()].trim()];
+    const response = await fetch(`./complete?${new URLSearchParams({ path })}`).catch(() => null);
+    const text = response?.ok ? await response.text() : "";
+    if (number === asked) suggestions.replaceChildren(...parse(text).body.childNodes);
+  }
+  paths.addEventListener("input", suggest);
+  suggestions.addEventListener("click", (event) => {
+    const [path, lines, at] = [event.target.closest("button")?.value, paths.value.split("\n"), line()];
+    if (!path) return;
+    lines[at] = path;
+    paths.value = lines.join("\n");
+    paths.selectionStart = paths.selectionEnd = lines.slice(0, at + 1).join("\n").length;
+    paths.focus();
+    suggest();
+  });
+}
+
 document.addEventListener("submit", () => (busy.hidden = false));
 document.addEventListener("click", (event) => {
   const link = event.target.closest("a[href]:not([data-download])");
@@ -68,5 +90,6 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
+if (document.getElementById("paths")) completePaths(...["paths", "suggestions"].map((id) => document.getElementById(id)));
 loadDeferred(main);
 refresh();

@@ -58,7 +58,7 @@ pub fn search_form(at: &Location, query: &Query) -> Markup {
     let fields = html! {
         input #search type="search" name="text" value=(query.text("text")) required
             placeholder="Find a name, or *.pdf" aria-label="Search for a name";
-        label.check { input type="checkbox" name="all" value="1" checked[query.has("all")]; "All snapshots" }
+        label.check { input type="checkbox" name="all" value="1" checked[query.has("all")]; @if at.is_top() { "All jobs and snapshots" } @else { "All snapshots" } }
         button { (icon(Icon::Search)) "Search" }
     };
     at.link("search").form("get", "row", fields)

@@ -1,6 +1,7 @@
 //! One job: its progress or last result, its history and its log.
 
-use super::jobs::{link, run_button, tone};
+use super::job_actions::buttons;
+use super::jobs::{link, notes, run_button, tone};
 use crate::agent::history::{History, Kind, Run, RunResult};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
@@ -24,20 +25,18 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let job = config.job(&query.text("job"))?;
     let (view, history) =
         (JobView::new(&config, job, &console.global), History::of(&config.state, &job.name));
-    let (runs, notes) = (Vec::from_iter(history.runs()), console.job_notes.borrow());
+    let runs = Vec::from_iter(history.runs());
     let shown = runs.iter().find(|run| run.number == query.number("run")).or(runs.first());
     let body = html! {
         div #heading data-live {
             div.heading {
                 h1 { "Job " (view.name) }
-                div.row { a #edit .button href=(link("edit-job", &view.name)) { "Edit" } (run_button(&view)) }
+                div.row { a #edit .button href=(link("edit-job", &view.name)) { "Edit" } (run_button(&view)) (buttons(&view)) }
             }
         }
-        @if query.has("saved") {
-            @for text in &notes.warnings { p.notice.warn { (sentence(text)) } }
-            @for text in &notes.info { p.notice.accent { bdi { (text) } } }
-        }
+        @if query.has("saved") { (notes(console)) }
         div #state data-live aria-live="polite" {
+            @if let Some((what, next)) = job.hold(&config.state) { p.notice.warn { "This recovered job " (what) ". Next: " (next) } }
             @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
             @else if let Some(run) = shown { (state(run)) }
         }
@@ -113,6 +112,7 @@ fn runs_card(runs: &[Run]) -> Markup {
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let file = JobsFile::read(None)?;
     let job = file.config.job(&form.text("job"))?;
+    job.refuse_if_held(&file.config.state)?;
     let state = || {
         let view = JobView::new(&file.config, job, &console.global);
         (view.is_requested, view.last_run.map(|run| run.number))

@@ -1,6 +1,8 @@
 //! Creates and changes a job. The form reaches only local paths, times, patterns and retention: nothing
 //! that runs a command or sends data elsewhere.
 
+use super::completion::expand;
+use super::job_actions::writable;
 use super::jobs::link;
 use crate::agent::config::Job;
 use crate::args::{BackupFlags, Global, JobArgs};
@@ -61,9 +63,10 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
     let fields = html! {
         @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } }
         div.columns {
-            label { "Paths to back up, one a line" textarea name="paths" rows="4" required placeholder="/home" { (values.text("paths")) } }
+            label { "Paths to back up, one a line" textarea #paths name="paths" rows="4" required placeholder="~/documents" { (values.text("paths")) } }
             label { "Patterns to leave out, one a line" textarea name="exclude" rows="4" placeholder="*.tmp" { (values.text("exclude")) } }
         }
+        div #suggestions .row aria-live="polite" aria-label="Suggested folders" {}
         div.columns {
             label { "When" input name="at" value=(values.text("at")); small.dim { "For example hourly, daily, 02:30 or Mon..Fri 18:00" } }
             @if job.is_empty() { label { "Name" input name="name" value=(values.text("name")); small.dim { "Optional" } } }
@@ -85,10 +88,7 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
 }
 
 pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
-    if !console.global.stores.is_empty() || console.global.stale {
-        return Err(Failure::invalid("with --store or --stale the console only reads"));
-    }
-    let (mut file, mut args) = (JobsFile::read(None)?, arguments(form)?);
+    let (mut file, mut args) = (writable(console)?, arguments(form)?);
     args.name = Some(match form.text("name").trim() {
         _ if form.has("job") => editable(file.config.job(&form.text("job"))?)?.name.to_string(),
         "" => new_name(&file.config, &args.paths)?.into(),
@@ -114,9 +114,9 @@ pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
 fn arguments(form: &Query) -> Result<JobArgs> {
     let lines = |field: &str| Vec::from_iter(form.text(field).split('\n').map(|line| line.trim().to_owned()));
     let paths: Vec<PathBuf> =
-        lines("paths").iter().filter(|line| !line.is_empty()).map(PathBuf::from).collect();
+        lines("paths").iter().filter(|line| !line.is_empty()).map(|line| expand(line)).collect();
     if paths.is_empty() || paths.iter().any(|path| path.is_relative()) {
-        return Err(Failure::invalid("give at least one path, and start each with /"));
+        return Err(Failure::invalid("give at least one path, and start each with / or ~/"));
     }
     let [keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, _] =
         KEEP.map(|flag| Some(form.text(flag.0)));

@@ -6,23 +6,33 @@ use crate::jobs::view::JobView;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
 use crate::ui::layout::Page;
-use crate::ui::query::Link;
-use crate::ui::widgets::name;
+use crate::ui::query::{Link, Query};
+use crate::ui::widgets::{name, sentence};
 use maud::{Markup, html};
 
 const REFRESH_MS: u32 = 2_000;
 
-pub fn page(console: &Console) -> Result<Page> {
+pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let file = JobsFile::read(None)?;
     let body = html! {
         h1 { "Jobs" }
+        @if query.has("deleted") { p.notice.accent { "The job is deleted. Its snapshots stay." } (notes(console)) }
         div #jobs data-live { (card(&JobView::all(&file, &console.global))) }
         p.dim {
             "The jobs are in " code { (name(file.path.as_os_str().as_encoded_bytes())) } ". "
-            code { "farshore schedule" } " also sets hooks and notifications, and removes jobs."
+            code { "farshore schedule" } " also sets hooks and notifications."
         }
     };
     Ok(Page::new("jobs", "Jobs", body).refreshed(Some(REFRESH_MS)))
+}
+
+/// What the user should know about the last change.
+pub(super) fn notes(console: &Console) -> Markup {
+    let notes = console.job_notes.borrow();
+    html! {
+        @for text in &notes.warnings { p.notice.warn { (sentence(text)) } }
+        @for text in &notes.info { p.notice.accent { bdi { (text) } } }
+    }
 }
 
 pub(super) fn card(jobs: &[JobView]) -> Markup {

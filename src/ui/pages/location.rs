@@ -1,5 +1,6 @@
 //! A path in a snapshot, and the page header that shows it.
 
+use crate::context::series::{self, Series, is_within, source_of};
 use crate::output::zone;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
@@ -7,11 +8,14 @@ use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{name, visible};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
-use farshore_client::{Repository, Snapshot};
+use farshore_client::{Error, Repository, Snapshot};
 use maud::{Markup, html};
 
 /// Snapshots that a menu offers on each side of the selected one.
 const NEIGHBOURS_MAX: usize = 100;
+
+/// Jobs and sets of paths that the header links to.
+const SOURCES_MAX: usize = 24;
 
 pub struct Location<'a> {
     pub repository: &'a Repository,
@@ -25,10 +29,16 @@ impl<'a> Location<'a> {
     pub async fn resolve(console: &'a Console, query: &Query) -> Result<Self> {
         let (repository, snapshot) =
             (console.repository().await?, console.snapshot(&query.text("snapshot")).await?);
+        // Listed sources may have been excluded or unreadable; then the root is shown.
+        let source =
+            async || repository.entry(&snapshot, &common_prefix(&snapshot.info.paths)).await.ok().flatten();
         let entry = match query.bytes("path") {
-            // Listed sources may have been excluded or unreadable; then the root is shown.
-            b"" => repository.entry(&snapshot, &common_prefix(&snapshot.info.paths)).await.ok().flatten(),
-            path => repository.entry(&snapshot, path).await?,
+            b"" => source().await,
+            path => match repository.entry(&snapshot, path).await {
+                // The menu may lead to another job's snapshot.
+                Err(Error::PathMissing { .. }) if query.has("picked") => source().await,
+                entry => entry?,
+            },
         };
         Ok(Location { repository, snapshot, entry })
     }
@@ -45,6 +55,30 @@ impl<'a> Location<'a> {
         link_to(route, &self.snapshot, self.path())
     }
 
+    /// Whether it is the directory that its snapshot opens in, or one above.
+    pub fn is_top(&self) -> bool {
+        is_within(&common_prefix(&self.snapshot.info.paths), self.path()) || self.entry.is_none()
+    }
+
+    /// A link to the newest good snapshot of each job and set of paths, if there are several.
+    fn sources(&self, all: &[Snapshot]) -> Markup {
+        let mut newest = Vec::from_iter(series::split(all).iter().rev().take(SOURCES_MAX).map(Series::best));
+        let own = &self.snapshot.info;
+        newest.sort_by_cached_key(|other| (other.info.host.clone(), source_of(&other.info)));
+        html! {
+            @if newest.len() > 1 {
+                nav.row.sources aria-label="Jobs and paths" {
+                    @for other in newest {
+                        @let is_own = other.info.host == own.host && source_of(&other.info) == source_of(own);
+                        a.pill.accent[is_own] href=(link_to("files", other, b"")) aria-current=[is_own.then_some("page")] {
+                            (name(source_of(&other.info))) @if other.info.host != own.host { " · " (name(&other.info.host)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
     /// The page's title, its snapshot, and a link for each component of the path.
     pub fn header(&self, console: &Console, title: &str, route: &'static str) -> Markup {
         let path = self.path();
@@ -54,7 +88,8 @@ impl<'a> Location<'a> {
             button { "Show" }
         };
         html! {
-            div.heading { h1 { (title) } (Link::to(route).with("path", path).form("get", "row inline", menu)) }
+            div.heading { h1 { (title) } (Link::to(route).with("path", path).with("picked", "1").form("get", "row inline", menu)) }
+            (self.sources(&console.last_listing()))
             nav.crumbs aria-label="Path" {
                 a href=(link_to("files", &self.snapshot, b"/")) { (name(&self.snapshot.info.host)) }
                 @for end in ends {
@@ -82,18 +117,12 @@ pub fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapsh
             select name=(field) {
                 @for Snapshot { id, info, .. } in near.iter().rev() {
                     option value=(id) selected[*id == chosen.id] {
-                        (zone::time(info.time_ms)) " · " (visible(source(&info.tags, &info.paths))) " · " (visible(&info.host)) " · " (id.short())
+                        (zone::time(info.time_ms)) " · " (visible(source_of(info))) " · " (visible(&info.host)) " · " (id.short())
                     }
                 }
             }
         }
     }
-}
-
-/// The job that made a snapshot, or else its first paths.
-fn source(tags: &[String], paths: &[Vec<u8>]) -> Vec<u8> {
-    let job = tags.iter().find_map(|tag| tag.strip_prefix("job-"));
-    job.map_or_else(|| paths[..paths.len().min(3)].join(&b' '), |job| format!("job {job}").into())
 }
 
 /// The deepest path that contains all of these.

@@ -3,6 +3,7 @@
 use super::{outage, topology};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::MachineBackup;
+use crate::jobs::view::JobView;
 use crate::output::text::{ago, span};
 use crate::ui::console::Console;
 use crate::ui::failure::{Failure, Result};
@@ -16,6 +17,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
+use farshore_sdk::health::{Code, Finding};
 use farshore_sdk::health::{Severity, jobs, repair};
 use maud::{Markup, html};
 use std::time::Duration;
@@ -99,7 +101,8 @@ fn findings(all: &Assessment) -> Markup {
                             span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
                             div {
                                 p { (name(&problem.text)) }
-                                @if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }
+                                @if let Some(log) = log_link(problem, &all.own_jobs) { p.dim { "Next: " a href=(log) { "read its log" } } }
+                                @else if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }
                             }
                         }
                     }
@@ -107,6 +110,17 @@ fn findings(all: &Assessment) -> Markup {
             }
         }
     }
+}
+
+/// The log of a failed run, if the job is this machine's.
+fn log_link(finding: &Finding, jobs: &[JobView]) -> Option<Link> {
+    let job = jobs.iter().find(|job| job.findings.contains(finding))?;
+    let run = match finding.code {
+        Code::JobFailed => job.last_run.as_ref(),
+        Code::DrillFailed => job.last_drill.as_ref(),
+        _ => None,
+    };
+    Some(super::jobs::link("job", &job.name).with("run", run?.number.to_string()))
 }
 
 fn repair_card(report: &Report) -> Markup {

@@ -1,4 +1,4 @@
-//! Searches a directory by name, in one snapshot or in all.
+//! Searches a directory by name, in one snapshot or in all. From the top of a snapshot, all means every job.
 
 use super::files::{search_form, table};
 use super::location::Location;
@@ -25,8 +25,9 @@ type Matches<'a> = BTreeMap<Vec<u8>, (&'a Snapshot, ListedEntry)>;
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let at = Location::resolve(console, query).await?;
     let snapshots = if query.has("all") { console.snapshots().await? } else { [at.snapshot.clone()].into() };
-    let (matches, damage) = search(&at, &snapshots, &pattern(&query.text("text"))?).await?;
-    let (pager, skipped) = (Pager::new(query), at.path().strip_suffix(b"/").unwrap_or(at.path()).len() + 1);
+    let below = if query.has("all") && at.is_top() { b"/" } else { at.path() };
+    let (matches, damage) = search(&at, below, &snapshots, &pattern(&query.text("text"))?).await?;
+    let (pager, skipped) = (Pager::new(query), if below == b"/" { 0 } else { below.len() + 1 });
     let body = html! {
         (at.header(console, "Search", "files"))
         section.card {
@@ -36,7 +37,10 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
                 p.notice.warn { "The search stopped after " (number(MATCHES_MAX as u64)) " results. Use a longer name or a deeper folder." }
             }
             @if matches.is_empty() {
-                (empty(Icon::Search, "Nothing found in this folder", html! { @if !query.has("all") { "Search all snapshots to find a deleted file." } }))
+                @if query.has("all") && at.is_top() { (empty(Icon::Search, "Nothing found in any snapshot", html! {})) } @else {
+                    @let everywhere = query.link("search").with("path", "/").with("all", "1");
+                    (empty(Icon::Search, "Nothing found in this folder", html! { a href=(everywhere) { "Search all jobs and snapshots" } " to find a deleted file." }))
+                }
             } @else {
                 (table(pager.slice(&matches).map(|(path, (snapshot, entry))| (*snapshot, entry, &path[skipped..]))))
                 (pager.render(&query.link("search"), matches.len() as u64, "result"))
@@ -55,15 +59,15 @@ fn pattern(text: &str) -> Result<Pattern> {
     Pattern::parse(glob.as_bytes(), Case::Ignored).map_err(Failure::invalid)
 }
 
-/// Returns the matches below the location, and the first damage that hid part of a snapshot.
+/// Returns the matches below a path, and the first damage that hid part of a snapshot.
 async fn search<'a>(
     at: &Location<'_>,
+    below: &[u8],
     snapshots: &'a [Snapshot],
     pattern: &Pattern,
 ) -> Result<(Matches<'a>, Option<Error>)> {
     let select = Select { include: vec![pattern.clone()], ..Select::default() };
-    let mut finder =
-        at.repository.finder(Wanted { select, since_ms: None, until_ms: None }).below(at.path())?;
+    let mut finder = at.repository.finder(Wanted { select, since_ms: None, until_ms: None }).below(below)?;
     let (mut matches, mut damage, enough) = (Matches::new(), None, Notify::new());
     for snapshot in snapshots.iter().rev() {
         let mut each = |entry: ListedEntry| {

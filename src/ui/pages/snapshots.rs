@@ -1,7 +1,9 @@
 //! The snapshots and the trash: sizes, locks, and why each is kept.
 
+use super::kept::Kept;
 use super::location::link_to;
 use super::timeline;
+use crate::context::series::job_of;
 use crate::output::text::span;
 use crate::output::zone;
 use crate::ui::console::Console;
@@ -13,13 +15,10 @@ use crate::ui::widgets::{
 };
 use farshore_client::Snapshot;
 use farshore_client::list::Filter;
-use farshore_client::retention::{self, Keep, lock_of};
+use farshore_client::retention::lock_of;
 use farshore_core::catalogue::RepoSettings;
-use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
-use farshore_core::retention::{Reason, Verdict};
 use maud::{Markup, html};
-use std::collections::BTreeMap;
 
 /// Paths of a snapshot that its row shows.
 const PATHS_SHOWN_MAX: usize = 3;
@@ -28,28 +27,15 @@ const PATHS_SHOWN_MAX: usize = 3;
 struct Retention {
     settings: RepoSettings,
     now_ms: u64,
-    /// The stored policy in words, if there is one.
-    policy: Option<String>,
-    /// Why that policy keeps each snapshot.
-    reasons: BTreeMap<SnapshotId, Vec<String>>,
+    kept: Kept,
 }
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let (repository, all) = (console.repository().await?, Filter::default());
     let (listing, trash, (settings, now_ms)) =
         tokio::try_join!(repository.list(&all), repository.trash(&all), repository.settings())?;
-    let mut retention = Retention { settings, now_ms, policy: None, reasons: BTreeMap::new() };
-    if let Some(policy) = retention::stored(&retention.settings)? {
-        let plan = repository.plan_forget(&Keep { policy, ..Keep::default() }, &all).await?;
-        let rows = plan.groups.iter().flat_map(|group| &group.rows);
-        // Locks are shown on their own.
-        let reasons = |verdict: &Verdict| {
-            let all = verdict.reasons.iter().zip(plan.reasons(verdict));
-            all.filter(|(reason, _)| !matches!(reason, Reason::Locked { .. })).map(|(_, text)| text).collect()
-        };
-        retention.reasons = rows.map(|(snapshot, verdict)| (snapshot.id, reasons(verdict))).collect();
-        retention.policy = Some(plan.describe());
-    }
+    let kept = Kept::load(repository, &listing.snapshots, &settings, &console.global).await?;
+    let retention = Retention { settings, now_ms, kept };
     let body = html! {
         h1 { "Snapshots" }
         @if let Some(notice) = listing.notice() { p.notice.error { (sentence(&notice)) } }
@@ -86,10 +72,10 @@ fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Qu
             p.dim {
                 @if in_trash {
                     "Forgotten snapshots stay here for " (span(retention.settings.trash_ms())) ". " code { "farshore undelete ID" } " brings one back."
-                } @else if let Some(policy) = &retention.policy {
+                } @else if let Some(policy) = &retention.kept.policy {
                     "Retention policy: " (name(policy))
                 } @else {
-                    "The repository has no retention policy. Snapshots stay until " code { "farshore forget" } " or a job's own policy removes them."
+                    "Each job applies its own rules after a backup. Other snapshots stay until " code { "farshore forget" } " removes them."
                 }
             }
             @if rows.is_empty() {
@@ -129,14 +115,19 @@ fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
 }
 
 fn status(snapshot: &Snapshot, retention: &Retention) -> Markup {
-    let Retention { settings, now_ms, reasons, .. } = retention;
+    let Retention { settings, now_ms, kept: Kept { reasons, .. } } = retention;
     let (lock, unreadable) = (lock_of(snapshot, settings, *now_ms), snapshot.info.stats.unreadable);
     html! {
         @match (snapshot.marks.forgotten_ms, reasons.get(&snapshot.id)) {
             (Some(at_ms), _) => div { "In the trash until " (zone::time(at_ms.saturating_add(settings.trash_ms()))) },
             (None, Some(reasons)) if reasons.is_empty() && lock.is_none() => span.pill.warn { "no rule keeps it" },
             (None, Some(reasons)) => div { (sentence(&reasons.join(", "))) },
-            (None, None) if lock.is_none() => div.dim { "Not forgotten" },
+            (None, None) if lock.is_none() => div.dim {
+                @match job_of(&snapshot.info) {
+                    Some(job) => { "No job here decides: " (name(job)) " was removed, or runs elsewhere" },
+                    None => "Made by hand; no rule removes it",
+                }
+            },
             (None, None) => {},
         }
         @if let Some(lock) = lock {

@@ -1,5 +1,6 @@
 //! Asks for the passphrase, in place of any page that needs the repository.
 
+use crate::context::profile::repo_name;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
 use crate::ui::layout::Page;
@@ -20,7 +21,9 @@ fn return_route(name: &str) -> &'static str {
 pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page {
     let (route, repository, parameters) = match route {
         "unlock" => (return_route(&query.text("route")), query.text("repository"), query.text("parameters")),
-        route => (return_route(route), console.global.repo.clone().unwrap_or_default(), query.to_string()),
+        route => {
+            (return_route(route), repo_name(&console.global).unwrap_or_default().into(), query.to_string())
+        }
     };
     let fields = html! {
         (icon(Icon::Lock))
