@@ -1,6 +1,8 @@
 //! `setup`, `schedule` and `status` on one machine, with no daemon.
 
 mod away;
+mod disaster;
+mod guide;
 mod job_context;
 mod job_results;
 mod maintenance;

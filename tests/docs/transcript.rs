@@ -86,3 +86,15 @@ fn the_readme_shows_real_output() {
 fn the_quick_start_shows_real_output() {
     check("docs/tutorials/quick-start.md", "");
 }
+
+#[test]
+fn the_runbook_for_a_lost_machine_shows_real_output() {
+    let before = r#"farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup disk/office=/mnt/office/backup
+mkdir notes && echo milk >notes/list
+farshore schedule documents --keep-daily 7 && farshore schedule run documents
+farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run notes
+cluster=.local/share/farshore/cluster
+kill $(grep -m1 '"pid"' $cluster/cluster.json | tr -dc 0-9)
+flock $cluster/lock rm -r /mnt/usb/backup documents notes .config .local .cache"#;
+    check("docs/runbooks/lost-machine.md", before);
+}

@@ -39,7 +39,7 @@ impl Home {
         printed
     }
 
-    fn stop_lingering(&self) {
+    pub fn stop_lingering(&self) {
         self.stop_cluster(Signal::TERM);
         let path = self.cluster().join("on-demand.toml");
         let settings =

@@ -17,6 +17,7 @@ pub mod scratch;
 pub mod smtp;
 pub mod stores;
 mod temp;
+pub mod terminal;
 pub mod up;
 
 pub use dev::Dev;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-const BUCKET: &str = "/shards";
+pub const BUCKET: &str = "/shards";
 
 /// What the server holds, and how it behaves.
 #[derive(Default)]

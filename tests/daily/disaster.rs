@@ -1,0 +1,171 @@
+//! The machine is lost, and the stores and the passphrase bring back its jobs and files.
+
+use crate::harness::home::{Home, JOBS, STORES};
+use crate::harness::smtp::Mailbox;
+use crate::harness::terminal::Terminal;
+use crate::harness::up::{failed, passed};
+use crate::harness::{noise, succeed, temp_dir, tree_differences};
+use farshore_client::testing::skip;
+use rustix::process::Signal;
+use std::fs;
+use std::process::Command;
+
+const NAMES: [&str; 4] = ["documents", "photos", "mail", "code"];
+
+/// A home whose stores lie outside it, and the paths of those.
+fn set_up() -> (Home, tempfile::TempDir, [String; 3]) {
+    let disks = temp_dir();
+    let stores = ["usb", "nas", "office"].map(|name| format!("{}/{name}/farshore", disks.path().display()));
+    (Home::set_up(&stores.each_ref().map(String::as_str)), disks, stores)
+}
+
+fn destroy(home: &Home) {
+    home.stop_cluster(Signal::TERM);
+    let entries = fs::read_dir(home.path(".")).unwrap().map(|entry| entry.unwrap().path());
+    for path in entries.filter(|path| !path.ends_with("bin")) {
+        fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
+    }
+}
+
+/// Runs a job on a machine named `desk`, or returns false if this user cannot rename it.
+fn run_on_desk(home: &Home, job: &str) -> bool {
+    let run = |script: &str| {
+        let mut command = home.enter(Command::new("unshare"));
+        command.args(["--map-current-user", "--keep-caps", "--uts", "sh", "-c", script]);
+        command.args([env!("CARGO_BIN_EXE_farshore"), job]).output()
+    };
+    let may_rename = run("hostname desk").is_ok_and(|output| output.status.success());
+    let rename = if may_rename { "hostname desk;" } else { "" };
+    let script = format!("{rename} exec \"$0\" schedule run \"$1\"");
+    passed(if may_rename { run(&script).unwrap() } else { home.run(&["schedule", "run", job]) });
+    may_rename
+}
+
+#[test]
+fn two_commands_bring_back_four_jobs_under_another_host_name() {
+    let ((home, disks, stores), mailbox) = (set_up(), Mailbox::start());
+    home.write("patterns", "*.tmp\n");
+    for name in NAMES {
+        home.write(&format!("data/{name}/file"), noise(name, 200_000));
+        let (path, hook) = (format!("data/{name}"), format!("--before=echo {name} >>~/hooks"));
+        let flags = ["--keep-daily=7", "--exclude-file=patterns", "--notify", &mailbox.target];
+        home.ok(&[&["schedule", &path, &hook], &flags[..]].concat());
+    }
+    if !NAMES.map(|name| run_on_desk(&home, name))[0] {
+        skip("this user cannot give a process another host name");
+    }
+    let sheet = fs::read_to_string(home.cluster().join("recovery-sheet.txt")).unwrap();
+    for text in ["Written on 20", "  main\n", ": code, documents, mail, photos\n", "any 2 of the 3 stores"] {
+        assert!(sheet.contains(text), "{text}: {sheet}");
+    }
+    succeed(Command::new("cp").arg("-a").arg(home.path("data")).arg(disks.path()));
+    destroy(&home);
+    fs::remove_dir_all(&stores[0]).unwrap();
+    let note = fs::read_to_string(format!("{}/FARSHORE-README.txt", stores[1])).unwrap();
+    assert!(note.contains("setup --recover") && !note.contains(disks.path().to_str().unwrap()), "{note}");
+
+    let mut setup = Terminal::start(&home, &format!("setup --recover {} {}", stores[1], stores[2]));
+    setup.answer("Passphrase", "a wrong passphrase");
+    setup.answer("Passphrase", "a long passphrase");
+    for name in NAMES {
+        setup.expect(&format!("echo {name} >>~/hooks"));
+        setup.answer("Enable them?", "y");
+    }
+    assert_eq!(setup.exit_code(), Some(0));
+    println!("{}", setup.screen());
+    home.stop_lingering();
+    let _ = home.timer(25).output().unwrap();
+    assert!(home.results("mail").is_empty() && !home.path("hooks").exists());
+    failed(home.run(&["schedule", "run", "mail"]), 1, "until its files are back");
+
+    println!("{}", home.ok(&["restore", "--all", "--target", "/"]));
+    assert_eq!(tree_differences(&disks.path().join("data"), &home.path("data")), "");
+    home.write("data/mail/new.tmp", "excluded");
+    let _ = home.timer(0).output().unwrap();
+    assert_eq!(NAMES.map(|name| home.results(name)), [["good"]; 4]);
+    assert_eq!(fs::read_to_string(home.path("hooks")).unwrap().lines().count(), 4);
+    let snapshots = home.json(&["snapshots"]);
+    assert_eq!(snapshots.as_array().unwrap().len(), 8, "{snapshots}");
+    for new in &snapshots.as_array().unwrap()[4..] {
+        assert!(new["parent"].is_string() && new["hostname"] == snapshots[0]["hostname"], "{new}");
+    }
+    assert!(!home.ok(&["ls", "latest", "--tag=job-mail"]).contains("new.tmp"));
+    let jobs = fs::read_to_string(home.path(JOBS)).unwrap();
+    assert!(jobs.contains(&mailbox.target) && jobs.matches("--keep-daily=7").count() == 4, "{jobs}");
+}
+
+#[test]
+fn nothing_but_the_user_enables_a_recovered_command_and_secrets_are_named() {
+    let (home, _disks, stores) = set_up();
+    let mail = "--notify=mailto:me@example.org?smtp=smtp://me:hunter2@127.0.0.1:9&starttls=no";
+    let own = home.path(".").display().to_string();
+    home.ok(&["schedule", &own, "--name=home", "--only-if=touch ~/tested", "--env=TOKEN=hunter3", mail]);
+    home.ok(&["schedule", "--name=db", "--stdin-from-command", "--", "echo", "rows"]);
+    home.ok(&["schedule", "source"]);
+    ["home", "db", "source"].iter().for_each(|job| _ = home.run(&["schedule", "run", job]));
+    // Changes since the last backup count too.
+    home.ok(&["schedule", "remove", "source"]);
+    home.ok(&["schedule", "--name=db", "--at=03:15"]);
+    destroy(&home);
+
+    let lost = format!("{}/lost", stores[0]);
+    failed(home.run(&["setup", "--recover", &stores[0], &stores[1], &lost]), 13, "is it mounted");
+    let said = home.text(&["setup", "--recover", &stores[0], &stores[1], &stores[2]]);
+    for text in ["touch ~/tested", "TOKEN for job home", "the password for", "until you agree"] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+    home.stop_lingering();
+    let jobs = fs::read_to_string(home.path(JOBS)).unwrap();
+    assert!(!jobs.contains("hunter") && !jobs.contains(r#""source""#) && jobs.contains("03:15"), "{jobs}");
+
+    // The home has an old copy of the file of jobs.
+    home.ok(&["restore", "--all", "--tag=job-home", "--target=/"]);
+    assert_eq!(fs::read_to_string(home.path(JOBS)).unwrap(), jobs);
+    let _ = home.timer(50).output().unwrap();
+    failed(home.run(&["schedule", "resume", "home"]), 1, "until you agree");
+    assert!(!home.path("tested").exists() && home.results("home").is_empty());
+
+    home.ok(&["schedule", "recover", "--yes"]);
+    let _ = home.timer(0).output().unwrap();
+    assert_eq!((home.results("home").len(), home.results("db").len()), (1, 0), "the database may be empty");
+    home.ok(&["schedule", "resume", "db"]);
+    let _ = home.timer(0).output().unwrap();
+    assert_eq!(home.results("db"), ["good"]);
+}
+
+#[test]
+fn all_restores_the_newest_good_snapshot_of_each_series_of_one_machine() {
+    let home = Home::set_up(&STORES);
+    home.write("other/file", "other");
+    for (job, text) in [("one", "first dump"), ("two", "second dump")] {
+        home.ok(&["backup", &format!("--tag=job-{job}"), "--stdin-from-command", "--", "printf", text]);
+    }
+    home.ok(&["backup", "source", "--tag=job-source"]);
+    home.write("source/file", "half");
+    home.ok(&["backup", "source", "--tag=job-source", "--tag=farshore:incomplete"]);
+    home.ok(&["backup", "other"]);
+
+    assert!(home.text(&["restore", "latest", "--target=last"]).contains("these jobs: one, source, two"));
+    let lacking = format!("latest:{}", home.path("source").display());
+    failed(home.run(&["restore", &lacking, "--target=last"]), 1, "(job source, 20");
+    failed(home.run(&["dump", "latest", "/stdin"]), 1, "(job two, 20");
+    home.ok(&["backup", "other", "--host=laptop"]);
+    home.wait_until_stopped();
+
+    let stranger = Home::empty();
+    let stores = ["a", "b"].map(|name| format!("--store={}", home.path(name).display()));
+    let all = ["restore", "--all", "--target=back", &stores[0], &stores[1]];
+    failed(stranger.run(&all), 1, "choose one with --host");
+    let host = format!("--host={}", farshore_client::local::host_name());
+    let said = stranger.text(&[&all[..], &[&host]].concat());
+    assert!(
+        said.contains("4 snapshots of") && said.contains("newer snapshot that is marked incomplete"),
+        "{said}"
+    );
+    let back = |name: &str| {
+        fs::read_to_string(stranger.path(&format!("back{}", home.path(name).display()))).unwrap()
+    };
+    assert_eq!([back("source/file"), back("other/file")], ["first", "other"]);
+    let dumps = succeed(stranger.enter(Command::new("sh")).args(["-c", "cat back/*/stdin back/stdin"]));
+    assert_eq!(dumps, "first dumpsecond dump");
+}

@@ -1,0 +1,66 @@
+//! `setup` without arguments, on a terminal.
+
+use crate::harness::home::Home;
+use crate::harness::s3::{BUCKET, S3};
+use crate::harness::smtp::Mailbox;
+use crate::harness::temp_dir;
+use crate::harness::terminal::Terminal;
+use crate::harness::up::passed;
+
+const PASSPHRASE: &str = "kettle orbit maple thunder saddle";
+
+#[test]
+fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nightly_job() {
+    let (home, disks, s3, mailbox) = (Home::empty(), temp_dir(), S3::start(), Mailbox::start());
+    let mut guide = Terminal::start(&home, "setup");
+    for (number, name) in [(1, "usb"), (2, "nas")] {
+        guide.answer(&format!("Store {number}"), "");
+        guide.answer("Directory, such as", disks.path().join(name).to_str().unwrap());
+        guide.answer(&format!("Label: home/{name}"), "");
+    }
+    guide.answer("Store 3", "jjjjjjj");
+    let typed = [&BUCKET[1..], "", &s3.url, "unknown", "hush-hush"];
+    for (attempt, answers) in [typed, ["", "", "", "-no-more", ""]].into_iter().enumerate() {
+        let questions =
+            ["Bucket:", "Folder in it:", "Endpoint, such as", "Access key ID:", "Secret key (not shown)"];
+        questions.into_iter().zip(answers).for_each(|(question, keys)| guide.answer(question, keys));
+        if attempt == 0 {
+            guide.expect("It does not work");
+            guide.answer("Correct your answers?", "");
+        }
+    }
+    guide.answer("Label:", "office/minio");
+    guide.answer("Store 4", "");
+
+    guide.answer("Passphrase: ", "a");
+    guide.answer("Use it anyway?", "");
+    for repeated in ["kettle orbit mapel thunder saddle", PASSPHRASE] {
+        guide.answer("Passphrase: ", PASSPHRASE);
+        guide.answer("Repeat the passphrase: ", repeated);
+    }
+    guide.answer("Schedule a nightly backup?", "");
+    guide.answer("Directory to back up", "/source");
+    guide.answer("Time;", "");
+    guide.answer("Mail failures to", "me@example.org");
+    guide.answer("Mail server", &format!(":{}", mailbox.target.rsplit(':').next().unwrap()));
+    guide.answer("User there", "");
+    guide.expect("farshore schedule run source");
+    assert_eq!(guide.exit_code(), Some(0));
+    assert!(!guide.screen().contains("hush") && !guide.screen().contains("kettle"), "{}", guide.screen());
+    println!("{}", guide.screen());
+
+    mailbox.wait_for("me@example.org");
+    home.stop_lingering();
+    passed(home.timer(25).output().unwrap());
+    assert_eq!(home.results("source"), ["good"]);
+}
+
+#[test]
+fn an_interrupted_guide_changes_nothing_and_shows_the_cursor_again() {
+    let home = Home::empty();
+    let mut guide = Terminal::start(&home, "setup");
+    guide.answer("Store 1", "\x03");
+    guide.expect("\x1b[?25h");
+    assert_eq!(guide.exit_code(), Some(130));
+    assert!(!home.path(".local").exists());
+}
