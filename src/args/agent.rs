@@ -11,6 +11,8 @@ pub enum AgentCommand {
         farshore agent run --config agent.toml")]
     Run(AgentRunArgs),
     /// List the jobs of all agents, with their last good backup and whether they are late
+    ///
+    /// `farshore status` lists them too, with all else that needs attention.
     #[command(after_help = "Examples:\n  farshore agent status")]
     Status,
     /// Stop monitoring a job that no agent runs any more

@@ -96,10 +96,14 @@ pub struct NodeRunArgs {
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
     /// Write the certificates, node configurations and operator profile of a new cluster
+    ///
+    /// It is for deployments that you script yourself. `farshore setup` creates and starts a cluster.
     #[command(after_help = "Examples:\n  \
         farshore cluster init --dir c --node a=aws/eu=a:7400 --node b=gcp/eu=b:7400")]
     Init(ClusterInitArgs),
     /// Show the cluster's health, regions, redundancy and repair, and what to do next
+    ///
+    /// These are the details behind `farshore status`.
     #[command(after_help = "Examples:\n  farshore cluster status\n  farshore cluster status --wait 10m")]
     Status(StatusArgs),
     /// List the nodes with their state and usage
@@ -175,11 +179,15 @@ pub enum ClusterCommand {
     #[command(after_help = "Examples:\n  farshore cluster empty old --yes-remove-every-snapshot")]
     Empty(EmptyArgs),
     /// Print a one-time code for a new node or client, and wait until it is used
+    ///
+    /// For a machine that is to back up, use `farshore invite`, which also gives it a repository and a key.
     #[command(after_help = "Examples:\n  \
         farshore cluster invite --dir cluster --client laptop --role backup\n  \
         farshore cluster invite --dir cluster --node c1=gcp/eu=c1:7400")]
     Invite(InviteArgs),
     /// Get a client profile with a code from `farshore cluster invite`
+    ///
+    /// It takes a code of `cluster invite`. For one of `farshore invite`, use `farshore join`.
     #[command(after_help = "Examples:\n  farshore cluster join --write profile.toml")]
     Join(JoinArgs),
     /// Renew certificates or rotate the certificate authority, without restarting nodes

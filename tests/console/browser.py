@@ -197,6 +197,8 @@ class Tour(Visitor):
         with running([self.dev.program, "agent", "run", "--quiet", "--config", config], env=self.dev.env):
             self.click("Overview")
             self.sees("every 26 h")
+        # A job without a backup would keep the verdict from being "safe".
+        self.dev.run("agent", "forget", "laptop.photos")
 
     def unlock(self):
         with self.dev.console(without=["FARSHORE_PASSWORD"]) as url:
@@ -369,7 +371,7 @@ def main():
         dev.run("init")
         page.goto(url)
         short = [tour.fill, tour.old_version, tour.restore, tour.hostile_names]
-        more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.unlock, tour.jobs]
+        more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.jobs, tour.unlock]
         for step in [tour.empty_states, *short, *more, tour.outage, tour.disaster] if args.all else [*short, tour.outage]:
             step()
     with machine(args.program) as user, browser() as page, user.console() as url:
