@@ -40,7 +40,11 @@ impl Assessment {
         of_cluster.extend(unlisted.filter(|found| matches!(found.code, Code::DrillFailed | Code::JobNew)));
         let of_machine =
             local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
-        let last_backup_ms = last_backup_ms(client, repository).await;
+        // Without a quorum this call would wait for a leader, and delay the report that there is none.
+        let last_backup_ms = match report.status().stale {
+            true => Err(Error::unavailable("there is no quorum")),
+            false => last_backup_ms(client, repository).await,
+        };
         Ok(Assessment { report, of_cluster, of_machine, listed, last_backup_ms })
     }
 
