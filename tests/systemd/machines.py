@@ -61,6 +61,8 @@ def cluster(network, program, _):
     expect_refusals(laptop, a)
     seven_commands(laptop, clients)
     assert len(network.wait_for_mail("test")) == 3
+    laptop.operate(f"farshore setup {NODES} {NAS}")
+    assert "web3: data" in laptop.operate(f"cat {SHEET}")
     assert "unchanged" in laptop.operate(f"farshore setup {NODES} {NAS}")
     assert nas.run(f"stat -c %U {shlex.quote(ODD_DIR)}/identity").strip() == "farshore"
     back_up(clients)
