@@ -134,6 +134,20 @@ fn nothing_but_the_user_enables_a_recovered_command_and_secrets_are_named() {
 }
 
 #[test]
+fn a_restored_file_of_jobs_works_again_once_its_hooks_are_agreed_to() {
+    let (home, _disks, stores) = set_up();
+    home.ok(&["schedule", home.path(".").to_str().unwrap(), "--name=home", "--before=true"]);
+    home.ok(&["schedule", "run"]);
+    destroy(&home);
+    home.ok(&["restore", "--all", "--target=/", "--store", &stores[0], "--store", &stores[1]]);
+    assert!(home.text(&["schedule", "list"]).contains("cannot run: its passphrase"));
+    home.run_setup(&["--recover", &stores[0], &stores[1], &stores[2]]);
+    failed(home.run(&["schedule", "run"]), 1, "until you agree");
+    home.ok(&["schedule", "recover", "--yes"]);
+    home.ok(&["schedule", "run"]);
+}
+
+#[test]
 fn all_restores_the_newest_good_snapshot_of_each_series_of_one_machine() {
     let home = Home::set_up(&STORES);
     home.write("other/file", "other");

@@ -63,6 +63,13 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
     let jobs = Vec::from_iter(
         config.jobs.iter().filter(|job| added.contains(&job.name) || restored.contains(&job.name)),
     );
+    // A file without its secrets has come out of a snapshot, so its commands deserve no more trust.
+    let is_foreign = |job: &&&Job| {
+        added.contains(&job.name) || !has_saved(&config, job) && missing_secret(&config, job).is_some()
+    };
+    for job in jobs.iter().filter(is_foreign).filter(|job| !commands(job, file).is_empty()) {
+        Hold::Commands.place(&config.state, &job.name)?;
+    }
     if let Some(first) = jobs.first() {
         notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
     }
@@ -72,9 +79,6 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
         // The holds come first, so that a job is never without them.
         if !has_saved(&config, job) {
             Hold::Source.place(&config.state, &job.name)?;
-        }
-        if added.contains(&job.name) && !commands(job, file).is_empty() {
-            Hold::Commands.place(&config.state, &job.name)?;
         }
     }
     if config.jobs.is_empty() {
