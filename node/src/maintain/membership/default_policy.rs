@@ -5,22 +5,28 @@ use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Operation;
-use farshore_core::id::RepoId;
+use farshore_core::id::{PackNo, RepoId};
 use farshore_core::level::LEVEL_OPERATIONS;
+use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, adapted_default, compile_at, member_regions};
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Operations in one pass, so that many repositories do not delay failure detection.
 const OPERATIONS_MAX: usize = 4;
 /// Passes in one heartbeat. A repository is classified in one, and adapted in the next.
 const PASSES: usize = 2;
+/// How often degraded packs are looked at. They are listed some time after the loss, and that is not audited.
+const DEGRADED_CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Keeps default policies in line with the topology.
 #[derive(Default)]
 pub(super) struct DefaultPolicies {
-    /// The length of the audit log when nothing was due. Every change that matters is audited.
+    /// The length of the audit log when nothing was due. Every change of the topology is audited.
     settled_at: u64,
+    planned: Option<Instant>,
 }
 
 impl DefaultPolicies {
@@ -28,9 +34,12 @@ impl DefaultPolicies {
         for _ in 0..PASSES {
             let view = ctx.view()?;
             let audited = view.audit_head()?.seq;
-            if view.level() < LEVEL_OPERATIONS || audited == self.settled_at {
+            let may_be_too_wide = view.counts().under_target > 0
+                && self.planned.is_none_or(|at| at.elapsed() >= DEGRADED_CHECK_EVERY);
+            if view.level() < LEVEL_OPERATIONS || (audited == self.settled_at && !may_be_too_wide) {
                 break;
             }
+            self.planned = Some(Instant::now());
             let due = plan(&view)?;
             if due.is_empty() {
                 self.settled_at = audited;
@@ -74,14 +83,19 @@ pub(crate) fn adaptation(
     Ok(is_due.then_some(Operation::AdaptPolicy { repo, policy, scheme, regions }))
 }
 
-/// Whether a pack needs a region that has joined and left since the last adaptation.
+/// Whether a pack needs a region that has joined and left since the last adaptation. No repair takes such a
+/// pack off the list of degraded ones, so it reaches the first page, and a long list delays no heartbeat.
 fn has_too_wide_pack(view: &View, repo: RepoId, regions: &BTreeSet<Region>) -> Result<bool, CatalogueError> {
     let (adapted, providers) =
         (view.recoding(repo)?, BTreeSet::from_iter(regions.iter().map(Region::provider)));
-    view.any_degraded(|pack| {
+    for no in view.under_target(PackNo(0), PAGE_ROWS_MAX)?.rows {
+        let Some(pack) = view.pack(no)?.filter(|pack| pack.repo == repo) else { continue };
         let scheme = pack.stripe.scheme;
         let slots =
             (regions.len() * usize::from(scheme.spread())).min(providers.len() * scheme.per_provider());
-        Ok(pack.repo == repo && scheme.n() > slots && adapted.is_none_or(|adapted| pack.no >= adapted.before))
-    })
+        if scheme.n() > slots && adapted.is_none_or(|adapted| pack.no >= adapted.before) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
