@@ -11,6 +11,7 @@ use crate::exit::Exit;
 use crate::jobs::file::JobsFile;
 use crate::jobs::{edit, environment};
 use crate::notify::Target;
+use crate::output::terminal::warn;
 use farshore_client::Repository;
 use farshore_client::attachment::Attachment;
 use farshore_client::local::{host_name, user_name};
@@ -114,14 +115,15 @@ pub(super) async fn load(repository: &Repository) -> Result<Vec<(Record, Attachm
     Ok(all.filter_map(|attachment| Some((Record::decode(&attachment.bytes)?, attachment))).collect())
 }
 
-/// Puts a change of the jobs into this machine's newest record. If that fails, as it does with a put-only
-/// key, the next backup carries the change.
+/// Puts a change of the jobs into this machine's newest record. With a put-only key, or after a
+/// failure, the next backup carries the change.
 pub(crate) async fn update(file: &JobsFile, global: &Global) {
     let updated = async {
-        let (new, repository) = (Record::of(file, global)?, profile::open_for_listing(global).await?);
+        let (new, access) = (Record::of(file, global)?, profile::open_any_key(global).await?);
+        let Ok(repository) = access.whole() else { return Ok(()) };
         let is_own = |(old, _): &(Record, _)| old.host == new.host && old.is_of_same_file(&new);
         if let Some((_, old)) =
-            load(&repository).await?.into_iter().find(is_own).filter(|(old, _)| *old != new)
+            load(repository).await?.into_iter().find(is_own).filter(|(old, _)| *old != new)
         {
             repository.replace_attachment(&old, &new.encode()?).await?;
         }
@@ -133,6 +135,9 @@ pub(crate) async fn update(file: &JobsFile, global: &Global) {
         && (jobs.is_empty() || jobs.iter().any(|job| has_saved(config, job)))
         && let Err(exit) = Box::pin(updated).await
     {
-        tracing::debug!(error = %exit.message, "cannot update the record of the jobs");
+        warn(
+            global,
+            &format!("a recovery will not know of this change until the next backup: {}", exit.message),
+        );
     }
 }

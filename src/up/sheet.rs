@@ -4,6 +4,7 @@ use super::inventory;
 use crate::args::Global;
 use crate::context::profile;
 use crate::exit::Exit;
+use crate::output::terminal::warn;
 use crate::output::zone;
 use crate::provision::roster::{Roster, RosterNode};
 use farshore_client::local::host_name;
@@ -44,7 +45,7 @@ pub(crate) async fn update(global: &Global) {
         save(&dir, state.as_ref(), Some(inventory::describe(&client, global).await?))
     };
     if let Err(exit) = Box::pin(updated).await {
-        tracing::debug!(error = %exit.message, "cannot update the recovery sheet");
+        warn(global, &format!("the recovery sheet was not updated: {}", exit.message));
     }
 }
 
