@@ -154,6 +154,10 @@ pub mod events;
 #[doc(hidden)]
 pub mod progress;
 
+mod budget;
+
+mod spawn;
+
 mod spool;
 
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! Runs the batches of a fetch plan concurrently, as many as the link needs and memory allows.
 
 use super::{ChunkReader, FetchPlan, Fetched, Sink};
+use crate::budget::Budget;
 use farshore_core::catalogue::PackKind;
 use farshore_core::gather::RecentStripes;
 use farshore_core::host::task::Owned;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// Groups of opened chunks that wait for the reader, so that it has work while the next pack is read.
-const OPENED_WAITING: usize = 4;
+const OPENED_WAITING: usize = 2;
 
 /// A running fetch. Dropping it cancels the reads.
 pub struct Reading {
@@ -94,12 +95,14 @@ impl ChunkReader {
     }
 
     /// Whether a batch of `len` bytes may join the batches and bytes in flight. A longer link needs
-    /// more of both.
+    /// more of both, and more processors need more bytes.
     fn may_start(&self, len: u64, batches: usize, bytes: u64) -> bool {
         let link = self.health.link();
         let batches_max =
             FETCHES_IN_FLIGHT_MAX.min(FETCHES_IN_FLIGHT + link.round_trip().as_millis() as usize);
-        let bytes_max = FETCHING_BYTES_MAX + link.extra_batches(FETCH_BATCH_BYTES) * FETCH_BATCH_BYTES;
+        let for_processors = Budget::of(self.processors()).extra_packs() as u64;
+        let extra = link.extra_batches(FETCH_BATCH_BYTES).max(for_processors);
+        let bytes_max = FETCHING_BYTES_MAX + extra * FETCH_BATCH_BYTES;
         bytes == 0 || (batches < batches_max && bytes + len <= bytes_max)
     }
 }

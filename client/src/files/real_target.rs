@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 mod file;
+mod groups;
 
 use super::meta::{FileKind, FileTime, Meta, Xattr};
 use super::own;
@@ -17,7 +18,8 @@ use async_trait::async_trait;
 use farshore_core::host::{Compute, Entropy, Host, compute, random};
 use farshore_core::id::{hex, sum_parts};
 use farshore_core::limits::TREE_DEPTH_MAX;
-use file::{OpenFile, OpenForReading, RealFile};
+use file::{NewFile, OpenFile, OpenForReading, RealFile};
+use groups::Order;
 use rustix::fs::{
     self, AtFlags, FileType, Gid, Mode, OFlags, StatxFlags, Timespec, Timestamps, UTIME_OMIT, Uid, XattrFlags,
 };
@@ -32,7 +34,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 /// Maximum cached directory handles. They save walking down from the root for each file.
-const DIRS_OPEN_MAX: usize = 64;
+const DIRS_OPEN_MAX: usize = 128;
 
 /// A directory to restore into. Cheap to clone.
 #[derive(Clone)]
@@ -182,6 +184,10 @@ impl Target for RealTarget {
         let path = path.clone();
         self.run(move |root| root.make_dir(&path)).await
     }
+    async fn make_dirs(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
+        let paths = paths.into_iter().map(|path| (path, ())).collect();
+        self.for_each(paths, Order::ParentsFirst, |root, path, ()| root.make_dir(path)).await
+    }
     async fn begin_file(&self, path: &RelPath, size: u64) -> io::Result<Box<dyn TargetFile>> {
         let path = path.clone();
         let file = self.run(move |root| OpenFile::begin(root.clone(), &path, size)).await?;
@@ -196,8 +202,11 @@ impl Target for RealTarget {
         Ok(file.map(real))
     }
     async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>> {
-        let (root, paths) = (self.root.clone(), paths.to_vec());
-        compute(self.compute.as_ref(), move || paths.iter().map(|path| root.look(path)).collect()).await
+        // Of two spellings of one name, the first in the snapshot wins. Each call reports its own
+        // collision.
+        paths.iter().for_each(|path| drop(self.root.check_case_collision(path)));
+        let paths = paths.iter().map(|path| (path.clone(), ())).collect();
+        self.for_each(paths, Order::ParentsFirst, |root, path, ()| root.look(path)).await
     }
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
         let path = path.clone();
@@ -298,35 +307,18 @@ impl Target for RealTarget {
         .await
     }
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
-        let (path, mut meta) = (path.clone(), meta.clone());
-        self.run(move |root| {
-            let dir = root.dir(&path)?;
-            // Keep the root writable for the next restore: `make_dir` unlocks only the directories
-            // below it.
-            if path == RelPath::root() && !root.privileged {
-                meta.mode |= 0o700;
-            }
-            if !fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
-                return Ok(root.file_meta(&dir, &meta));
-            }
-            let mut kept = MetaOutcome::default();
-            let set = reopen_dir(&*dir).map(|dir| kept = root.file_meta(&dir, &meta));
-            kept.note("mode and times", set);
-            Ok(kept)
-        })
-        .await
+        let (path, meta) = (path.clone(), meta.clone());
+        self.run(move |root| root.set_dir_meta(&path, meta)).await
+    }
+    async fn set_dirs_meta(&self, dirs: Vec<(RelPath, Meta)>) -> Vec<io::Result<MetaOutcome>> {
+        self.for_each(dirs, Order::ParentsLast, Root::set_dir_meta).await
     }
     fn take_notices(&self) -> Vec<String> {
         std::mem::take(&mut self.root.notices.lock().expect("lock poisoned"))
     }
     async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<MetaOutcome>> {
         let root = self.root.clone();
-        let write = move |file: &WholeFile| {
-            let open = OpenFile::begin(root.clone(), &file.path, file.size)?;
-            file.pieces.iter().try_for_each(|(offset, bytes)| open.write_at(*offset, bytes))?;
-            open.finish(&file.meta)
-        };
-        compute(self.compute.as_ref(), move || files.iter().map(write).collect()).await
+        compute(self.compute.as_ref(), move || file::write_all(&root, &files)).await
     }
 }
 
@@ -465,6 +457,22 @@ impl Root {
         grant_owner_access(&*self.dir(path)?)
     }
 
+    fn set_dir_meta(&self, path: &RelPath, mut meta: Meta) -> io::Result<MetaOutcome> {
+        let dir = self.dir(path)?;
+        // Keep the root writable for the next restore: `make_dir` unlocks only the directories
+        // below it.
+        if *path == RelPath::root() && !self.privileged {
+            meta.mode |= 0o700;
+        }
+        if !fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
+            return Ok(self.file_meta(&dir, &meta));
+        }
+        let mut kept = MetaOutcome::default();
+        let set = reopen_dir(&*dir).map(|dir| kept = self.file_meta(&dir, &meta));
+        kept.note("mode and times", set);
+        Ok(kept)
+    }
+
     fn temp_name(&self) -> String {
         format!(".farshore-{}-{}.tmp", self.run, self.next.fetch_add(1, Ordering::Relaxed))
     }
@@ -495,7 +503,7 @@ impl Root {
     /// the snapshot has it hard-linked too, and its owner and mode already match.
     fn may_set_meta(&self, file: &OwnedFd, meta: &Meta) -> io::Result<bool> {
         let (stat, owner) = (fs::fstat(file)?, self.numbers(meta));
-        let mode = MetaOutcome::default().mode(owner, meta.mode, Ok(stat));
+        let mode = MetaOutcome::default().mode(owner, meta.mode, || Ok(stat));
         let same = Mode::from_raw_mode(stat.st_mode) == mode
             && (!self.privileged || (stat.st_uid, stat.st_gid) == owner);
         Ok(stat.st_nlink == 1 || (meta.nlink > 1 && same))
@@ -507,11 +515,19 @@ impl Root {
     /// - Setting the mode rewrites the mask of an ACL.
     /// - Timestamps come last, so that no later step changes mtime.
     fn file_meta(&self, fd: &OwnedFd, meta: &Meta) -> MetaOutcome {
+        self.new_file_meta(fd, meta, None)
+    }
+
+    /// Like [`Self::file_meta`], without the calls that `new` shows to be needless.
+    fn new_file_meta(&self, fd: &OwnedFd, meta: &Meta, new: Option<NewFile>) -> MetaOutcome {
         let mut kept = MetaOutcome::default();
-        if self.privileged {
+        if self.privileged && new.is_none_or(|new| new.owner != self.numbers(meta)) {
             kept.note("owner", self.owner(meta).and_then(|(uid, gid)| fs::fchown(fd, uid, gid)));
         }
-        let had = kept.xattr_list(xattr::list(|buffer| fs::flistxattr(fd, buffer)));
+        let had = match new {
+            Some(NewFile { inherits_xattrs: false, .. }) => Vec::new(),
+            _ => kept.xattr_list(xattr::list(|buffer| fs::flistxattr(fd, buffer))),
+        };
         for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::fremovexattr(fd, OsStr::from_bytes(name)));
         }
@@ -520,7 +536,7 @@ impl Root {
         let set =
             |(name, value): &Xattr| fs::fsetxattr(fd, OsStr::from_bytes(name), value, XattrFlags::empty());
         plain.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
-        let mode = kept.mode(self.numbers(meta), meta.mode, fs::fstat(fd));
+        let mode = kept.mode(self.numbers(meta), meta.mode, || fs::fstat(fd));
         kept.note("mode", fs::fchmod(fd, mode));
         lists.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
         kept.note("times", fs::futimens(fd, &times(meta)));
@@ -674,7 +690,7 @@ fn special_mode(
     if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
         return Err(rustix::io::Errno::LOOP);
     }
-    let mode = kept.mode(owner, mode, Ok(stat));
+    let mode = kept.mode(owner, mode, || Ok(stat));
     fs::chmod(format!("/proc/self/fd/{}", fd.as_raw_fd()), mode)
 }
 
@@ -687,7 +703,13 @@ impl MetaOutcome {
     /// The permission bits to set on the file described by `stat`. A set-id bit is dropped unless
     /// the file has the recorded user or group, so that one user's program never runs as another
     /// user.
-    fn mode(&mut self, owner: (u32, u32), mode: u32, stat: rustix::io::Result<fs::Stat>) -> Mode {
+    fn mode(
+        &mut self,
+        owner: (u32, u32),
+        mode: u32,
+        stat: impl FnOnce() -> rustix::io::Result<fs::Stat>,
+    ) -> Mode {
+        let stat = (mode & 0o6000 != 0).then(stat).and_then(Result::ok);
         let (uid, gid) = stat.map_or((None, None), |stat| (Some(stat.st_uid), Some(stat.st_gid)));
         let user = if uid == Some(owner.0) { 0 } else { 0o4000 };
         let group = if gid == Some(owner.1) { 0 } else { 0o2000 };

@@ -58,6 +58,10 @@ impl RelPath {
             None => (RelPath::root(), &self.0),
         })
     }
+    /// Whether it lies below a directory other than the root.
+    pub(crate) fn is_below(&self, dir: &RelPath) -> bool {
+        self.0.strip_prefix(&dir.0[..]).is_some_and(|rest| rest.starts_with(b"/"))
+    }
     /// The components joined by slashes, without a leading one.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -179,6 +183,23 @@ pub trait Target: Send + Sync {
     async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<MetaOutcome>;
     /// Sets a directory's attributes. Call it after the directory's contents are written.
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome>;
+    /// Creates directories, of which each precedes those below it; one result per path, in order.
+    async fn make_dirs(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
+        let mut results = Vec::with_capacity(paths.len());
+        for path in &paths {
+            results.push(self.make_dir(path).await);
+        }
+        results
+    }
+    /// Sets the attributes of directories, of which each follows those below it; one result per
+    /// directory, in order.
+    async fn set_dirs_meta(&self, dirs: Vec<(RelPath, Meta)>) -> Vec<io::Result<MetaOutcome>> {
+        let mut results = Vec::with_capacity(dirs.len());
+        for (path, meta) in &dirs {
+            results.push(self.set_dir_meta(path, meta).await);
+        }
+        results
+    }
     /// Takes the notices for the operator that have accumulated since the last call.
     fn take_notices(&self) -> Vec<String> {
         Vec::new()

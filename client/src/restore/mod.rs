@@ -41,6 +41,7 @@ pub use reuse::Overwrite;
 #[doc(inline)]
 pub use verify::Verified;
 
+use crate::budget::Budget;
 use crate::error::{Error, Result};
 use crate::fetch::FetchPlan;
 use crate::files::{Meta, RelPath, Target};
@@ -56,6 +57,7 @@ pub use context::Context;
 use delete::{Deleter, saved_paths};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
+use futures_util::future::BoxFuture;
 use guard::Guard;
 use plan::{After, Planner};
 use reuse::Reuse;
@@ -124,11 +126,33 @@ pub async fn run(
     target: &dyn Target,
     progress: &dyn Progress,
 ) -> Result<Summary> {
+    boxed(context, snapshot, options, target, progress).await
+}
+
+/// The restore is thus compiled once, and with this crate's optimisation.
+#[inline(never)]
+fn boxed<'a>(
+    context: &'a Context,
+    snapshot: &'a Snapshot,
+    options: &'a Options,
+    target: &'a dyn Target,
+    progress: &'a dyn Progress,
+) -> BoxFuture<'a, Result<Summary>> {
+    Box::pin(restore(context, snapshot, options, target, progress))
+}
+
+async fn restore(
+    context: &Context,
+    snapshot: &Snapshot,
+    options: &Options,
+    target: &dyn Target,
+    progress: &dyn Progress,
+) -> Result<Summary> {
     let _outages = context.reader.api.outlast_outages();
     let guard = &Guard::new(target);
     guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;
-    let mut writer = Writer::new(target, progress);
+    let (mut writer, budget) = (Writer::new(target, progress), Budget::of(context.reader.processors()));
     let (mut packs, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
     let Options { overwrite, dry_run, .. } = *options;
     let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
@@ -192,14 +216,17 @@ pub async fn run(
                 };
                 Some((window, ahead))
             };
-            ((), next) = tokio::join!(writer.files(files, &mut reading), look_ahead);
+            ((), next) = tokio::join!(writer.files(files, &mut reading, budget), look_ahead);
         }
+        let mut dirs = Vec::new();
         for step in plan.after {
             match step {
                 After::Prune(dir, node) if options.delete => deleter.dir(&dir, node, &mut writer).await,
+                After::DirMeta(dir, meta) => dirs.push((dir, meta)),
                 step => writer.after(step, overwrite).await,
             }
         }
+        writer.finish_dirs(dirs).await;
         target.take_notices().iter().for_each(|text| writer.notice(text));
         // With --delete, later deletions may free space.
         if writer.is_full() && !options.delete {
@@ -211,7 +238,7 @@ pub async fn run(
         deleter.dir(&RelPath::root(), top, &mut writer).await;
     }
     if let Some(meta) = own {
-        writer.after(After::DirMeta(RelPath::root(), meta), overwrite).await;
+        writer.finish_dirs(vec![(RelPath::root(), meta)]).await;
     }
     guard.notice().iter().for_each(|text| writer.notice(text));
     Ok(writer.summary)

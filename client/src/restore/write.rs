@@ -1,23 +1,19 @@
 //! Writes the windows of a restore to the target. A file gets its final name only when it is
 //! complete. A failed file is reported, and the restore continues with the others.
 
+mod files;
+
 use super::Summary;
 use super::plan::{After, Before, FileEnd, PlannedFile, Window};
 use super::reuse::{Overwrite, Prepared, Ready, Reuse};
-use crate::fetch::Reading;
-use crate::files::target::{MetaOutcome, WholeFile};
-use crate::files::{ExistingEntry, FileTime, RelPath, Target, TargetFile};
-use crate::format::Placed;
+use crate::files::target::MetaOutcome;
+use crate::files::{ExistingEntry, FileTime, Meta, RelPath, Target, TargetFile};
 use crate::progress::{Event, Progress};
-use bytes::Bytes;
 use farshore_core::host::DiskFull;
 use farshore_core::id::ChunkId;
-use farshore_core::limits::SMALL_FILES_BATCH;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
-/// Small files are flushed once this many batches are ready. The batches are written in parallel.
-const BATCHES_MAX: usize = 4;
 /// The problem reported for a file with a missing chunk.
 const UNKNOWN: &str = "a chunk is unknown to the catalogue";
 /// The disk counts as full after this many out-of-space errors with no file written in between.
@@ -48,29 +44,6 @@ enum Carried {
     Kept,
     /// The existing file matches. Its attributes are set in its last window.
     Right,
-}
-
-/// A file of the current window and its write state.
-struct Slot {
-    file: PlannedFile,
-    missing: usize,
-    state: State,
-}
-
-enum State {
-    /// Assembled in memory.
-    Small(Vec<(u64, Bytes)>),
-    /// Written piece by piece. It is opened when the first piece arrives.
-    Large(Option<Box<dyn TargetFile>>),
-    /// Finished, or failed and reported.
-    Over,
-}
-
-/// The destination of one use of a chunk.
-#[derive(Clone, Copy)]
-struct Use {
-    slot: usize,
-    placed: Placed,
 }
 
 impl<'a> Writer<'a> {
@@ -218,6 +191,10 @@ impl<'a> Writer<'a> {
 
     /// Creates directories, symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
+        let dirs = steps
+            .iter()
+            .filter_map(|step| if let Before::Dir(path) = step { Some(path.clone()) } else { None });
+        let mut dirs = self.target.make_dirs(dirs.collect()).await.into_iter();
         for step in steps {
             match step {
                 Before::Symlink(path, _, meta) | Before::Special(path, _, meta)
@@ -225,13 +202,15 @@ impl<'a> Writer<'a> {
                 {
                     self.count_kept(&path, 0);
                 }
-                Before::Dir(path) => match self.target.make_dir(&path).await {
-                    Ok(()) => self.done(&path, 0, Counted::Dir),
-                    Err(error) => {
-                        self.full_errors += u32::from(DiskFull::is(&error));
-                        self.problem(&path, &format!("make directory: {}", why(&error)));
+                Before::Dir(path) => {
+                    match dirs.next().unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
+                        Ok(()) => self.done(&path, 0, Counted::Dir),
+                        Err(error) => {
+                            self.full_errors += u32::from(DiskFull::is(&error));
+                            self.problem(&path, &format!("make directory: {}", why(&error)));
+                        }
                     }
-                },
+                }
                 Before::Symlink(path, to, meta) => {
                     let made = self.target.symlink(&path, &to, &meta).await;
                     self.other(&path, meta.nlink, "make link", made);
@@ -251,10 +230,10 @@ impl<'a> Writer<'a> {
         self.record(path, 0, Counted::Other, verb, made);
     }
 
-    /// Creates a hard link or sets directory attributes. The caller handles [`After::Prune`].
+    /// Creates a hard link. The caller handles the other steps.
     pub async fn after(&mut self, step: After, overwrite: Overwrite) {
         match step {
-            After::Prune(..) => {}
+            After::Prune(..) | After::DirMeta(..) => {}
             After::Link(_, path, meta, _) if self.keeps(overwrite, &path, meta.mtime).await => {
                 self.count_kept(&path, 0);
             }
@@ -266,146 +245,19 @@ impl<'a> Writer<'a> {
                 let verb = format!("link to {first}");
                 self.record(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
             }
-            After::DirMeta(path, meta) => {
-                let set = self.target.set_dir_meta(&path, &meta).await;
-                self.record(&path, 0, Counted::Nothing, "set attributes", set);
-            }
+        }
+    }
+
+    /// Sets the attributes of finished directories, of which each follows those below it.
+    pub async fn finish_dirs(&mut self, dirs: Vec<(RelPath, Meta)>) {
+        let paths = Vec::from_iter(dirs.iter().map(|(path, _)| path.clone()));
+        for (path, set) in paths.iter().zip(self.target.set_dirs_meta(dirs).await) {
+            self.record(path, 0, Counted::Nothing, "set attributes", set);
         }
     }
 
     fn not_linked(&mut self, first: &RelPath, path: &RelPath) {
         self.problem(path, &format!("link to {first}: that file does not match the snapshot"));
-    }
-
-    /// Writes files as their chunks arrive.
-    pub async fn files(&mut self, files: Vec<Prepared>, reading: &mut Reading) {
-        let mut slots: Vec<Slot> = files.into_iter().map(slot).collect();
-        let mut uses = index(&slots);
-        let mut ready = Vec::new();
-        for slot in slots.iter_mut().filter(|slot| slot.missing == 0) {
-            self.complete(slot, &mut ready).await;
-            if ready.len() >= SMALL_FILES_BATCH * BATCHES_MAX {
-                self.write_small(&mut ready).await;
-            }
-        }
-        while let Some(fetched) = reading.next().await {
-            let mut large = BTreeMap::<usize, Vec<(u64, Bytes)>>::new();
-            for (id, result) in fetched {
-                for place in uses.remove(&id).unwrap_or_default() {
-                    match &result {
-                        Ok(bytes) => match place.placed.extract(bytes) {
-                            Ok(bytes) => take(&mut slots[place.slot], place, bytes, &mut large),
-                            Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
-                        },
-                        Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
-                    }
-                    if slots[place.slot].missing == 0 && matches!(slots[place.slot].state, State::Small(_)) {
-                        self.complete(&mut slots[place.slot], &mut ready).await;
-                    }
-                }
-            }
-            for (slot, pieces) in large {
-                self.write_large(&mut slots[slot], pieces, &mut ready).await;
-            }
-            if ready.len() >= SMALL_FILES_BATCH * BATCHES_MAX {
-                self.write_small(&mut ready).await;
-            }
-        }
-        for place in uses.into_values().flatten() {
-            self.fail(&mut slots[place.slot], UNKNOWN);
-        }
-        self.write_small(&mut ready).await;
-        self.carry(slots);
-    }
-
-    /// Writes pieces of a large file, and completes it after the last one.
-    async fn write_large(&mut self, slot: &mut Slot, pieces: Vec<(u64, Bytes)>, ready: &mut Vec<WholeFile>) {
-        let State::Large(open) = &mut slot.state else { return };
-        let count = pieces.len();
-        let bytes = pieces.iter().map(|(_, b)| b.len() as u64).sum();
-        let written = match open {
-            Some(file) => file.write(pieces).await,
-            None => match self.target.begin_file(&slot.file.path, slot.file.size).await {
-                Ok(file) => open.insert(file).write(pieces).await,
-                Err(error) => Err(error),
-            },
-        };
-        match written {
-            Ok(()) => {
-                self.progress.event(Event::Bytes { bytes });
-                slot.missing -= count;
-                if slot.missing == 0 {
-                    self.complete(slot, ready).await;
-                }
-            }
-            Err(error) => {
-                self.full_errors += u32::from(DiskFull::is(&error));
-                self.fail(slot, &format!("write: {}", why(&error)));
-            }
-        }
-    }
-
-    /// Handles a file whose chunks in this window have all arrived.
-    async fn complete(&mut self, slot: &mut Slot, ready: &mut Vec<WholeFile>) {
-        match slot.file.end {
-            FileEnd::GoesOn => return,
-            // The planner has already reported it.
-            FileEnd::Broken => {
-                self.note_failed(&slot.file.path, slot.file.meta.nlink);
-                return slot.state = State::Over;
-            }
-            FileEnd::Done => {}
-        }
-        let PlannedFile { path, size, meta, .. } = slot.file.clone();
-        match std::mem::replace(&mut slot.state, State::Over) {
-            State::Small(pieces) => ready.push(WholeFile { path, size, pieces, meta }),
-            State::Large(Some(open)) => {
-                let finished = open.finish(&meta).await;
-                if finished.is_err() {
-                    self.note_failed(&path, meta.nlink);
-                }
-                self.record(&path, size, Counted::File, "finish", finished);
-            }
-            // A large file has chunks, so the first of them should have opened it.
-            State::Large(None) => self.problem(&path, "it has no chunks"),
-            State::Over => {}
-        }
-    }
-
-    /// Writes the small files that are complete.
-    async fn write_small(&mut self, ready: &mut Vec<WholeFile>) {
-        let named: Vec<_> =
-            ready.iter().map(|file| (file.path.clone(), file.size, file.meta.nlink)).collect();
-        let batches = batches(std::mem::take(ready), SMALL_FILES_BATCH);
-        let batches = batches.into_iter().map(|batch| self.target.write_files(batch));
-        let results = futures_util::future::join_all(batches).await;
-        for ((path, size, nlink), result) in named.into_iter().zip(results.into_iter().flatten()) {
-            match result {
-                Ok(_) => self.progress.event(Event::Bytes { bytes: size }),
-                Err(_) => self.note_failed(&path, nlink),
-            }
-            self.record(&path, size, Counted::File, "write", result);
-        }
-    }
-
-    /// Carries an unfinished file over to the next window. Only the last file can be unfinished.
-    fn carry(&mut self, mut slots: Vec<Slot>) {
-        let Some(last) = slots.pop() else { return };
-        if last.file.end == FileEnd::GoesOn {
-            self.carried = match last.state {
-                State::Large(Some(open)) => Carried::Open(open),
-                State::Large(None) => Carried::Nothing,
-                State::Small(_) | State::Over => Carried::Failed,
-            };
-        }
-    }
-
-    fn fail(&mut self, slot: &mut Slot, why: &str) {
-        if !matches!(slot.state, State::Over) {
-            slot.state = State::Over;
-            self.note_failed(&slot.file.path, slot.file.meta.nlink);
-            self.problem(&slot.file.path.clone(), why);
-        }
     }
 
     fn note_failed(&mut self, path: &RelPath, nlink: u64) {
@@ -471,12 +323,6 @@ fn why(error: &io::Error) -> String {
     }
 }
 
-fn slot(prepared: Prepared) -> Slot {
-    let Prepared { file, pieces, open } = prepared;
-    let state = if file.small { State::Small(pieces) } else { State::Large(open) };
-    Slot { missing: file.uses.len(), file, state }
-}
-
 /// The counter that a finished step adds to.
 #[derive(Clone, Copy)]
 enum Counted {
@@ -491,48 +337,5 @@ impl Counted {
     /// The counter for a hard link. `size` is set if it links to a regular file.
     fn name(size: Option<u64>) -> Self {
         if size.is_some() { Counted::Link } else { Counted::Other }
-    }
-}
-
-fn index(slots: &[Slot]) -> BTreeMap<ChunkId, Vec<Use>> {
-    let mut uses = BTreeMap::<ChunkId, Vec<Use>>::new();
-    for (slot, Slot { file, .. }) in slots.iter().enumerate() {
-        for placed in &file.uses {
-            uses.entry(placed.stored().id).or_default().push(Use { slot, placed: *placed });
-        }
-    }
-    uses
-}
-
-/// Stores a piece of a small file, or queues a piece of a large one for a single write per file.
-fn take(slot: &mut Slot, place: Use, bytes: Bytes, large: &mut BTreeMap<usize, Vec<(u64, Bytes)>>) {
-    match &mut slot.state {
-        State::Small(pieces) => {
-            pieces.push((place.placed.offset, bytes));
-            slot.missing -= 1;
-        }
-        State::Large(_) => large.entry(place.slot).or_default().push((place.placed.offset, bytes)),
-        State::Over => {}
-    }
-}
-
-/// Splits a list into batches without excess capacity.
-fn batches<T>(all: Vec<T>, size: usize) -> Vec<Vec<T>> {
-    let mut all = all.into_iter();
-    std::iter::from_fn(|| Some(all.by_ref().take(size).collect::<Vec<T>>()).filter(|batch| !batch.is_empty()))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// If each batch kept the capacity of the remaining list, a directory of empty files could take
-    /// a gigabyte.
-    #[test]
-    fn batches_have_no_memory_but_their_own() {
-        let cut = batches((0..10_000u64).collect(), 64);
-        assert_eq!(cut.concat(), (0..10_000).collect::<Vec<_>>());
-        assert!(cut.iter().all(|batch| batch.len() <= 64 && batch.capacity() <= 128));
     }
 }

@@ -2,7 +2,8 @@
 
 use super::Root;
 use crate::files::syscalls::{hole_at, is_on_network};
-use crate::files::target::{MetaOutcome, ReadAt, RelPath, TargetFile};
+use crate::files::target::{MetaOutcome, ReadAt, RelPath, TargetFile, WholeFile};
+use crate::files::xattr::{self, unwanted};
 use crate::files::{Meta, is_zero};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -40,6 +41,48 @@ pub(super) struct OpenFile {
     begun: bool,
 }
 
+/// What holds for every file that is created in one directory.
+#[derive(Clone, Copy)]
+pub(super) struct NewFile {
+    pub owner: (u32, u32),
+    /// It may have extended attributes to remove, such as an ACL.
+    pub inherits_xattrs: bool,
+    is_on_network: bool,
+}
+
+impl NewFile {
+    fn of(fd: &OwnedFd) -> Option<Self> {
+        let (stat, list) = (fs::fstat(fd).ok()?, xattr::list(|buffer| fs::flistxattr(fd, buffer)).ok()?);
+        let inherits_xattrs = unwanted(&list, &Meta::default()).next().is_some();
+        Some(NewFile { owner: (stat.st_uid, stat.st_gid), inherits_xattrs, is_on_network: is_on_network(fd) })
+    }
+}
+
+/// Writes small files. System calls take most of the time, so consecutive files of a directory share
+/// what they can.
+pub(super) fn write_all(root: &Arc<Root>, files: &[WholeFile]) -> Vec<io::Result<MetaOutcome>> {
+    let mut last: Option<(Arc<OwnedFd>, Option<NewFile>)> = None;
+    let write = |file: &WholeFile| {
+        let open = OpenFile::create(root.clone(), &file.path, file.size)?;
+        // Zeros may be left as a hole. Any other last byte gives the file its length.
+        let ends_file = |(offset, bytes): &(u64, Bytes)| {
+            offset + bytes.len() as u64 == file.size
+                && bytes.last().is_some_and(|last| *last != 0 || !root.how.sparse)
+        };
+        if !file.pieces.iter().any(ends_file) {
+            open.extend(file.size)?;
+        }
+        file.pieces.iter().try_for_each(|(offset, bytes)| open.write_at(*offset, bytes))?;
+        if open.begun {
+            return open.finish(&file.meta);
+        }
+        last.take_if(|(dir, _)| !Arc::ptr_eq(dir, &open.dir));
+        let (_, new) = last.get_or_insert_with(|| (open.dir.clone(), NewFile::of(&open.fd)));
+        open.finish_new(&file.meta, *new)
+    };
+    files.iter().map(write).collect()
+}
+
 /// The fixed temporary name of an unfinished file, by which the next restore finds it. It is a
 /// hash, because the file's own name plus a suffix could be too long.
 pub(super) fn begun_name(name: &[u8]) -> String {
@@ -68,6 +111,21 @@ fn preallocate(fd: &OwnedFd, size: u64) -> io::Result<()> {
 impl OpenFile {
     /// Creates a file of `size` bytes.
     pub(super) fn begin(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
+        let file = Self::create(root, path, size)?;
+        file.extend(size)?;
+        Ok(file)
+    }
+
+    /// Gives a new file its length.
+    fn extend(&self, size: u64) -> io::Result<()> {
+        if size > 0 && !self.begun {
+            fs::ftruncate(&self.fd, size)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::begin`], but a new file is still empty.
+    fn create(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
         root.claim(path)?;
         if let Some(file) = Self::in_place_if_asked(&root, path, size) {
             return Ok(file);
@@ -158,11 +216,7 @@ impl OpenFile {
             let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
             return Err(error);
         }
-        let file = OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: false };
-        if size > 0 {
-            fs::ftruncate(&file.fd, size)?;
-        }
-        Ok(file)
+        Ok(OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: false })
     }
 
     /// Reopens the unfinished file of an earlier restore and resizes it to `size`. It must be ours
@@ -258,10 +312,14 @@ impl OpenFile {
         Ok(())
     }
 
-    pub(super) fn finish(mut self, meta: &Meta) -> io::Result<MetaOutcome> {
-        let kept = self.root.file_meta(&self.fd, meta);
+    pub(super) fn finish(self, meta: &Meta) -> io::Result<MetaOutcome> {
+        self.finish_new(meta, None)
+    }
+
+    fn finish_new(mut self, meta: &Meta, new: Option<NewFile>) -> io::Result<MetaOutcome> {
+        let kept = self.root.new_file_meta(&self.fd, meta, new);
         // A network file system may report a lack of space only at `fsync`.
-        if is_on_network(&self.fd) {
+        if new.map_or_else(|| is_on_network(&self.fd), |new| new.is_on_network) {
             fs::fsync(&self.fd)?;
         }
         let Some(temp) = &self.temp else { return Ok(kept) };
@@ -311,7 +369,8 @@ impl Drop for OpenFile {
     fn drop(&mut self) {
         // Keep only a file with the fixed temporary name; the next restore would not find any
         // other.
-        if !(self.root.how.keep_begun && self.temp == Some(begun_name(&self.name))) {
+        if self.temp.as_ref().is_some_and(|temp| !self.root.how.keep_begun || *temp != begun_name(&self.name))
+        {
             self.remove_temp();
         }
     }
