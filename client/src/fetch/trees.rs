@@ -5,6 +5,7 @@
 //! all their packs in parallel.
 
 mod blocks;
+mod local_ahead;
 mod read_ahead;
 
 use super::plan::FetchPlan;
@@ -21,6 +22,7 @@ use farshore_core::host::{compute, waiting};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::FETCHES_IN_FLIGHT_MAX;
 use futures_util::{StreamExt, stream};
+use local_ahead::LocalAhead;
 use read_ahead::{Below, ReadAhead};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -31,12 +33,14 @@ pub struct TreeReader {
     local: Option<Arc<LocalChunks>>,
     blocks: Arc<Mutex<Blocks>>,
     ahead: Arc<ReadAhead>,
+    local_ahead: Arc<LocalAhead>,
 }
 
 impl TreeReader {
     /// Creates a reader without a local cache.
     pub fn new(reader: Arc<ChunkReader>) -> Self {
-        TreeReader { reader, local: None, blocks: Arc::default(), ahead: Arc::default() }
+        let (blocks, ahead, local_ahead) = Default::default();
+        TreeReader { reader, local: None, blocks, ahead, local_ahead }
     }
 
     pub(crate) fn with_local_cache(self, local: Option<LocalChunks>) -> Self {
@@ -44,9 +48,16 @@ impl TreeReader {
     }
 
     async fn read_local(&self, id: ChunkId) -> Option<Bytes> {
-        let (local, trees) = (self.local.clone()?, self.clone());
-        let read = move || local.get(&id, |sealed| trees.open(&id, sealed).ok());
-        waiting(self.reader.processors(), read).await
+        self.local.as_ref()?;
+        if let Some(plain) = self.local_ahead.get(&id).await {
+            return Some(plain);
+        }
+        let trees = self.clone();
+        waiting(self.reader.processors(), move || trees.open_local(&id)).await
+    }
+
+    fn open_local(&self, id: &ChunkId) -> Option<Bytes> {
+        self.local.as_ref()?.get(id, |sealed| self.open(id, sealed).ok())
     }
 
     /// Decrypts and verifies a chunk from the cluster, and adds it to the local cache.
@@ -150,6 +161,11 @@ impl ChunkSource for TreeReader {
 
     fn expect(&self, ids: Vec<ChunkId>) {
         self.ahead.expect(ids);
+        if self.local.is_some() {
+            let trees = self.clone();
+            let open = move |id: &ChunkId| trees.open_local(id);
+            self.local_ahead.advance(self.reader.processors(), |count| self.ahead.next(count), open);
+        }
     }
 
     async fn offer(&self, sealed: Vec<(ChunkId, Vec<u8>)>) {

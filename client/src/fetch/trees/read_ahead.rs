@@ -47,6 +47,12 @@ impl ReadAhead {
         }
     }
 
+    /// Up to `count` of the expected chunks, the next one last.
+    pub fn next(&self, count: usize) -> Vec<ChunkId> {
+        let expected = lock(&self.expected);
+        expected[expected.len().saturating_sub(count)..].to_vec()
+    }
+
     /// `first`, then the chunks that follow it in walk order as far as they are known. Those in the
     /// local cache are left out.
     pub fn successors(&self, first: ChunkId, look: impl Fn(&ChunkId) -> Below) -> Vec<ChunkId> {
