@@ -1,4 +1,4 @@
-//! An NBD client with one request at a time. After an error, the connection is unusable.
+//! An NBD client. It sends several reads at once, and other requests one by one. After an error, the connection is unusable.
 
 use super::url::NbdUrl;
 use super::wire::*;
@@ -19,6 +19,19 @@ const STATUS_BYTES: u64 = 1 << 30;
 const EXPORT_BYTES_MAX: u64 = 1 << 46;
 /// Most replies to one option, or chunks of one reply.
 const PARTS_MAX: usize = 1 << 16;
+
+/// The type and payload of each chunk of a reply.
+type Chunks = Vec<(u16, Bytes)>;
+
+/// A reply that is being received.
+struct Reply {
+    /// The range, if the request is a read.
+    read: Option<(u64, u32)>,
+    chunks: Chunks,
+    parts: usize,
+    bytes: u32,
+    is_done: bool,
+}
 
 /// A connection to one export.
 #[non_exhaustive]
@@ -119,28 +132,14 @@ impl NbdClient {
 
     /// Reads a range. The server must account for each of its bytes exactly once.
     pub async fn read(&mut self, offset: u64, len: u32) -> io::Result<Bytes> {
-        let mut parts = Vec::new();
-        for (kind, mut part) in self.request(CMD_READ, offset, len, &[]).await? {
-            ensure(matches!(kind, REPLY_DATA | REPLY_HOLE), "a read has a reply of another kind")?;
-            let at = part.try_get_u64()?;
-            parts.push(if kind == REPLY_HOLE {
-                (at, part.try_get_u32()?, None)
-            } else {
-                (at, part.len() as u32, Some(part))
-            });
-        }
-        parts.sort_by_key(|(at, ..)| *at);
-        let end =
-            parts.iter().try_fold(offset, |end, (at, len, _)| (*at == end).then(|| end + u64::from(*len)));
-        ensure(end == Some(offset + u64::from(len)), "a reply does not cover the range that was read")?;
-        if let [(_, _, Some(whole))] = &parts[..] {
-            return Ok(whole.clone());
-        }
-        let mut bytes = vec![0; len as usize];
-        for (at, data) in parts.into_iter().filter_map(|(at, _, data)| Some((at, data?))) {
-            bytes[(at - offset) as usize..][..data.len()].copy_from_slice(&data);
-        }
-        Ok(bytes.into())
+        assemble(offset, len, self.request(CMD_READ, offset, len, &[]).await?)
+    }
+
+    /// Reads several ranges, with all requests in flight at once. No reply is left unread afterwards:
+    /// QEMU can stall a guest's I/O while it waits to send one.
+    pub(crate) async fn read_all(&mut self, ranges: &[(u64, u32)]) -> io::Result<Vec<Bytes>> {
+        let replies = self.exchange(CMD_READ, ranges, &[]).await?;
+        ranges.iter().zip(replies).map(|((offset, len), reply)| assemble(*offset, *len, reply)).collect()
     }
 
     pub(crate) async fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -209,27 +208,35 @@ impl NbdClient {
         let _ = timeout(HANDSHAKE_WAIT, self.send(CMD_DISC, 0, 0)).await;
     }
 
-    /// Returns the type and payload of each chunk of the reply.
-    async fn request(
+    async fn request(&mut self, command: u16, offset: u64, len: u32, data: &[u8]) -> io::Result<Chunks> {
+        Ok(self.exchange(command, &[(offset, len)], data).await?.concat())
+    }
+
+    /// Sends a request for each range. The replies may arrive in any order, and their chunks may mix.
+    async fn exchange(
         &mut self,
         command: u16,
-        offset: u64,
-        len: u32,
+        ranges: &[(u64, u32)],
         data: &[u8],
-    ) -> io::Result<Vec<(u16, Bytes)>> {
+    ) -> io::Result<Vec<Chunks>> {
         let exchange = async {
-            self.send(command, offset, len).await?;
-            self.stream.write_all(data).await?;
-            match self.stream.read_u32().await? {
-                SIMPLE_REPLY_MAGIC => self.simple_reply((command == CMD_READ).then_some((offset, len))).await,
-                magic => self.structured_reply(magic).await,
+            let (first_cookie, mut replies) = (self.cookie + 1, Vec::new());
+            for (offset, len) in ranges {
+                self.send(command, *offset, *len).await?;
+                self.stream.write_all(data).await?;
+                let read = (command == CMD_READ).then_some((*offset, *len));
+                replies.push(Reply { read, chunks: Vec::new(), parts: 0, bytes: 0, is_done: false });
             }
+            while replies.iter().any(|reply| !reply.is_done) {
+                self.receive(first_cookie, &mut replies).await?;
+            }
+            io::Result::Ok(replies.into_iter().map(|reply| reply.chunks).collect())
         };
-        match timeout(REQUEST_WAIT, exchange).await? {
+        match timeout(REQUEST_WAIT * ranges.len() as u32, exchange).await? {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Err(io::Error::other("the server has closed the connection"))
             }
-            reply => reply,
+            replies => replies,
         }
     }
 
@@ -244,42 +251,74 @@ impl NbdClient {
         self.stream.write_all(&request).await
     }
 
-    /// Presents the data of a `read` as a structured reply would.
-    async fn simple_reply(&mut self, read: Option<(u64, u32)>) -> io::Result<Vec<(u16, Bytes)>> {
-        if let code @ 1.. = self.stream.read_u32().await? {
-            return Err(io::Error::from_raw_os_error(code as i32));
+    /// Receives a simple reply, or one chunk of a structured one.
+    async fn receive(&mut self, first_cookie: u64, replies: &mut [Reply]) -> io::Result<()> {
+        let magic = self.stream.read_u32().await?;
+        ensure(matches!(magic, SIMPLE_REPLY_MAGIC | STRUCTURED_REPLY_MAGIC), "a reply has an unknown form")?;
+        let (head, cookie) = (self.stream.read_u32().await?, self.stream.read_u64().await?);
+        let reply =
+            usize::try_from(cookie.wrapping_sub(first_cookie)).ok().and_then(|at| replies.get_mut(at));
+        let reply = reply
+            .filter(|reply| !reply.is_done)
+            .ok_or_else(|| violation("a reply does not match its request"))?;
+        if magic == SIMPLE_REPLY_MAGIC {
+            self.simple_reply(head, reply).await
+        } else {
+            self.reply_chunk((head >> 16) as u16, head as u16, reply).await
         }
-        self.check_cookie().await?;
-        let Some((offset, len)) = read else { return Ok(Vec::new()) };
+    }
+
+    /// Presents the data of a read as a structured reply would.
+    async fn simple_reply(&mut self, error: u32, reply: &mut Reply) -> io::Result<()> {
+        ensure(reply.parts == 0, "a reply changes its form")?;
+        if error != 0 {
+            return Err(io::Error::from_raw_os_error(error as i32));
+        }
+        reply.is_done = true;
+        let Some((offset, len)) = reply.read else { return Ok(()) };
         let mut payload = offset.to_be_bytes().to_vec();
         payload.resize(8 + len as usize, 0);
         self.stream.read_exact(&mut payload[8..]).await?;
-        Ok(vec![(REPLY_DATA, payload.into())])
+        reply.chunks.push((REPLY_DATA, payload.into()));
+        Ok(())
     }
 
-    async fn structured_reply(&mut self, mut magic: u32) -> io::Result<Vec<(u16, Bytes)>> {
-        let (mut chunks, mut budget) = (Vec::new(), PAYLOAD_BYTES_MAX);
-        for _ in 0..PARTS_MAX {
-            ensure(magic == STRUCTURED_REPLY_MAGIC, "a reply has an unknown form")?;
-            let (flags, kind) = (self.stream.read_u16().await?, self.stream.read_u16().await?);
-            self.check_cookie().await?;
-            let mut payload = read_sized(&mut self.stream, budget).await?;
-            budget -= payload.len() as u32;
-            if kind & REPLY_ERROR_BIT != 0 {
-                return Err(io::Error::from_raw_os_error(payload.try_get_i32()?));
-            }
-            chunks.extend((kind != REPLY_NONE).then_some((kind, payload)));
-            if flags & REPLY_DONE != 0 {
-                return Ok(chunks);
-            }
-            magic = self.stream.read_u32().await?;
+    async fn reply_chunk(&mut self, flags: u16, kind: u16, reply: &mut Reply) -> io::Result<()> {
+        ensure(reply.parts < PARTS_MAX, "a reply does not end")?;
+        let mut payload = read_sized(&mut self.stream, PAYLOAD_BYTES_MAX - reply.bytes).await?;
+        if kind & REPLY_ERROR_BIT != 0 {
+            return Err(io::Error::from_raw_os_error(payload.try_get_i32()?));
         }
-        Err(violation("a reply does not end"))
+        (reply.parts, reply.bytes) = (reply.parts + 1, reply.bytes + payload.len() as u32);
+        reply.chunks.extend((kind != REPLY_NONE).then_some((kind, payload)));
+        reply.is_done = flags & REPLY_DONE != 0;
+        Ok(())
     }
+}
 
-    async fn check_cookie(&mut self) -> io::Result<()> {
-        ensure(self.stream.read_u64().await? == self.cookie, "a reply does not match its request")
+/// Joins the chunks of the reply to a read.
+fn assemble(offset: u64, len: u32, reply: Chunks) -> io::Result<Bytes> {
+    let mut parts = Vec::new();
+    for (kind, mut part) in reply {
+        ensure(matches!(kind, REPLY_DATA | REPLY_HOLE), "a read has a reply of another kind")?;
+        let at = part.try_get_u64()?;
+        parts.push(if kind == REPLY_HOLE {
+            (at, part.try_get_u32()?, None)
+        } else {
+            (at, part.len() as u32, Some(part))
+        });
     }
+    parts.sort_by_key(|(at, ..)| *at);
+    let end = parts.iter().try_fold(offset, |end, (at, len, _)| (*at == end).then(|| end + u64::from(*len)));
+    ensure(end == Some(offset + u64::from(len)), "a reply does not cover the range that was read")?;
+    if let [(_, _, Some(whole))] = &parts[..] {
+        return Ok(whole.clone());
+    }
+    let mut bytes = vec![0; len as usize];
+    for (at, data) in parts.into_iter().filter_map(|(at, _, data)| Some((at, data?))) {
+        bytes[(at - offset) as usize..][..data.len()].copy_from_slice(&data);
+    }
+    Ok(bytes.into())
 }
 
 /// Ends a new connection so that the server logs no error.

@@ -39,6 +39,13 @@ async fn the_server_gives_data_holes_and_errors() {
 
 /// Reads four bytes from a server that sends these offsets and bytes.
 async fn read(parts: &[(u64, &str)]) -> Option<Bytes> {
+    let chunks =
+        parts.iter().enumerate().map(|(at, (offset, text))| (1, at + 1 == parts.len(), *offset, *text));
+    scripted(chunks).await.read(0, 4).await.ok()
+}
+
+/// A client whose server sends chunks with this cookie, end flag, offset and data.
+async fn scripted(chunks: impl IntoIterator<Item = (u64, bool, u64, &str)>) -> NbdClient {
     let mut out = b"NBDMAGICIHAVEOPT\0\x01".to_vec();
     for (option, kind) in [
         (OPT_STRUCTURED_REPLY, REP_ACK),
@@ -49,15 +56,25 @@ async fn read(parts: &[(u64, &str)]) -> Option<Bytes> {
         out.put_u64(OPTION_REPLY_MAGIC);
         out.extend([option, kind, 12, 0, 0, 4 << 16].map(u32::to_be_bytes).concat());
     }
-    for (number, (offset, text)) in parts.iter().enumerate() {
+    for (cookie, is_done, offset, text) in chunks {
         out.put_u32(STRUCTURED_REPLY_MAGIC);
-        out.put_u16((number + 1 == parts.len()).into());
+        out.put_u16(is_done.into());
         out.put_u16(REPLY_DATA);
-        out.put_u64(1);
+        out.put_u64(cookie);
         put_sized(&mut out, &[&offset.to_be_bytes(), text.as_bytes()].concat());
     }
     let stream = Box::new(tokio::io::join(io::Cursor::new(out), tokio::io::sink()));
-    NbdClient::handshake(stream, "", None).await.unwrap().read(0, 4).await.ok()
+    NbdClient::handshake(stream, "", None).await.unwrap()
+}
+
+#[tokio::test]
+async fn replies_may_overtake_each_other_and_mix() {
+    let ranges = [(0, 2), (2, 2)];
+    let mixed = [(2, false, 3, "d"), (1, false, 0, "a"), (2, true, 2, "c"), (1, true, 1, "b")];
+    assert_eq!(scripted(mixed).await.read_all(&ranges).await.unwrap(), ["ab", "cd"]);
+    for wrong in [[(2, true, 2, "cd"), (2, true, 0, "ab")], [(1, true, 2, "cd"), (2, true, 0, "ab")]] {
+        assert!(scripted(wrong).await.read_all(&ranges).await.is_err(), "{wrong:?}");
+    }
 }
 
 #[tokio::test]

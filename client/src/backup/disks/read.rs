@@ -11,16 +11,21 @@ use crate::error::Result;
 use crate::files::{FileKind, FileTime, Meta, Stat};
 use crate::format::{ContentChunk, ContentIter, NewChunk, tree};
 use crate::progress::Event;
+use crate::spawn::spawned;
 use bytes::Bytes;
 use farshore_core::catalogue::{PackKind, SnapshotKind};
 use farshore_core::host::compute;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::LOOKUP_CHUNKS_MAX;
+use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, Receiver, Sender};
+
+/// Chunks that are requested at once.
+const READS_IN_FLIGHT: usize = 4;
 
 /// The stage that reads disks.
 pub(super) struct DiskReader<'a> {
@@ -39,7 +44,8 @@ struct Slot {
 }
 
 enum Contents {
-    Read(Bytes),
+    /// The chunk, once it is hashed.
+    Read(BoxFuture<'static, NewChunk>),
     Zeros,
     Unchanged(ChunkId),
 }
@@ -93,20 +99,26 @@ impl DiskReader<'_> {
             let slots = page(plan, parent.as_mut(), start, chunk_bytes).await?;
             let reusable =
                 if plan.full_read.is_none() { self.present(&slots).await? } else { BTreeSet::new() };
-            for slot in slots {
-                let contents = match slot.clean.filter(|id| reusable.contains(id)) {
-                    _ if !plan.data.contains((slot.offset / u64::from(chunk_bytes)) as u32) => {
-                        Contents::Zeros
-                    }
-                    Some(id) => Contents::Unchanged(id),
-                    None => {
-                        plan.bytes_read += u64::from(slot.len);
-                        Contents::Read(
-                            plan.nbd.read(slot.offset, slot.len).await.map_err(|error| disk.failed(error))?,
-                        )
-                    }
-                };
-                let _ = out.send((slot, contents)).await;
+            let mut slots = slots.into_iter().peekable();
+            while slots.peek().is_some() {
+                // The slots up to the last of the next reads. Those to read have no contents yet.
+                let (mut group, mut ranges) = (Vec::new(), Vec::new());
+                while let Some(slot) = slots.next_if(|_| ranges.len() < READS_IN_FLIGHT) {
+                    let known = match plan.data.contains((slot.offset / u64::from(chunk_bytes)) as u32) {
+                        true => slot.clean.filter(|id| reusable.contains(id)).map(Contents::Unchanged),
+                        false => Some(Contents::Zeros),
+                    };
+                    ranges.extend(known.is_none().then_some((slot.offset, slot.len)));
+                    group.push((slot, known));
+                }
+                let read = plan.nbd.read_all(&ranges).await.map_err(|error| disk.failed(error))?;
+                plan.bytes_read += read.iter().map(|bytes| bytes.len() as u64).sum::<u64>();
+                let mut read =
+                    Vec::from_iter(read.into_iter().map(|bytes| self.start_hash(bytes))).into_iter();
+                for (slot, known) in group {
+                    let contents = known.or_else(|| read.next().map(Contents::Read));
+                    let _ = out.send((slot, contents.expect("each range was read"))).await;
+                }
             }
         }
         Ok(())
@@ -132,10 +144,10 @@ impl DiskReader<'_> {
         let (mut zeros, mut missed) = (BTreeMap::<u32, ChunkId>::new(), Vec::<Range<u64>>::new());
         while let Some((Slot { offset, len, clean }, contents)) = fetched.recv().await {
             let id = match (contents, zeros.get(&len).copied()) {
-                (Contents::Read(plain), _) => self.send_new(plain).await,
-                (Contents::Zeros, None) => {
-                    *zeros.entry(len).or_insert(self.send_new(vec![0; len as usize].into()).await)
-                }
+                (Contents::Read(chunk), _) => self.send_new(chunk.await).await,
+                (Contents::Zeros, None) => *zeros
+                    .entry(len)
+                    .or_insert(self.send_new(self.start_hash(vec![0; len as usize].into()).await).await),
                 (Contents::Unchanged(id), _) | (Contents::Zeros, Some(id)) => {
                     self.send(Piece::Known(vec![ContentChunk { id, len }])).await;
                     id
@@ -150,13 +162,16 @@ impl DiskReader<'_> {
         Ok(missed)
     }
 
-    async fn send_new(&self, plain: Bytes) -> ChunkId {
-        let (keys, bytes) = (self.run.ctx.keys.clone(), plain.clone());
-        let id = compute(&*self.run.ctx.host.compute, move || keys.chunk_id(PackKind::Data, &bytes)).await;
-        self.send(Piece::Chunk(
-            BudgetedChunk::new(NewChunk { id, kind: PackKind::Data, plain }, &self.room).await,
-        ))
-        .await;
+    fn start_hash(&self, plain: Bytes) -> BoxFuture<'static, NewChunk> {
+        let (keys, on, kind) = (self.run.ctx.keys.clone(), self.run.ctx.host.compute.clone(), PackKind::Data);
+        spawned(async move {
+            compute(&*on, move || NewChunk { id: keys.chunk_id(kind, &plain), kind, plain }).await
+        })
+    }
+
+    async fn send_new(&self, chunk: NewChunk) -> ChunkId {
+        let id = chunk.id;
+        self.send(Piece::Chunk(BudgetedChunk::new(chunk, &self.room).await)).await;
         id
     }
 }
