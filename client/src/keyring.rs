@@ -49,7 +49,7 @@ impl KeyRing {
     }
 
     /// Loads a record's epochs. Returns the newest epoch's number and our reopened slot.
-    fn learn_from(&self, record: &RepoRecord) -> Result<(u16, Unlocked)> {
+    pub(crate) fn learn_from(&self, record: &RepoRecord) -> Result<(u16, Unlocked)> {
         if record.id != self.keys.repo() {
             return Err(Error::RepositoryMissing(self.name.to_string()));
         }
@@ -92,14 +92,19 @@ impl KeyRing {
 /// Fetches a repository's record from one node and, if possible, from a second one. A compromised
 /// node could serve the record from before a key was removed. [`newest`] chooses between them.
 pub async fn fetch_records(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
-    let mut records = vec![api.get_repository(name).await?];
-    if let Some(others) = api.elsewhere() {
-        records.extend(await_confirmation(others.get_repository(name)).await?);
-    }
-    Ok(records)
+    let confirm = async |others: Option<Arc<dyn CatalogueApi>>| match others {
+        Some(others) => await_confirmation(others.get_repository(name)).await,
+        None => Ok(None),
+    };
+    let (first, second) = match api.elsewhere() {
+        others @ Some(_) => tokio::try_join!(biased; api.get_repository(name), confirm(others))?,
+        // There is no other node until one has answered.
+        None => (api.get_repository(name).await?, confirm(api.elsewhere()).await?),
+    };
+    Ok([first].into_iter().chain(second).collect())
 }
 
-/// Picks the record with the newest key epoch; on a tie, the one fetched last. `open` returns a
+/// Picks the record with the newest key epoch; on a tie, the last one. `open` returns a
 /// record's epoch and the value to return with it.
 pub fn newest<T>(
     records: Vec<RepoRecord>,

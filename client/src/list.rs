@@ -111,9 +111,12 @@ impl Filter {
 
 /// Lists the repository's snapshots.
 pub async fn snapshots(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
-    let mut listed = records(api, ring.keys().repo(), false).await?;
+    let repo = ring.keys().repo();
+    let (mut listed, dates) = tokio::try_join!(biased; records(api, repo, false), api.dates(repo))?;
     listed.retain(|(record, _)| !record.label.partial);
-    by_date(api, ring.keys().repo(), open_listing(ring, &listed, filter).await).await
+    let listing = open_listing(ring, &listed, filter).await;
+    // Most repositories have no dates. One that has may be receiving more, so it is asked again.
+    if dates.given.is_empty() { Ok(listing) } else { by_date(api, repo, listing).await }
 }
 
 /// Lists the snapshots in the trash.
