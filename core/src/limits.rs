@@ -721,7 +721,7 @@ pub const EXPORT_BASE_DAILY_BYTES: u64 = 1 << 20;
 /// How often a node re-reads the shards of exports in a remote store, which costs egress.
 pub const EXPORT_REMOTE_VERIFY_MS: u64 = 30 * EXPORT_BASE_AGE_MS;
 /// Increments may grow to this size, however small the catalogue, before it is exported whole.
-pub const EXPORT_INCREMENT_BYTES_MIN: u64 = 16 << 20;
+pub const EXPORT_INCREMENT_BYTES_MIN: u64 = 256 << 10;
 /// Base timeout for writing an export.
 pub const EXPORT_MAKE_MS: u64 = 30 * 60 * 1_000;
 /// Extra timeout per pack for a full export, in microseconds. For 80 GB this adds hours.

@@ -210,6 +210,16 @@ mod tests {
     }
 
     #[test]
+    fn packs_are_compacted_early_only_if_all_stores_are_directories() {
+        let mut state = State::new();
+        for (store, percent) in [("a/x=/a", 80), ("b/x=/b", 80), ("c/x=s3://bucket", 30)] {
+            apply(&mut state, &[store], &[]).unwrap();
+            let tables: toml::Table = crate::up::layout::settings(&state, false).unwrap().parse().unwrap();
+            assert_eq!(tables["timing"]["compact_below"].as_integer(), Some(percent));
+        }
+    }
+
+    #[test]
     fn stores_are_added_replaced_and_removed_and_commands_can_be_repeated() {
         let mut state = State::new();
         for _ in 0..2 {

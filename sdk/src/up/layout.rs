@@ -209,9 +209,18 @@ fn storage(member: &Member, node: &Node) -> Result<Storage, Error> {
     Ok(Storage::Shards { capacity: capacity.to_string(), bucket })
 }
 
+/// Reading from a directory is free. A compaction then writes at most four times what it frees.
+const COMPACT_BELOW_IN_DIRECTORIES: i64 = 80;
+
 /// A node's tables: the default timing, overridden by `--set`.
 pub fn settings(state: &State, has_bucket: bool) -> Result<String, Error> {
     let mut tables = default_settings(has_bucket);
+    // The leader's value applies to all stores, so one that bills downloads decides for the others.
+    if state.stores.iter().all(|member| member.store.is_directory())
+        && let Some(Value::Table(timing)) = tables.get_mut("timing")
+    {
+        timing.insert("compact_below".into(), COMPACT_BELOW_IN_DIRECTORIES.into());
+    }
     for (path, text) in &state.settings {
         let (table, key) = path.split_once('.').unwrap_or((path, ""));
         if !["timing", "raft", "cache"].contains(&table) {
