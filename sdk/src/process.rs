@@ -39,7 +39,7 @@ pub enum Workload {
 /// allocator from holding on to freed buffers.
 ///
 /// Call it first in `main`, before the runtime starts its threads. Nothing calls it for you, because it
-/// leaves all threads with one or two malloc arenas, which would slow a busy server.
+/// leaves all threads with at most four malloc arenas, which would slow a busy server.
 pub fn tune(workload: Workload) {
     // A backup holds one directory open for each level of depth, a restore several hundred files, and a
     // node its connections.
@@ -80,13 +80,15 @@ pub fn release_free_memory() {
     }
 }
 
-/// Limit on a client's malloc arenas.
+/// A client's malloc arenas.
 ///
 /// The default is eight for each processor, and an arena keeps the memory that its threads free.
 /// Buffers of several megabytes move between threads here, so every arena grows to the overall
 /// peak. Two arenas halve the memory use, or better, with no measurable slowdown. Nodes keep the
 /// default, because many more of their threads allocate at once.
-const ARENAS_MAX: i32 = 2;
+const ARENAS: i32 = 2;
+/// A larger machine gets up to twice as many, so that its jobs do not queue for them.
+const PROCESSORS_PER_ARENA: i32 = 4;
 /// Smaller buffers, such as frames and shards, come from the heap and are reused. Larger ones are
 /// mapped, so that they do not fragment it.
 const MMAP_BYTES_MIN: i32 = 12 << 20;
@@ -99,10 +101,14 @@ const SPARE_BYTES_READING: i32 = 64 << 20;
 #[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
 fn tune_allocator(workload: Workload) {
     // Two processors rarely meet in one arena.
-    let arenas = if processors() > 2 { ARENAS_MAX } else { 1 };
+    let arenas = if processors() > 2 {
+        (processors() as i32 / PROCESSORS_PER_ARENA).clamp(ARENAS, 2 * ARENAS)
+    } else {
+        1
+    };
     let (arenas, spare) = match workload {
         Workload::Node => (None, SPARE_BYTES),
-        Workload::Cluster => (Some(ARENAS_MAX), SPARE_BYTES),
+        Workload::Cluster => (Some(ARENAS), SPARE_BYTES),
         Workload::Backup => (Some(arenas), SPARE_BYTES),
         Workload::Restore => (Some(arenas), SPARE_BYTES_READING),
     };

@@ -161,8 +161,21 @@ pub async fn open_for_transfer(global: &Global) -> Result<Repository, Exit> {
 
 /// Like [`open_for_transfer`], but also accepts a put-only key.
 pub async fn open_any_key(global: &Global) -> Result<Access, Exit> {
-    let (client, sealed) = find(global, Need::Data).await?;
-    client.warm_up();
+    let (client, sealed) = find_for_backup(global).await?;
+    unlock_any_key(global, &client, &sealed).await
+}
+
+/// Finds the repository, and starts to connect to the storage nodes.
+pub async fn find_for_backup(global: &Global) -> Result<(Client, SealedRepository), Exit> {
+    find(global, Need::Data).await.inspect(|(client, _)| client.warm_up())
+}
+
+/// Unlocks a repository with any kind of key.
+pub async fn unlock_any_key(
+    global: &Global,
+    client: &Client,
+    sealed: &SealedRepository,
+) -> Result<Access, Exit> {
     unlock(global, |secret| client.unlock_as_allowed(sealed.clone(), secret)).await
 }
 

@@ -51,6 +51,49 @@ pub(crate) mod backup {
     }
 }
 
+pub(crate) mod scan {
+    use crate::backup::listing::Pages;
+    use crate::backup::parent::{ParentSnapshot, Trust};
+    use crate::backup::report::Report;
+    use crate::backup::rules::Rules;
+    use crate::backup::scan::{Comparison, Item, Step};
+    use crate::error::Result;
+    use crate::files::Source;
+    use crate::format::ChunkSource;
+    use std::sync::Arc;
+    use tokio::sync::mpsc::{self, Sender};
+
+    #[doc(hidden)]
+    pub struct Scan<'a> {
+        pub source: &'a dyn Source,
+        pub chunks: Arc<dyn ChunkSource>,
+        pub base: Option<&'a ParentSnapshot>,
+        pub trust: Trust,
+        pub rules: &'a Rules,
+        pub image: bool,
+        pub report: &'a Report,
+        pub out: Sender<Step>,
+    }
+
+    impl Scan<'_> {
+        pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
+            let Scan { source, chunks, base, trust, rules, image, report, out } = self;
+            let ((pages, list), (items_in, mut items)) =
+                (Pages::borrowing(source, rules, paths), mpsc::channel(1));
+            let compare =
+                Comparison { source, chunks, base, trust, image, report }.run(paths, pages, items_in);
+            let forward = async {
+                while let Some(group) = items.recv().await {
+                    for step in Vec::from_iter(group.into_iter().flat_map(Item::into_steps)) {
+                        let _ = out.send(step).await;
+                    }
+                }
+            };
+            tokio::join!(compare, list, forward).0
+        }
+    }
+}
+
 pub(crate) mod live {
     #[doc(hidden)]
     pub use crate::backup::live::LiveSet as Live;

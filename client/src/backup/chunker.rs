@@ -2,13 +2,33 @@
 //! of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems", TPDS 2020) over
 //! a secret gear table. Cut points depend only on the bytes, not on how they are buffered. The
 //! chunker resumes where it stopped and never scans a byte twice.
+//!
+//! The hash depends only on the last 64 bytes. The blocks of one file can therefore be searched for
+//! possible cuts in parallel, and choosing among those takes almost no time.
 
 use crate::crypto::GearTable;
 use crate::format::config::ChunkSizes;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes per pass of the unrolled loop.
 const GROUP_BYTES: usize = 16;
+/// The bytes that the hash depends on.
+const WINDOW_BYTES: usize = 64;
+/// Parts of a block that are searched in one loop. Each step of a hash waits for the previous one,
+/// so a single hash leaves half of a processor idle.
+const LANES: usize = 2;
+/// A block with more possible cuts, as repetitive data can have, is scanned in order.
+const CANDIDATES_MAX: usize = 1 << 14;
+
+/// A position at which a chunk may end.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate {
+    /// The bytes from the position to the end of its block. They do not change as the block is used
+    /// up from its start.
+    before_end: usize,
+    hash: u64,
+}
 
 /// Finds chunk boundaries in one stream after another.
 #[derive(Clone)]
@@ -57,18 +77,67 @@ impl Chunker {
     /// chunk.
     pub fn cut(&mut self, bytes: &[u8]) -> Option<usize> {
         let scanned = self.scanned;
-        Some(scanned + self.feed(bytes.get(scanned..)?)?)
+        Some(scanned + self.feed(bytes.get(scanned..)?, None)?)
+    }
+
+    /// Finds the possible cuts in a block, in order, except in its first [`WINDOW_BYTES`]. Returns
+    /// `None` if there are too many.
+    pub(super) fn candidates(&self, block: &[u8]) -> Option<Vec<Candidate>> {
+        let mut found = Vec::new();
+        if self.even || block.len() <= WINDOW_BYTES {
+            return Some(found);
+        }
+        let lane_len = (block.len() - WINDOW_BYTES) / LANES;
+        let starts: [usize; LANES] = std::array::from_fn(|lane| WINDOW_BYTES + lane * lane_len);
+        self.search(block, starts, lane_len, &mut found)?;
+        let rest = WINDOW_BYTES + LANES * lane_len;
+        self.search(block, [rest], block.len() - rest, &mut found)?;
+        found.sort_unstable_by_key(|candidate| std::cmp::Reverse(candidate.before_end));
+        Some(found)
+    }
+
+    /// Searches `len` bytes from each of the starts.
+    fn search<const N: usize>(
+        &self,
+        block: &[u8],
+        starts: [usize; N],
+        len: usize,
+        found: &mut Vec<Candidate>,
+    ) -> Option<()> {
+        let mut hashes = starts.map(|start| self.hash_of(&block[start - WINDOW_BYTES..start]));
+        let mut done = 0;
+        while done < len {
+            let lanes = starts.map(|start| &block[start + done..start + len]);
+            done += skip_groups(&self.table, lanes, &mut hashes, self.mask_easy);
+            let group = done..len.min(done + GROUP_BYTES);
+            for (start, hash) in starts.into_iter().zip(&mut hashes) {
+                for at in start + group.start..start + group.end {
+                    *hash = roll(&self.table, *hash, block[at]);
+                    if *hash & self.mask_easy == 0 {
+                        found.push(Candidate { before_end: block.len() - at - 1, hash: *hash });
+                    }
+                }
+            }
+            done = group.end;
+            (found.len() <= CANDIDATES_MAX).then_some(())?;
+        }
+        Some(())
+    }
+
+    fn hash_of(&self, window: &[u8]) -> u64 {
+        window.iter().fold(0, |hash, byte| roll(&self.table, hash, *byte))
     }
 
     /// Scans the next bytes of the current chunk. If it ends in them, returns how many belong to it.
-    pub(super) fn feed(&mut self, bytes: &[u8]) -> Option<usize> {
+    /// With `candidates`, the bytes must reach to the end of their block.
+    pub(super) fn feed(&mut self, bytes: &[u8], candidates: Option<&[Candidate]>) -> Option<usize> {
         let ChunkSizes { min, mean, max } = self.sizes;
         let [min, mean, max] = [min, mean, max].map(|size| (size as usize).saturating_sub(self.scanned));
         let found = if self.even {
             None
         } else {
-            self.scan(bytes, min, mean, self.mask_hard)
-                .or_else(|| self.scan(bytes, min.max(mean), max, self.mask_easy))
+            self.find(bytes, min..mean, self.mask_hard, candidates)
+                .or_else(|| self.find(bytes, min.max(mean)..max, self.mask_easy, candidates))
         };
         let found = found.or((bytes.len() >= max).then_some(max));
         match found {
@@ -78,9 +147,35 @@ impl Chunker {
         found
     }
 
+    /// The length of the longest chunk.
+    pub(super) fn max_bytes(&self) -> u64 {
+        self.sizes.max.into()
+    }
+
     /// Discards the state of the current chunk, as at the end of a stream.
     pub fn restart(&mut self) {
         (self.scanned, self.hash) = (0, 0);
+    }
+
+    /// Finds the first cut in a range. Its first bytes are scanned in any case: the hash starts from
+    /// zero at a chunk's minimum size, and it carries over from the previous block.
+    fn find(
+        &mut self,
+        bytes: &[u8],
+        range: Range<usize>,
+        mask: u64,
+        candidates: Option<&[Candidate]>,
+    ) -> Option<usize> {
+        let (scanned, to) = (range.start + WINDOW_BYTES, range.end.min(bytes.len()));
+        let Some(candidates) = candidates.filter(|_| scanned < to) else {
+            return self.scan(bytes, range.start, to, mask);
+        };
+        self.scan(bytes, range.start, scanned, mask).or_else(|| {
+            self.hash = self.hash_of(&bytes[to - WINDOW_BYTES..to]);
+            let passed = candidates.partition_point(|at| at.before_end >= bytes.len() - scanned);
+            let first = candidates[passed..].iter().find(|at| at.hash & mask == 0)?;
+            Some(bytes.len() - first.before_end).filter(|end| *end <= to)
+        })
     }
 
     /// The hot loop: shift, add, test. It is unrolled, because the loop's own test would cost as
@@ -89,7 +184,7 @@ impl Chunker {
         let window = bytes.get(from..bytes.len().min(to))?;
         let (table, mut hash) = (&*self.table, self.hash);
         let mut ends_chunk = |byte: &u8| {
-            hash = (hash << 1).wrapping_add(table[usize::from(*byte)]);
+            hash = roll(table, hash, *byte);
             hash & mask == 0
         };
         let (groups, rest) = window.as_chunks::<GROUP_BYTES>();
@@ -104,6 +199,38 @@ impl Chunker {
         self.hash = hash;
         None
     }
+}
+
+fn roll(table: &GearTable, hash: u64, byte: u8) -> u64 {
+    (hash << 1).wrapping_add(table[usize::from(byte)])
+}
+
+/// Advances the hashes of equally long lanes by the whole groups in which none matches. Returns the
+/// bytes of each lane that it has passed.
+#[inline(never)]
+fn skip_groups<const N: usize>(
+    table: &GearTable,
+    lanes: [&[u8]; N],
+    hashes: &mut [u64; N],
+    mask: u64,
+) -> usize {
+    let groups = lanes[0].len() / GROUP_BYTES;
+    let (lanes, mut passed) = (lanes.map(|lane| &lane.as_chunks::<GROUP_BYTES>().0[..groups]), *hashes);
+    let matching = (0..groups).position(|group| {
+        let mut rolled = passed;
+        let matches = (0..GROUP_BYTES).any(|at| {
+            rolled.iter_mut().zip(lanes).any(|(hash, lane)| {
+                *hash = roll(table, *hash, lane[group][at]);
+                *hash & mask == 0
+            })
+        });
+        if !matches {
+            passed = rolled;
+        }
+        matches
+    });
+    *hashes = passed;
+    matching.unwrap_or(groups) * GROUP_BYTES
 }
 
 #[cfg(test)]

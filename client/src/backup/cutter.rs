@@ -1,110 +1,119 @@
-//! Cuts the blocks of one file into chunks and hashes them. A hole gives the same chunks as its
-//! zeros would, but only the first all-zero chunk is hashed.
+//! Cuts the blocks of one file into chunks. A hole gives the same chunks as its zeros would, but only
+//! the first all-zero chunk is hashed.
 
 use super::blocks::{BLOCK_BYTES, Block};
-use super::chunker::Chunker;
+use super::chunker::{Candidate, Chunker};
 use crate::crypto::RepoKeys;
-use crate::format::ContentChunk;
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::ChunkId;
 
-/// The next chunks of a file.
-pub enum Cut {
-    Chunk(ChunkId, Bytes),
-    /// An earlier chunk, repeated this many times.
-    Repeat(ContentChunk, u64),
+/// The next chunks of a file. A chunk is a `T`.
+pub enum Cut<T = (ChunkId, Bytes)> {
+    Chunk(T),
+    /// The chunk that a run of zeros is cut into.
+    Zeros(T),
+    /// That chunk again, this many times.
+    Repeat(u64),
 }
 
-/// Chunking state of one file. It is moved into each compute job and returned with the result.
+/// A chunk as slices of blocks.
+pub type Parts = Vec<Bytes>;
+
+/// Joins and hashes chunks. One within a single block is not copied.
+pub fn hash(keys: &RepoKeys, cuts: Vec<Cut<Parts>>) -> Vec<Cut> {
+    let hashed = |parts: Parts| {
+        let plain = match &parts[..] {
+            [whole] => whole.clone(),
+            parts => parts.concat().into(),
+        };
+        (keys.chunk_id(PackKind::Data, &plain), plain)
+    };
+    let hash = |cut| match cut {
+        Cut::Chunk(parts) => Cut::Chunk(hashed(parts)),
+        Cut::Zeros(parts) => Cut::Zeros(hashed(parts)),
+        Cut::Repeat(count) => Cut::Repeat(count),
+    };
+    cuts.into_iter().map(hash).collect()
+}
+
+/// Chunking state of one file.
 pub struct Cutter {
     chunker: Chunker,
-    keys: RepoKeys,
-    /// The first bytes of the file, until they are scanned.
-    head: Bytes,
-    /// The start of the current chunk, as slices of blocks. A chunk within one block is not copied.
-    pending: Vec<Bytes>,
-    /// The chunk that a run of zeros is cut into, once it has been emitted.
-    zero_chunk: Option<ContentChunk>,
+    /// The start of the current chunk.
+    pending: Parts,
+    /// The length of [`Cut::Zeros`], once it has been emitted.
+    zeros_len: Option<u64>,
+    cuts: Vec<Cut<Parts>>,
 }
 
 impl Cutter {
-    /// Starts with the first bytes of a file.
-    pub fn new(chunker: Chunker, keys: RepoKeys, head: Bytes) -> Self {
-        Cutter { chunker, keys, head, pending: Vec::new(), zero_chunk: None }
+    pub fn new(chunker: Chunker) -> Self {
+        Cutter { chunker, pending: Vec::new(), zeros_len: None, cuts: Vec::new() }
     }
 
-    /// The chunks that this block completes.
-    pub fn cut(&mut self, block: Block, is_last: bool) -> Vec<Cut> {
-        let mut cuts = Vec::new();
-        let head = std::mem::take(&mut self.head);
-        self.push(head, &mut cuts);
+    /// The chunks that this block completes. Without its `candidates`, the block is scanned.
+    pub fn cut(&mut self, block: Block, candidates: Option<&[Candidate]>, is_last: bool) -> Vec<Cut<Parts>> {
         match block {
-            Block::Data(bytes) => self.push(bytes, &mut cuts),
-            Block::Hole(len) => self.cut_hole(len, &mut cuts),
+            Block::Data(mut bytes) => {
+                while !bytes.is_empty() {
+                    let chunk = self.push(&mut bytes, candidates);
+                    self.cuts.extend(chunk.map(Cut::Chunk));
+                }
+            }
+            Block::Hole(len) => self.cut_hole(len),
         }
         if is_last && !self.pending.is_empty() {
-            self.take(&mut cuts);
+            self.cuts.push(Cut::Chunk(std::mem::take(&mut self.pending)));
         }
-        cuts
-    }
-
-    fn push(&mut self, mut bytes: Bytes, cuts: &mut Vec<Cut>) {
-        while !bytes.is_empty() {
-            self.push_some(&mut bytes, cuts);
-        }
+        std::mem::take(&mut self.cuts)
     }
 
     /// Takes bytes up to the end of the current chunk. Returns that chunk if it is complete.
-    fn push_some(&mut self, bytes: &mut Bytes, cuts: &mut Vec<Cut>) -> Option<ContentChunk> {
-        let end = self.chunker.feed(bytes);
+    fn push(&mut self, bytes: &mut Bytes, candidates: Option<&[Candidate]>) -> Option<Parts> {
+        let end = self.chunker.feed(bytes, candidates);
         self.pending.push(bytes.split_to(end.unwrap_or(bytes.len())));
-        end.map(|_| self.take(cuts))
+        end.map(|_| std::mem::take(&mut self.pending))
     }
 
-    fn cut_hole(&mut self, len: u64, cuts: &mut Vec<Cut>) {
+    fn cut_hole(&mut self, len: u64) {
         let mut done = 0;
         while done < len {
-            let pending = self.pending.iter().map(|part| part.len() as u64).sum();
             // Zeros from the start of the current chunk to the end of the hole, if it starts in the
             // hole.
-            let zeros = done.checked_sub(pending).map_or(0, |start| len - start);
-            match self.zero_chunk {
-                Some(chunk) if zeros >= u64::from(chunk.len) => {
-                    cuts.push(Cut::Repeat(chunk, zeros / u64::from(chunk.len)));
-                    done = len - zeros % u64::from(chunk.len);
+            let zeros = done.checked_sub(len_of(&self.pending)).map_or(0, |start| len - start);
+            match self.zeros_len {
+                Some(chunk_len) if zeros >= chunk_len => {
+                    self.cuts.push(Cut::Repeat(zeros / chunk_len));
+                    done = len - zeros % chunk_len;
                     self.pending.clear();
                     self.chunker.restart();
                 }
                 _ => {
                     let step = (len - done).min(BLOCK_BYTES as u64);
                     done += step;
-                    self.push_zeros(step as usize, done, cuts);
+                    self.push_zeros(step as usize, done);
                 }
             }
         }
     }
 
     /// Appends zeros, after which the last `in_hole` bytes of the file are known to be zero.
-    fn push_zeros(&mut self, count: usize, in_hole: u64, cuts: &mut Vec<Cut>) {
+    fn push_zeros(&mut self, count: usize, in_hole: u64) {
         let mut zeros = Bytes::from(vec![0; count]);
-        while !zeros.is_empty() {
-            let chunk = self.push_some(&mut zeros, cuts);
-            let is_zero = |chunk: &ContentChunk| u64::from(chunk.len) + zeros.len() as u64 <= in_hole;
-            self.zero_chunk = chunk.filter(is_zero).or(self.zero_chunk);
+        while let Some(chunk) = (!zeros.is_empty()).then(|| self.push(&mut zeros, None)).flatten() {
+            if len_of(&chunk) + zeros.len() as u64 <= in_hole {
+                self.zeros_len = Some(len_of(&chunk));
+                self.cuts.push(Cut::Zeros(chunk));
+            } else {
+                self.cuts.push(Cut::Chunk(chunk));
+            }
         }
     }
+}
 
-    fn take(&mut self, cuts: &mut Vec<Cut>) -> ContentChunk {
-        let plain = match &std::mem::take(&mut self.pending)[..] {
-            [whole] => whole.clone(),
-            parts => parts.concat().into(),
-        };
-        let len = plain.len();
-        let id = self.keys.chunk_id(PackKind::Data, &plain);
-        cuts.push(Cut::Chunk(id, plain));
-        ContentChunk { id, len: len as u32 }
-    }
+fn len_of(parts: &[Bytes]) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
 }
 
 #[cfg(test)]
@@ -116,17 +125,44 @@ mod tests {
     use farshore_core::host::task::splitmix;
     use farshore_core::id::RepoId;
 
+    fn chunker(keys: &RepoKeys) -> Chunker {
+        Chunker::new(keys.gear_table().into(), ChunkSizes { min: 256, mean: 1024, max: 4096 })
+    }
+
     /// The ids of the chunks, and how many of them were hashed.
     fn chunks(keys: &RepoKeys, blocks: Vec<Block>) -> (Vec<ChunkId>, usize) {
-        let chunker = Chunker::new(keys.gear_table().into(), ChunkSizes { min: 256, mean: 1024, max: 4096 });
-        let mut cutter = Cutter::new(chunker, keys.clone(), Bytes::new());
-        let mut cuts: Vec<Cut> = blocks.into_iter().flat_map(|block| cutter.cut(block, false)).collect();
-        cuts.extend(cutter.cut(Block::Data(Bytes::new()), true));
+        let mut cutter = Cutter::new(chunker(keys));
+        let mut cuts = Vec::from_iter(blocks.into_iter().flat_map(|block| cutter.cut(block, None, false)));
+        cuts.extend(cutter.cut(Block::Data(Bytes::new()), None, true));
+        let (cuts, mut zeros) = (hash(keys, cuts), None);
         let ids = cuts.iter().flat_map(|cut| match cut {
-            Cut::Chunk(id, _) => vec![*id],
-            Cut::Repeat(chunk, count) => vec![chunk.id; *count as usize],
+            Cut::Chunk((id, _)) => vec![*id],
+            Cut::Zeros((id, _)) => vec![*zeros.insert(*id)],
+            Cut::Repeat(count) => vec![zeros.unwrap(); *count as usize],
         });
-        (ids.collect(), cuts.iter().filter(|cut| matches!(cut, Cut::Chunk(..))).count())
+        (ids.collect(), cuts.iter().filter(|cut| !matches!(cut, Cut::Repeat(..))).count())
+    }
+
+    proptest::proptest! {
+        /// With few values, many positions match, or none does.
+        #[test]
+        fn candidates_give_the_cuts_of_a_scan(seed: u64, values in 1..=16u64, block_len in 1..9_000usize) {
+            let table = Box::new(std::array::from_fn(|at| splitmix(seed, at as u64)));
+            let chunker = Chunker::new(table.into(), ChunkSizes { min: 64, mean: 256, max: 1024 });
+            let file = Bytes::from_iter((0..30_000).map(|at| (splitmix(!seed, at) % values) as u8));
+            let lengths = |is_searched: bool| {
+                let (mut cutter, mut lengths) = (Cutter::new(chunker.clone()), Vec::new());
+                for block in file.chunks(block_len) {
+                    let candidates = is_searched.then(|| chunker.candidates(block).unwrap());
+                    for cut in cutter.cut(Block::Data(file.slice_ref(block)), candidates.as_deref(), false) {
+                        let Cut::Chunk(parts) = cut else { panic!("there is no hole") };
+                        lengths.push(len_of(&parts));
+                    }
+                }
+                lengths
+            };
+            proptest::prop_assert_eq!(lengths(true), lengths(false));
+        }
     }
 
     #[test]

@@ -70,18 +70,18 @@ fn is_scrambled(start: &[u8]) -> bool {
     let head = &start[..start.len().min(*HEAD_BYTES.end())];
     // Git's loose objects are bare zlib streams.
     let is_zlib = matches!(head, [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..]);
-    HEAD_BYTES.contains(&head.len())
-        && coincidence(head) < COINCIDENCE_MAX
-        && !is_zlib
-        && infer::get(head).is_none()
+    HEAD_BYTES.contains(&head.len()) && looks_random(head) && !is_zlib && infer::get(head).is_none()
 }
 
-/// How much more often two of the bytes are equal than two random ones.
-fn coincidence(bytes: &[u8]) -> f64 {
-    let mut counts = [0u32; 256];
-    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
-    let pairs = |count: u32| f64::from(count * count.saturating_sub(1));
-    256.0 * counts.into_iter().map(pairs).sum::<f64>() / pairs(bytes.len() as u32)
+/// Whether two of the bytes are hardly more often equal than two random ones. For most files the
+/// first part decides.
+fn looks_random(bytes: &[u8]) -> bool {
+    let pairs = |count: u32| count * count.saturating_sub(1);
+    let (mut counts, limit) = ([0u32; 256], COINCIDENCE_MAX * f64::from(pairs(bytes.len() as u32)) / 256.0);
+    bytes.chunks(512).all(|part| {
+        part.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        f64::from(counts.into_iter().map(pairs).sum::<u32>()) < limit
+    })
 }
 
 /// The files of the previous snapshot that are changed or gone.

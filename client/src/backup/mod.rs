@@ -1,14 +1,16 @@
 //! The options and the results of a [`Backup`](crate::Backup).
 
-// The backup pipeline: parent → scan → unchanged → read → bundle → tree → dedup → seal → pack →
-// upload → commit → confirm. Start reading at `Run::flow`.
+// The backup pipeline: listing → scan → reuse → unchanged → read → bundle → tree → dedup → seal →
+// pack → upload → commit → confirm. Start reading at `Run::flow`.
 //
 // Each stage is one file and one future. Bounded channels connect the stages and provide
 // backpressure, and the first error cancels them all. A stage waits only for a later stage or for
 // memory that later stages free, so the pipeline cannot deadlock. CPU work runs on `Compute`.
+// Listing, reading, packing and uploading have tasks of their own, and the other stages share one.
 //
 // Memory use does not grow with the source or the repository. It is the sum of the limits below,
-// two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more.
+// two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more, and
+// so do more processors (`Budget`).
 
 mod blocks;
 mod bundle;
@@ -30,11 +32,14 @@ mod growth;
 #[doc(hidden)]
 pub mod hardlinks;
 pub(crate) mod incomplete;
+mod large_file;
 #[doc(hidden)]
 pub mod lease;
+pub(crate) mod listing;
 #[doc(hidden)]
 pub mod live;
 mod lookups;
+mod options;
 #[doc(hidden)]
 pub mod pack;
 #[doc(hidden)]
@@ -47,6 +52,7 @@ pub mod read;
 pub(crate) mod replay;
 #[doc(hidden)]
 pub mod report;
+mod reuse;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
@@ -73,17 +79,19 @@ mod tests;
 #[doc(hidden)]
 pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
+use crate::budget::Budget;
+use crate::cache::Cache;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::files::Meta;
+use crate::files::{Meta, Source};
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::snapshot::ACCEPTED_TAG;
 use crate::format::tree::{are_equal, lookup};
-use crate::format::{ChunkSource, Compression, Entry, Node, SnapshotInfo, UnreadablePath};
+use crate::format::{ChunkSource, Entry, Node, SnapshotInfo, UnreadablePath};
 #[doc(inline)]
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
 use crate::progress::Event;
-use crate::retention::GroupBy;
+use crate::spawn::spawned;
 #[doc(inline)]
 pub use crate::{BackupReport, IncompletePath, SnapshotKind};
 use bundle::{Bundle, ParentFiles, SparseBundles};
@@ -94,15 +102,20 @@ pub use context::Context;
 use disks::Disks;
 use farshore_core::catalogue::{Revision, SnapshotLabel, SnapshotRecord};
 use farshore_core::erasure::Scheme;
+use farshore_core::health::NodeHealth;
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_DUPLICATES;
 use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use hardlinks::HardLinks;
 use incomplete::IncompletePaths;
 use lease::Lease;
+use listing::Pages;
+pub use options::{Options, Parent, Summary};
 #[doc(inline)]
 pub use parent::Trust;
 use parent::{ParentChoice, ParentSnapshot};
@@ -111,24 +124,26 @@ use read::{Piece, Read};
 #[doc(inline)]
 pub use report::Gaps;
 use report::Report;
+use reuse::Reuse;
 #[doc(inline)]
 pub use rules::{Exclude, Marker, Rules};
-use scan::{Scan, Step};
+use scan::{Comparison, Step};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
-use tokio::sync::{Semaphore, mpsc};
+use std::os::unix::ffi::OsStrExt;
+use std::sync::{Arc, LazyLock, Mutex};
+use tokio::sync::{Semaphore, SetOnce, mpsc};
 use tokio::time::Instant;
 use tracker::ChunkTracker;
 use tree::Tree;
 use tree_cache::TreeCacheWriter;
 use unchanged::KeepUnchanged;
 
-/// Least memory budget for plaintext chunks between reading and sealing, in bytes.
-const DATA_BUDGET_BYTES_MIN: usize = 8 << 20;
+/// Memory budget for plaintext chunks between reading and sealing, beyond what the sealing jobs hold.
+const DATA_BUDGET_BYTES_WAITING: usize = 4 << 20;
+/// The whole budget on two processors.
+const DATA_BUDGET_BYTES_MIN: usize = DATA_BUDGET_BYTES_WAITING + Budget::LEAST.plaintext_bytes();
 /// Most that the budget grows to.
 const DATA_BUDGET_BYTES_MAX: usize = 64 << 20;
-/// Added to the budget for each processor beyond the second, which seals a chunk or two at a time.
-const DATA_BUDGET_BYTES_PER_CPU: usize = 2 << 20;
 /// Added for each millisecond of round trip, during which chunks wait for their lookup.
 const DATA_BUDGET_BYTES_PER_MS: usize = 128 << 10;
 /// Memory budget for tree chunks between the tree stage and sealing. A shared budget would
@@ -139,7 +154,7 @@ const TREE_BUDGET_BYTES: usize = 8 << 20;
 /// its size.
 const PACKS_IN_FLIGHT: usize = 2;
 /// Capacity of the channels for steps and pieces, which are small.
-const STEPS_WAITING: usize = 1_024;
+const STEPS_WAITING: usize = 512;
 /// Capacity of the channels for chunks. The memory budget bounds their bytes.
 const CHUNKS_WAITING: usize = 2_048;
 /// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
@@ -148,104 +163,6 @@ const ATTEMPTS: usize = 3;
 const _: () = assert!(DATA_BUDGET_BYTES_MIN >= farshore_core::limits::CHUNK_BYTES_MAX);
 const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
 
-/// What to back up, how, and with which snapshot metadata.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Absolute paths without `.`, `..` or doubled slashes; see `files::real_source::absolute`.
-    pub paths: Vec<Vec<u8>>,
-    /// The kind of backup. Without a parent snapshot it is always full.
-    pub kind: SnapshotKind,
-    /// The host name to record.
-    pub host_name: String,
-    /// The user name to record.
-    pub user: String,
-    /// The snapshot's tags.
-    pub tags: Vec<String>,
-    /// Offset of local time from UTC in minutes, if known.
-    pub utc_offset_min: Option<i16>,
-    /// Overrides the repository's compression setting.
-    pub compression: Option<Compression>,
-    /// Longest interval between checkpoints. The default is
-    /// [`farshore_core::limits::CHECKPOINT_MS`].
-    pub checkpoint_ms: Option<u64>,
-    /// Exclusion rules for the contents of `paths`.
-    pub rules: Rules,
-    /// How to choose the parent snapshot.
-    pub parent: Parent,
-    /// Which metadata must match for a file to count as unchanged.
-    pub trust: Trust,
-    /// The snapshot's time in Unix milliseconds, as a label only. The default is the start of the
-    /// scan.
-    pub time_ms: Option<u64>,
-    /// Overrides the start and end of the scan, in Unix milliseconds. A copy passes those of the
-    /// original snapshot, so that the next copy treats the same timestamps as racy as the next
-    /// backup did.
-    pub scanned_ms: Option<(u64, u64)>,
-    /// Paths known to be missing from the source. A copy passes those of the original snapshot.
-    pub gaps: Gaps,
-    /// Save no snapshot if every path is unchanged since the parent. Ignored with a put-only key.
-    pub skip_if_unchanged: bool,
-    /// The paths are disks or disk images. They get fixed-size chunks and are read regardless of
-    /// their timestamps.
-    pub image: bool,
-    /// Read, chunk and count, but store nothing.
-    pub dry_run: bool,
-}
-
-impl Default for Options {
-    /// An incremental backup with no paths.
-    fn default() -> Self {
-        Options {
-            paths: Vec::new(),
-            kind: SnapshotKind::Incremental,
-            host_name: String::new(),
-            user: String::new(),
-            tags: Vec::new(),
-            utc_offset_min: None,
-            compression: None,
-            checkpoint_ms: None,
-            rules: Rules::default(),
-            parent: Parent::Newest(GroupBy::default()),
-            trust: Trust::default(),
-            time_ms: None,
-            scanned_ms: None,
-            gaps: Gaps::default(),
-            skip_if_unchanged: false,
-            image: false,
-            dry_run: false,
-        }
-    }
-}
-
-/// How a backup that is not full chooses its parent snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Parent {
-    /// The newest snapshot that matches the backup in these fields. A differential backup takes the
-    /// newest full one.
-    Newest(GroupBy),
-    /// A specific snapshot.
-    Snapshot(SnapshotId),
-}
-
-/// The result of a backup.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Summary {
-    /// The new snapshot. `None` after a dry run, or if it was skipped as unchanged.
-    pub snapshot: Option<SnapshotId>,
-    /// The snapshot's description, including statistics and unreadable paths.
-    pub info: SnapshotInfo,
-    /// Catalogue time of the commit, Unix milliseconds; 0 without a snapshot.
-    pub committed_ms: u64,
-    /// The erasure scheme of the new packs. If unusable nodes or a policy change altered it, the last
-    /// one.
-    pub scheme: Scheme,
-    /// New packs that are degraded and await repair.
-    pub degraded_packs: u64,
-    /// All degraded packs that the snapshot needs, including reused ones. If the snapshot was
-    /// skipped as unchanged, those of its parent.
-    pub under_target: u32,
-}
-
 /// Runs a backup. Unreadable paths do not fail it; the summary lists them. If the session expires
 /// or chunks are deleted meanwhile, the backup restarts without uploading stored data again.
 ///
@@ -253,7 +170,7 @@ pub struct Summary {
 /// snapshot stays saved and an error is returned.
 #[doc(hidden)]
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
-    run_with(ctx, options, Extras::default()).await
+    run_with(ctx, options, Extras::default(), Started::default()).await
 }
 
 /// The inputs that only some kinds of backup have.
@@ -271,20 +188,67 @@ pub(crate) struct Extras<'a> {
     pub incomplete: Option<&'a Arc<IncompletePaths>>,
     /// See [`Backup::attach`](crate::Backup::attach).
     pub attachment: Option<&'a [u8]>,
+    /// Nothing is sealed before this is set, because the keys may still change.
+    pub keys_confirmed: Option<&'a SetOnce<()>>,
 }
 
-pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_>) -> Result<Summary> {
-    let root = [b"/".to_vec()];
-    let targets = if ctx.source.is_snapshot() { &root[..] } else { &options.paths };
-    let summarized =
-        summarize(&options.paths).map(|summary| Options { paths: vec![summary], ..options.clone() });
-    let options = summarized.as_ref().unwrap_or(options);
+/// What the caller has done ahead for the first attempt.
+#[derive(Default)]
+pub(crate) struct Started {
+    pub pages: Option<Pages>,
+    pub topology: Option<Topology>,
+}
+
+/// The options with a local cache left out. It changes with every run, and holds nothing that the
+/// repository lacks.
+pub(crate) fn without_cache(options: &Options, cache: Option<&Cache>) -> Options {
+    let mut options = options.clone();
+    let cached = cache.into_iter().flat_map(Cache::own_dirs);
+    options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
+    options
+}
+
+/// The paths to scan.
+fn targets<'a>(source: &dyn Source, options: &'a Options) -> &'a [Vec<u8>] {
+    static ROOT: LazyLock<[Vec<u8>; 1]> = LazyLock::new(|| [b"/".to_vec()]);
+    if source.is_snapshot() { &*ROOT } else { &options.paths }
+}
+
+/// Fetches the topology, and measures the round trip with it.
+pub(crate) async fn timed_topology(catalogue: &dyn CatalogueApi, health: &NodeHealth) -> Result<Topology> {
+    let asked = Instant::now();
+    catalogue.topology().await.inspect(|_| health.link().record_round_trip(asked.elapsed()))
+}
+
+/// It is boxed, so that the pipeline is compiled once, and with this crate's optimisation.
+#[inline(never)]
+pub(crate) fn run_with<'a>(
+    ctx: &'a Context,
+    options: &'a Options,
+    extras: Extras<'a>,
+    started: Started,
+) -> BoxFuture<'a, Result<Summary>> {
+    Box::pin(run_attempts(ctx, options, extras, started))
+}
+
+async fn run_attempts(
+    ctx: &Context,
+    asked: &Options,
+    extras: Extras<'_>,
+    mut started: Started,
+) -> Result<Summary> {
+    let targets = targets(&*ctx.source, asked);
+    let summarized = summarize(&asked.paths).map(|summary| Options { paths: vec![summary], ..asked.clone() });
+    let options = summarized.as_ref().unwrap_or(asked);
     check(ctx, options)?;
     let _outages = ctx.catalogue.outlast_outages();
     let (mut attempts, mut resumptions) = (1..ATTEMPTS, 0..BACKUP_RESUMPTIONS);
     loop {
         let began_ms = ctx.host.clock.now_ms();
-        let error = match attempt(ctx, options, targets, extras).await {
+        let Started { pages, topology } = std::mem::take(&mut started);
+        let list = || extras.disks.is_none().then(|| Pages::start(&ctx.host, ctx.source.clone(), asked));
+        let started = Started { pages: pages.or_else(list), topology };
+        let error = match attempt(ctx, options, targets, extras, started).await {
             Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => error,
             done => return done,
         };
@@ -320,27 +284,32 @@ async fn attempt(
     options: &Options,
     targets: &[Vec<u8>],
     extras: Extras<'_>,
+    started: Started,
 ) -> Result<Summary> {
     let group = ctx.keys.group(&options.host_name, &options.paths);
-    let timed_topology = async {
-        let asked = Instant::now();
-        ctx.catalogue.topology().await.inspect(|_| ctx.health.link().record_round_trip(asked.elapsed()))
+    let open = async {
+        let topology = match started.topology {
+            Some(topology) => topology,
+            None => timed_topology(&*ctx.catalogue, &ctx.health).await?,
+        };
+        Run::open(ctx, options, targets, topology).await
     };
-    let (topology, parent) = tokio::try_join!(
-        timed_topology,
-        parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX))
-    )?;
-    let (mut run, lease) = Run::open(ctx, options, targets, topology).await?;
-    extras.incomplete.into_iter().for_each(|paths| run.report.collect_into(paths));
-    let done = run.snapshot(group, parent, extras).await;
-    lease.close().await;
-    let mut summary = done?;
-    // The parent stands for a snapshot that was skipped as unchanged.
-    if let Some(id) = summary.snapshot.or(summary.info.parent).filter(|_| !options.dry_run) {
-        let degraded = confirm::restorable(&run, id, extras.expected_absent).await?;
-        summary.under_target = summary.under_target.max(degraded);
-    }
-    Ok(summary)
+    let choose = parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX));
+    let ((mut run, lease), parent) = tokio::try_join!(open, choose.map(Ok))?;
+    run.keys_confirmed = extras.keys_confirmed;
+    let report = Arc::get_mut(&mut run.report).expect("no stage has started");
+    extras.incomplete.into_iter().for_each(|paths| report.collect_into(paths));
+    let done = async { run.snapshot(group, parent?, extras, started.pages).await }.await;
+    let confirm = async {
+        let mut summary = done?;
+        // The parent stands for a snapshot that was skipped as unchanged.
+        if let Some(id) = summary.snapshot.or(summary.info.parent).filter(|_| !options.dry_run) {
+            let degraded = confirm::restorable(&run, id, extras.expected_absent).await?;
+            summary.under_target = summary.under_target.max(degraded);
+        }
+        Ok(summary)
+    };
+    tokio::join!(lease.close(), confirm).1
 }
 
 /// One attempt at a backup.
@@ -351,9 +320,11 @@ struct Run<'a> {
     /// The paths to scan.
     targets: &'a [Vec<u8>],
     topology: Topology,
-    coding: Mutex<Coding>,
+    coding: Arc<Mutex<Coding>>,
     session: SessionId,
-    report: Report,
+    report: Arc<Report>,
+    /// See [`Extras::keys_confirmed`].
+    keys_confirmed: Option<&'a SetOnce<()>>,
 }
 
 impl<'a> Run<'a> {
@@ -369,27 +340,38 @@ impl<'a> Run<'a> {
             Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
         let session = lease.id();
         let coding = Coding { cluster: topology.cluster, repo: ctx.repo.id, session: Some(session), scheme };
+        let report =
+            Report::new(ctx.progress.clone(), options).for_targets(targets, ctx.source.is_snapshot());
         let run = Run {
             ctx,
             options,
             targets,
             topology,
-            coding: Mutex::new(coding),
+            coding: Arc::new(Mutex::new(coding)),
             session,
-            report: Report::new(ctx.progress.clone(), options).for_targets(targets, ctx.source.is_snapshot()),
+            keys_confirmed: None,
+            report: Arc::new(report),
         };
         Ok((run, lease))
     }
 
-    async fn snapshot(&self, group: [u8; 16], parent: ParentChoice, extras: Extras<'_>) -> Result<Summary> {
+    async fn snapshot(
+        &self,
+        group: [u8; 16],
+        parent: ParentChoice,
+        extras: Extras<'_>,
+        pages: Option<Pages>,
+    ) -> Result<Summary> {
         let ParentChoice { base, checkpoints: earlier } = parent;
         let tracker = ChunkTracker::new(extras.force);
-        let scan_start_ms = self.ctx.host.clock.now_ms();
+        let scan_start_ms =
+            pages.as_ref().map_or_else(|| self.ctx.host.clock.now_ms(), |pages| pages.began_ms);
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);
         let mut list = self.begin_tree_cache().await;
         let flow = async {
             let Some(disks) = extras.disks else {
-                return self.flow(base.as_ref(), &tracker, list.as_mut()).await;
+                let pages = pages.expect("a source without disks is listed");
+                return self.flow(pages, base.as_ref(), &tracker, list.as_mut()).await;
             };
             // A full backup has no parent, but checks the bitmaps against the newest snapshot.
             let base = if base.is_some() { base.clone() } else { self.newest(group, None).await };
@@ -479,30 +461,36 @@ impl<'a> Run<'a> {
     /// has an ordinal.
     async fn flow(
         &self,
+        pages: Pages,
         base: Option<&ParentSnapshot>,
         tracker: &ChunkTracker,
         list: Option<&mut TreeCacheWriter>,
     ) -> Result<ChunkId> {
-        let Run { ctx, report, .. } = self;
-        let (scanned_in, scanned) = mpsc::channel(STEPS_WAITING);
-        let (sifted_in, sifted) = mpsc::channel(STEPS_WAITING);
-        let scan = Scan {
-            source: &*ctx.source,
-            chunks: ctx.chunks.clone(),
-            base,
-            trust: self.options.trust,
-            rules: &self.options.rules,
-            image: self.options.image,
-            report,
-            out: scanned_in,
-        };
-        let parent = ParentFiles::new(ctx, base.map(|base| &base.info));
-        let (_, _, root) = tokio::try_join!(
-            scan.run(self.targets),
-            SparseBundles::new(&parent).run(scanned, sifted_in),
-            self.save(sifted, &parent, tracker, list),
-        )?;
-        Ok(root)
+        let (steps_in, steps) = mpsc::channel(STEPS_WAITING);
+        let parent = ParentFiles::new(self.ctx, base.map(|base| &base.info));
+        let scan = self.scan(pages, base, &parent, tracker, steps_in);
+        Ok(tokio::try_join!(scan, self.save(steps, &parent, tracker, list))?.1)
+    }
+
+    /// Runs the stages that compare the source with the parent.
+    async fn scan(
+        &self,
+        pages: Pages,
+        base: Option<&ParentSnapshot>,
+        parent: &ParentFiles<'_>,
+        tracker: &ChunkTracker,
+        out: mpsc::Sender<Step>,
+    ) -> Result<()> {
+        let Run { ctx, options, report, session, .. } = self;
+        let ((scanned_in, scanned), (sifted_in, sifted)) = (mpsc::channel(1), mpsc::channel(1));
+        let (source, chunks) = (&*ctx.source, ctx.chunks.clone());
+        let scan = Comparison { source, chunks, base, trust: options.trust, image: options.image, report };
+        tokio::try_join!(
+            scan.run(self.targets, pages, scanned_in),
+            SparseBundles::new(parent).run(scanned, sifted_in),
+            Reuse { ctx, session: *session, tracker, report, parent, out }.run(sifted),
+        )
+        .map(drop)
     }
 
     /// Runs the stages after the scan.
@@ -523,28 +511,11 @@ impl<'a> Run<'a> {
         let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
         let keep =
             KeepUnchanged { catalogue, session: *session, repo, chunks: ctx.chunks.clone(), ledger: tracker };
-        let read = Read {
-            opener: Opener {
-                source: ctx.source.clone(),
-                compute: ctx.host.compute.clone(),
-                keys: keys.clone(),
-                min: ctx.config.chunks.min as usize,
-            },
-            chunker: if self.options.image {
-                Chunker::even(keys.gear_table().into(), ctx.config.chunks)
-            } else {
-                Chunker::new(keys.gear_table().into(), ctx.config.chunks)
-            },
-            room: room.clone(),
-            report,
-            out: pieces_in,
-            twins: HardLinks::above(ctx.config.bundle_bytes),
-            chunks: None,
-        };
+        let read = self.read(kept, room.clone(), pieces_in);
         let tree = Tree { keys: keys.clone(), room: tree_budget, report, list, out: chunks_in };
         let (_, _, root, _) = tokio::try_join!(
             keep.run(steps, kept_in),
-            read.run(kept),
+            read,
             self.build_tree(tree, pieces, parent, tracker),
             self.store(chunks, tracker, room, room_bytes),
         )?;
@@ -552,6 +523,27 @@ impl<'a> Run<'a> {
         let pending = if self.options.dry_run { 0 } else { tracker.pending() };
         assert_eq!(pending, 0, "every chunk that was claimed is present or was committed");
         Ok(root)
+    }
+
+    /// Runs the read stage in a task of its own.
+    async fn read(
+        &self,
+        steps: mpsc::Receiver<Step>,
+        room: Arc<Semaphore>,
+        out: mpsc::Sender<Piece>,
+    ) -> Result<()> {
+        let (Context { host, source, keys, config, .. }, report) = (self.ctx, self.report.clone());
+        let (source, compute, min) = (source.clone(), host.compute.clone(), config.chunks.min as usize);
+        let opener = Opener { source, compute, keys: keys.clone(), min };
+        let chunker = if self.options.image { Chunker::even } else { Chunker::new };
+        let (chunker, twins) =
+            (chunker(keys.gear_table().into(), config.chunks), HardLinks::above(config.bundle_bytes));
+        // The tree stage must not see its input end before this stage's error is known.
+        let _open = out.clone();
+        spawned(async move {
+            Read { opener, chunker, room, report: &report, out, twins, chunks: None }.run(steps).await
+        })
+        .await
     }
 
     /// Runs the tree stage, after the bundle stage if the repository has bundles.
@@ -689,10 +681,10 @@ pub(crate) fn record(
 
 /// The memory budget for plaintext chunks, in bytes.
 fn data_budget(ctx: &Context) -> usize {
-    let sealing = ctx.host.compute.width().min(seal::JOBS_MAX).saturating_sub(2) * DATA_BUDGET_BYTES_PER_CPU;
+    let sealing = Budget::of(&*ctx.host.compute).plaintext_bytes();
     let waiting =
         (ctx.health.link().round_trip().as_millis() as usize).saturating_mul(DATA_BUDGET_BYTES_PER_MS);
-    (DATA_BUDGET_BYTES_MIN + sealing).saturating_add(waiting).min(DATA_BUDGET_BYTES_MAX)
+    (DATA_BUDGET_BYTES_WAITING + sealing).saturating_add(waiting).min(DATA_BUDGET_BYTES_MAX)
 }
 
 /// Looks up the entry at a path below a directory. The directory itself gets one without attributes.

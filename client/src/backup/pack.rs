@@ -18,7 +18,7 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A pack starts in a buffer of this fraction of its size while no full one is free.
-const START_FRACTION: usize = 5;
+const START_FRACTION: usize = 8;
 
 /// A full pack with its upload slot.
 pub struct FullPack {
@@ -86,7 +86,8 @@ impl Fill<'_> {
                     self.forward(full.pack).await;
                     // The next pack needs a buffer, so it starts once a slot is free again.
                     drop(self.slots.acquire().await);
-                    let memory = self.memory.take();
+                    // A tree pack is mostly closed early, and would leave a used buffer idle.
+                    let memory = if kind == PackKind::Data { self.memory.take() } else { Some(Vec::new()) };
                     open.is_starting = memory.is_none();
                     let memory = memory.unwrap_or_else(|| Vec::with_capacity(self.target / START_FRACTION));
                     open.pack = PackBuilder::with_buffer(kind, self.target, memory);
@@ -183,8 +184,8 @@ mod tests {
         memory.give(Vec::new());
         let slots = Arc::new(Semaphore::new(1));
         let fill = Fill { target: 200, entropy: &OsEntropy, slots, memory: memory.clone(), out };
-        let chunk = |n| SealedChunk { id: ChunkId([n; 32]), kind: PackKind::Tree, sealed: vec![0; 100] };
-        into.send(vec![chunk(1), chunk(2)]).await.expect("the receiver is open");
+        let chunk = |n| SealedChunk { id: ChunkId([n; 32]), kind: PackKind::Data, sealed: vec![0; 100] };
+        into.send(vec![chunk(1), chunk(2), chunk(3)]).await.expect("the receiver is open");
         assert!(tokio::time::timeout(std::time::Duration::from_secs(1), fill.run(sealed)).await.is_err());
         assert!(full.try_recv().is_ok() && memory.take().is_some());
     }

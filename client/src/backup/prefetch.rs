@@ -1,8 +1,11 @@
-//! Prefetching: opens upcoming files while the current one is hashed, so that disk and CPU work
-//! overlap. Small files are opened in batches, because a thread handoff costs more than reading
-//! one.
+//! Prefetching: reads, cuts and hashes upcoming files in parallel. Small files are opened in batches,
+//! because a thread handoff costs more than reading one. Of a large file only the start is read.
 
+use super::blocks::Block;
+use super::chunker::Chunker;
+use super::cutter::{self, Cut, Cutter};
 use super::scan::{Reread, Step};
+use crate::budget::Budget;
 use crate::crypto::RepoKeys;
 use crate::files::{Opened, Source};
 use bytes::Bytes;
@@ -15,11 +18,11 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// Maximum number of steps queued behind the current one.
-const STEPS_AHEAD: usize = 256;
-/// Maximum bytes of prefetched file heads. A file that has grown since the scan may add up to
-/// [`SMALL_BYTES`] beyond this.
-const BYTES_AHEAD: u64 = 4 << 20;
+/// Steps queued behind the current one, for each job that runs at once.
+const STEPS_PER_JOB: usize = 128;
+/// A file as long as this many of the longest chunks is not read whole. Its blocks keep the
+/// processors busy.
+const WHOLE_CHUNKS: u64 = 2;
 /// Files shorter than this are opened in batches.
 const SMALL_BYTES: usize = 64 << 10;
 /// Files per batch: enough to amortize the thread handoff, few enough to keep all cores busy.
@@ -61,7 +64,7 @@ impl<T: Send + 'static> Prefetch<T> {
 }
 
 /// An entry of the prefetch queue, in tree order.
-#[expect(clippy::large_enum_variant, reason = "there are at most STEPS_AHEAD of them")]
+#[expect(clippy::large_enum_variant, reason = "the queue is bounded")]
 pub enum Queued {
     /// A step that needs no reading.
     Step(Step),
@@ -94,6 +97,28 @@ impl Opener {
         })
     }
 
+    /// Starts reading a file of `size` bytes. Its chunks are sent before the result is, unless it has
+    /// grown.
+    fn start_whole(
+        &self,
+        path: Vec<u8>,
+        size: u64,
+        chunker: Chunker,
+    ) -> (Prefetch<io::Result<FileHead>>, Cuts) {
+        let (opener, (send, cuts)) = (self.clone(), oneshot::channel());
+        let first = Prefetch::start(async move {
+            let opened = opener.source.open(&path, size as usize + 1).await?;
+            if opened.rest.is_none() {
+                let (whole, keys) = (Block::Data(opened.head.clone()), opener.keys);
+                let cut = move || cutter::hash(&keys, Cutter::new(chunker).cut(whole, None, true));
+                // The receiver is gone if the backup was cancelled.
+                let _ = send.send(compute(&*opener.compute, cut).await);
+            }
+            Ok(FileHead { opened, only: None })
+        });
+        (first, cuts)
+    }
+
     /// Bytes to read from a batched file: one more than a small file can have, to detect its end.
     fn small_bytes(&self) -> usize {
         self.min.min(SMALL_BYTES)
@@ -113,6 +138,9 @@ impl Opener {
     }
 }
 
+/// The chunks of a file that is read whole.
+pub(super) type Cuts = oneshot::Receiver<Vec<Cut>>;
+
 /// Small files that will be opened together.
 struct Batch {
     files: Vec<(Vec<u8>, oneshot::Sender<io::Result<FileHead>>)>,
@@ -124,16 +152,28 @@ struct Batch {
 /// [`Self::flush`].
 pub struct PrefetchQueue {
     opener: Opener,
+    chunker: Option<Chunker>,
     /// Each entry with the number of bytes it may hold.
-    waiting: VecDeque<(u64, Queued)>,
+    waiting: VecDeque<(u64, Queued, Option<Cuts>)>,
+    steps_max: usize,
     bytes: u64,
+    /// A file that has grown since the scan may add up to [`SMALL_BYTES`] beyond this.
+    bytes_max: u64,
     batch: Option<Batch>,
 }
 
 impl PrefetchQueue {
     /// Creates an empty queue.
     pub fn new(opener: Opener) -> Self {
-        PrefetchQueue { opener, waiting: VecDeque::with_capacity(STEPS_AHEAD), bytes: 0, batch: None }
+        let budget = Budget::of(&*opener.compute);
+        let (steps_max, bytes_max) = (budget.jobs() * STEPS_PER_JOB, budget.plaintext_bytes() as u64);
+        let waiting = VecDeque::with_capacity(steps_max);
+        PrefetchQueue { opener, chunker: None, waiting, steps_max, bytes: 0, bytes_max, batch: None }
+    }
+
+    /// Also cuts the files of a few chunks. Take those with [`Self::pop_with_cuts`].
+    pub(super) fn cutting_with(self, chunker: Chunker) -> Self {
+        PrefetchQueue { chunker: Some(chunker), ..self }
     }
 
     /// Whether the queue is empty.
@@ -143,36 +183,46 @@ impl PrefetchQueue {
 
     /// Whether the queue is at most half full. Refilling only then lets batches fill up.
     pub fn is_low(&self) -> bool {
-        self.waiting.len() <= STEPS_AHEAD / 2 && self.bytes <= BYTES_AHEAD / 2
+        self.waiting.len() <= self.steps_max / 2 && self.bytes <= self.bytes_max / 2
     }
 
     /// Whether the queue can take another step.
     pub fn has_capacity(&self) -> bool {
-        self.waiting.len() < STEPS_AHEAD && self.bytes < BYTES_AHEAD
+        self.waiting.len() < self.steps_max && self.bytes < self.bytes_max
     }
 
     /// Queues an entry that does not count against the byte limit.
     pub fn push(&mut self, waiting: Queued) {
-        self.waiting.push_back((0, waiting));
+        self.waiting.push_back((0, waiting, None));
     }
 
     /// Queues a file and starts opening it, alone or in a batch.
     pub fn push_file(&mut self, path: Vec<u8>, file: Box<Reread>) {
         let size = file.stat.fingerprint().map_or(0, |seen| seen.size);
-        let (weight, first) = if size < self.opener.small_bytes() as u64 {
-            (size, self.join_batch(path.clone(), size))
-        } else {
-            (self.opener.min as u64, self.opener.start(path.clone()))
+        let whole = |chunker: &Chunker| {
+            self.opener.min as u64..(WHOLE_CHUNKS * chunker.max_bytes()).min(self.bytes_max / 2)
+        };
+        let (weight, first, cuts) = match &self.chunker {
+            _ if size < self.opener.small_bytes() as u64 => (size, self.join_batch(path.clone(), size), None),
+            Some(chunker) if whole(chunker).contains(&size) => {
+                let (first, cuts) = self.opener.start_whole(path.clone(), size, chunker.clone());
+                (size, first, Some(cuts))
+            }
+            _ => (self.opener.min as u64, self.opener.start(path.clone()), None),
         };
         self.bytes += weight;
-        self.waiting.push_back((weight, Queued::File(path, file, first)));
+        self.waiting.push_back((weight, Queued::File(path, file, first), cuts));
     }
 
     /// Takes the next entry. Call [`Self::flush`] before waiting for a file.
     pub fn pop(&mut self) -> Option<Queued> {
-        let (weight, waiting) = self.waiting.pop_front()?;
+        Some(self.pop_with_cuts()?.0)
+    }
+
+    pub(super) fn pop_with_cuts(&mut self) -> Option<(Queued, Option<Cuts>)> {
+        let (weight, waiting, cuts) = self.waiting.pop_front()?;
         self.bytes -= weight;
-        Some(waiting)
+        Some((waiting, cuts))
     }
 
     fn join_batch(&mut self, path: Vec<u8>, size: u64) -> Prefetch<io::Result<FileHead>> {

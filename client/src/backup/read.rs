@@ -1,13 +1,13 @@
-//! Reads files in tree order, splits them into chunks and hashes those. Upcoming files are
-//! prefetched, but only one large file is read at a time. Detects files that change while they are
-//! read.
+//! Reads files in tree order, splits them into chunks and hashes those. Upcoming files are cut in
+//! parallel, and so are the blocks of a large one. Detects files that change while they are read.
 
-use super::blocks::{Block, Blocks};
+use super::blocks::Blocks;
 use super::chunker::Chunker;
-use super::cutter::{Cut, Cutter};
+use super::cutter::Cut;
 use super::growth::Growth;
 use super::hardlinks::{CHUNKS_MAX, HardLinks};
-use super::prefetch::{FileHead, Opener, Prefetch, PrefetchQueue, Queued};
+use super::large_file;
+use super::prefetch::{FileHead, Opener, PrefetchQueue, Queued};
 use super::report::Report;
 use super::scan::{Reread, Step};
 #[doc(hidden)]
@@ -19,8 +19,8 @@ use crate::format::{ContentChunk, Entry, NewChunk};
 use crate::progress::{Change, Event};
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
-use farshore_core::host::compute;
 use farshore_core::id::ChunkId;
+use futures_util::TryStreamExt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,18 +109,19 @@ pub struct Read<'a> {
 impl Read<'_> {
     /// Runs until the scan ends.
     pub async fn run(mut self, mut steps: Receiver<Step>) -> Result<()> {
-        let mut queue = PrefetchQueue::new(self.opener.clone());
+        let mut queue = PrefetchQueue::new(self.opener.clone()).cutting_with(self.chunker.clone());
         loop {
             if queue.is_low() {
                 self.refill(&mut queue, &mut steps).await;
             }
-            match queue.pop() {
-                Some(Queued::Step(step)) => self.pass(step).await,
-                Some(Queued::File(path, file, first)) => {
+            match queue.pop_with_cuts() {
+                Some((Queued::Step(step), _)) => self.pass(step).await,
+                Some((Queued::File(path, file, first), cuts)) => {
                     let first = first.value().await.and_then(|first| first);
-                    self.file(path, file, first).await?;
+                    let cuts = cuts.and_then(|mut cuts| cuts.try_recv().ok());
+                    self.file(path, file, first, cuts).await?;
                 }
-                Some(Queued::Twin(path, file)) => self.hard_link(path, file).await?,
+                Some((Queued::Twin(path, file), _)) => self.hard_link(path, file).await?,
                 None => return Ok(()),
             }
         }
@@ -170,7 +171,7 @@ impl Read<'_> {
     async fn hard_link(&mut self, path: Vec<u8>, file: Box<Reread>) -> Result<()> {
         let Some(chunks) = self.twins.chunks_of(&file.stat) else {
             let first = self.opener.start(path.clone()).value().await.and_then(|first| first);
-            return self.file(path, file, first).await;
+            return self.file(path, file, first, None).await;
         };
         self.report.event(Event::Reading { path: &path });
         self.report.event(Event::Bytes { bytes: chunks.iter().map(|chunk| u64::from(chunk.len)).sum() });
@@ -181,12 +182,13 @@ impl Read<'_> {
     }
 
     /// Reads one file. If its metadata changes meanwhile, reads it once more, unless the first
-    /// attempt took too long.
+    /// attempt took too long. `cuts` are the chunks of `first`, if that is a whole file of several.
     async fn file(
         &mut self,
         path: Vec<u8>,
         mut file: Box<Reread>,
         first: io::Result<FileHead>,
+        mut cuts: Option<Vec<Cut>>,
     ) -> Result<()> {
         self.report.event(Event::Reading { path: &path });
         let (mut first, is_stream) = (Some(first), self.opener.source.is_stream());
@@ -214,7 +216,7 @@ impl Read<'_> {
             let after = match first {
                 Ok(first) => {
                     self.report.encryption.file_opened(&path, &first.opened.head);
-                    self.contents(first, &mut growth).await
+                    self.contents(first, cuts.take(), &mut growth).await
                 }
                 Err(error) => Err(error),
             };
@@ -291,14 +293,23 @@ impl Read<'_> {
     }
 
     /// Sends the chunks of an opened file. Returns its fingerprint after the last byte was read.
-    async fn contents(&mut self, first: FileHead, growth: &mut Growth) -> io::Result<Fingerprint> {
+    async fn contents(
+        &mut self,
+        first: FileHead,
+        cuts: Option<Vec<Cut>>,
+        growth: &mut Growth,
+    ) -> io::Result<Fingerprint> {
         self.send(Piece::Begin).await;
         let Opened { head, seen, rest } = first.opened;
         if let Some(rest) = rest {
             return self.stream(head, rest, seen.size, growth).await;
         }
-        if let Some(id) = first.only {
-            self.chunk(id, head, growth).await;
+        match first.only {
+            Some(id) => _ = self.chunk(id, head, growth).await,
+            None => {
+                assert!(cuts.is_some() || head.is_empty(), "a whole file is hashed when it is opened");
+                self.send_cuts(cuts.unwrap_or_default(), &mut None, growth).await;
+            }
         }
         Ok(seen)
     }
@@ -314,36 +325,29 @@ impl Read<'_> {
     ) -> io::Result<Fingerprint> {
         let stated = (len > 0 && !self.opener.source.is_stream()).then_some(len);
         let reader = Blocks::new(rest, head.len() as u64, stated)?;
-        let mut cutter = Cutter::new(self.chunker.clone(), self.opener.keys.clone(), head);
-        let mut next = read_ahead(reader);
-        loop {
-            let (mut reader, block) = next.value().await?;
-            let block = block?;
-            if reader.has_ended() {
-                self.cut(cutter, block, true, growth).await;
-                return reader.fingerprint().await;
+        let (opener, chunker, mut zeros) = (self.opener.clone(), self.chunker.clone(), None);
+        let mut chunks = large_file::chunks(&opener, &chunker, head, reader);
+        while let Some((cuts, end)) = chunks.try_next().await? {
+            self.send_cuts(cuts, &mut zeros, growth).await;
+            if let Some(fingerprint) = end {
+                return Ok(fingerprint);
             }
-            next = read_ahead(reader);
-            cutter = self.cut(cutter, block, false, growth).await;
         }
+        Err(io::ErrorKind::UnexpectedEof.into())
     }
 
-    async fn cut(&mut self, mut cutter: Cutter, block: Block, is_last: bool, growth: &mut Growth) -> Cutter {
-        let job = move || {
-            let cuts = cutter.cut(block, is_last);
-            (cutter, cuts)
-        };
-        let (cutter, cuts) = compute(&*self.opener.compute, job).await;
+    /// `zeros` is the file's [`Cut::Zeros`], once it has one.
+    async fn send_cuts(&mut self, cuts: Vec<Cut>, zeros: &mut Option<ContentChunk>, growth: &mut Growth) {
         for cut in cuts {
             match cut {
-                Cut::Chunk(id, plain) => self.chunk(id, plain, growth).await,
-                Cut::Repeat(chunk, count) => {
+                Cut::Chunk((id, plain)) => _ = self.chunk(id, plain, growth).await,
+                Cut::Zeros((id, plain)) => *zeros = Some(self.chunk(id, plain, growth).await),
+                Cut::Repeat(count) => {
                     growth.give_up();
-                    self.repeat(chunk, count).await
+                    self.repeat(zeros.expect("a chunk comes before its repetitions"), count).await
                 }
             }
         }
-        cutter
     }
 
     /// Sends repetitions of a chunk that was sent earlier in this file.
@@ -359,23 +363,17 @@ impl Read<'_> {
         }
     }
 
-    async fn chunk(&mut self, id: ChunkId, plain: Bytes, growth: &mut Growth) {
+    async fn chunk(&mut self, id: ChunkId, plain: Bytes, growth: &mut Growth) -> ContentChunk {
         growth.chunk(&self.opener.keys, id, &plain);
-        let bytes = plain.len() as u64;
+        let (chunk, bytes) = (ContentChunk { id, len: plain.len() as u32 }, plain.len() as u64);
         self.chunks = self.chunks.take().filter(|chunks| chunks.len() < CHUNKS_MAX);
-        self.chunks.iter_mut().for_each(|chunks| chunks.push(ContentChunk { id, len: plain.len() as u32 }));
+        self.chunks.iter_mut().for_each(|chunks| chunks.push(chunk));
         self.report.count(|stats| stats.bytes_read += bytes);
         self.report.event(Event::Bytes { bytes });
         let held = BudgetedChunk::new(NewChunk { id, kind: PackKind::Data, plain }, &self.room).await;
         self.send(Piece::Chunk(held)).await;
+        chunk
     }
-}
-
-fn read_ahead(mut reader: Blocks) -> Prefetch<(Blocks, io::Result<Block>)> {
-    Prefetch::start(async move {
-        let block = reader.next().await;
-        (reader, block)
-    })
 }
 
 /// Classifies a finished file against the parent snapshot's entry of the same name.

@@ -1,26 +1,23 @@
-//! Walks the source depth first and in name order, alongside the parent snapshot's tree. It detects
-//! unchanged files from their metadata and reads no contents. One page of each open directory is
-//! held in memory.
+//! Compares the listed source with the parent snapshot's tree, depth first and in name order. It
+//! detects unchanged files from their metadata and reads no contents.
 
+use super::listing::{Found, Page, Pages};
 use super::parent::{ParentSnapshot, Trust, is_same};
 use super::report::Report;
-use super::rules::{Inherited, Rules};
+#[doc(hidden)]
+pub use crate::aliases::pipeline::scan::*;
 use crate::error::{Error, Result};
 use crate::files::own::Sightings;
-use crate::files::source::join;
-use crate::files::{FileKind, Listed, Listing, Meta, Source, Stat};
-use crate::format::tree::name_is_sound;
-use crate::format::{ChunkSource, DirIter, Entry, Node};
-use crate::pattern::{self, PatternList};
+use crate::files::{FileKind, Meta, Source, Stat};
+use crate::format::{ChunkSource, Content, DirIter, Entry, Node};
 use crate::progress::Event;
-use farshore_core::id::ChunkId;
-use farshore_core::limits::TREE_DEPTH_MAX;
-use std::collections::BTreeMap;
-use std::collections::btree_map;
-use std::io;
+use farshore_core::id::{ChunkId, Ordinal};
 use std::sync::Arc;
 use std::vec::IntoIter;
 use tokio::sync::mpsc::Sender;
+
+/// Steps per group of items. A channel costs more for each message than comparing a file does.
+pub(super) const GROUP_STEPS: usize = 256;
 
 /// A file as the scan found it, with all that is needed to read it.
 #[derive(Clone, Debug)]
@@ -47,7 +44,7 @@ pub enum Step {
     },
     /// The current directory ends.
     Leave,
-    /// A symbolic link, pipe, socket or device.
+    /// A symbolic link, pipe, socket or device, or a directory that is reused whole.
     Other(Entry),
     /// A file whose metadata is unchanged since the parent snapshot.
     Same {
@@ -74,27 +71,40 @@ pub enum Step {
     },
 }
 
-/// The requested paths as a tree. In an ancestor of a requested path, only the names that lead to
-/// it are visited.
-#[derive(Default)]
-struct Wanted {
-    /// Back up everything below this path, subject to the exclusion rules.
-    whole: bool,
-    /// Children that are visited regardless of the rules.
-    below: BTreeMap<Vec<u8>, Wanted>,
+/// The chunks that something needs, with their ordinals; `None` unless all are known to exist.
+pub(super) type Proof = Option<Vec<(ChunkId, Ordinal)>>;
+
+/// One or more steps. What equals the parent snapshot is kept apart, so that it can be reused whole.
+#[expect(clippy::large_enum_variant, reason = "bounded channels hold them")]
+pub(crate) enum Item {
+    Step(Step),
+    /// Consecutive entries that equal the parent's in every field, with their paths. None is a
+    /// directory, or a file with an indirect chunk list.
+    Identical(Vec<(Vec<u8>, Entry)>, Proof),
+    /// The end of a directory whose listing equals the parent's, with its tree nodes there.
+    LeaveIdentical(Vec<ChunkId>, Proof),
 }
 
-impl Wanted {
-    fn of(paths: &[Vec<u8>]) -> Self {
-        let mut root = Wanted::default();
-        for path in paths {
-            let mut at = &mut root;
-            for part in path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
-                at = at.below.entry(part.to_vec()).or_default();
+impl Item {
+    pub(super) fn steps(&self) -> usize {
+        if let Item::Identical(entries, _) = self { entries.len() } else { 1 }
+    }
+
+    /// The steps that it stands for. Its files are not confirmed.
+    pub(crate) fn into_steps(self) -> Vec<Step> {
+        let step = |(path, entry): (Vec<u8>, Entry)| match entry.node {
+            Node::File { .. } => {
+                let stat = Stat { kind: entry.node.kind(), meta: entry.meta.clone() };
+                let reread = Box::new(Reread { name: entry.name.clone(), stat, was: Some(entry.clone()) });
+                Step::Same { path, entry, reread }
             }
-            at.whole = true;
+            _ => Step::Other(entry),
+        };
+        match self {
+            Item::Step(step) => vec![step],
+            Item::Identical(entries, _) => entries.into_iter().map(step).collect(),
+            Item::LeaveIdentical(..) => vec![Step::Leave],
         }
-        root
     }
 }
 
@@ -102,6 +112,8 @@ impl Wanted {
 struct ParentCursor {
     entries: DirIter,
     ahead: Option<Entry>,
+    /// It has an entry that the source lacks.
+    has_skipped: bool,
 }
 
 impl ParentCursor {
@@ -111,82 +123,76 @@ impl ParentCursor {
             match &self.ahead {
                 Some(entry) if entry.name.as_slice() > name => return Ok(None),
                 Some(entry) if entry.name == name => return Ok(self.ahead.take()),
-                _ => self.ahead = self.entries.next().await?,
+                passed => {
+                    self.has_skipped |= passed.is_some();
+                    self.ahead = self.entries.next().await?;
+                }
             }
             if self.ahead.is_none() {
                 return Ok(None);
             }
         }
     }
-}
 
-enum Names {
-    /// In an ancestor of requested paths: only the names that lead to them.
-    Wanted(btree_map::IntoIter<Vec<u8>, Wanted>),
-    /// Inside a requested path: the listing, its current page, and the explicitly requested names.
-    Listing(Box<dyn Listing>, IntoIter<Listed>, BTreeMap<Vec<u8>, Wanted>),
+    /// The directory's tree nodes, if all its entries were found.
+    async fn nodes_if_exhausted(mut self) -> Option<Vec<ChunkId>> {
+        let is_exhausted =
+            !self.has_skipped && self.ahead.is_none() && self.entries.next().await.ok()?.is_none();
+        is_exhausted.then(|| self.entries.into_visited())
+    }
 }
 
 struct OpenDir {
-    path: Vec<u8>,
-    names: Names,
+    page: IntoIter<Found>,
+    is_last_page: bool,
     parent: Option<ParentCursor>,
-    /// The ignore rules for this directory's entries.
-    inherited: Inherited,
-    /// The device of this directory's file system.
-    dev: u64,
-    /// Depth of the nearest requested path. Patterns that match only there or above it exclude
-    /// nothing.
-    target_depth: usize,
-}
-
-/// A directory about to be entered.
-struct PendingDir {
-    name: Vec<u8>,
-    path: Vec<u8>,
-    meta: Meta,
-    /// The same directory in the parent snapshot. The root has no entry, and so no attributes.
-    was: Option<(Option<Meta>, ChunkId)>,
-    wanted: Wanted,
-    /// The ignore rules of the enclosing directory.
-    outer: Inherited,
-    target_depth: usize,
+    /// All its entries so far equal the parent's, and so do those below them.
+    is_identical: bool,
 }
 
 /// The scan stage.
-pub struct Scan<'a> {
-    /// The file tree to walk.
+pub(crate) struct Comparison<'a> {
     pub source: &'a dyn Source,
     /// Reads the parent snapshot's tree.
     pub chunks: Arc<dyn ChunkSource>,
-    /// The parent snapshot, if any.
     pub base: Option<&'a ParentSnapshot>,
-    /// Which metadata must match for a file to count as unchanged.
     pub trust: Trust,
-    /// The exclusion rules.
-    pub rules: &'a Rules,
     /// The files are disk images, whose timestamps do not show whether they changed.
     pub image: bool,
-    /// The backup's statistics and problems.
     pub report: &'a Report,
-    /// Receives the steps.
-    pub out: Sender<Step>,
 }
 
-impl Scan<'_> {
-    /// Walks the given absolute paths. Fails only if `stat` fails for all of them.
-    pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
+impl Comparison<'_> {
+    /// Walks the pages of the given absolute paths. Fails only if `stat` fails for all of them.
+    pub async fn run(self, paths: &[Vec<u8>], mut pages: Pages, out: Sender<Vec<Item>>) -> Result<()> {
         self.require_any(paths).await?;
-        let (excludes, mut own) = (self.rules.excludes(), Sightings::default());
-        let mut open: Vec<OpenDir> = Vec::new();
-        self.enter_root(Wanted::of(paths), &mut open).await;
+        let (mut own, mut items, mut steps) = (Sightings::default(), Vec::new(), 0);
+        let above_root =
+            OpenDir { page: Vec::new().into_iter(), is_last_page: false, parent: None, is_identical: false };
+        let mut open = vec![above_root];
         while let Some(top) = open.last_mut() {
-            match self.next_name(top).await {
-                Some((listed, asked)) => self.visit(listed, asked, &excludes, &mut own, &mut open).await,
-                None => {
-                    open.pop();
-                    self.send(Step::Leave).await;
+            match top.page.next() {
+                Some(Found::Entry { name, stat, .. }) if stat.kind == FileKind::Dir => {
+                    let inner = self.enter(top, name, stat.meta, &mut items).await;
+                    open.push(inner);
                 }
+                Some(Found::Entry { name, path, stat }) => {
+                    self.visit(top, name, path, stat, &mut items).await
+                }
+                Some(Found::Unreadable(path, error)) => self.report.unreadable(&path, &error),
+                Some(Found::Own(path)) => own.add(&path),
+                Some(Found::Notice(text)) => self.report.event(Event::Notice { text: &text }),
+                None if top.is_last_page => items.extend(leave(&mut open).await),
+                None => {
+                    let ended = || Error::Invalid("the listing ended before its root directory did".into());
+                    let Page { found, is_last } = pages.next().await.ok_or_else(ended)?;
+                    (top.page, top.is_last_page) = (found.into_iter(), is_last);
+                }
+            }
+            steps += 1;
+            if steps % GROUP_STEPS == 0 || open.is_empty() {
+                // A closed channel means that a later stage failed. Its error ends this stage too.
+                let _ = out.send(std::mem::take(&mut items)).await;
             }
         }
         if let Some(own) = own.describe() {
@@ -206,167 +212,6 @@ impl Scan<'_> {
         outcome
     }
 
-    async fn send(&self, step: Step) {
-        // A closed channel means that a later stage failed. Its error ends this stage too.
-        let _ = self.out.send(step).await;
-    }
-
-    async fn enter_root(&self, wanted: Wanted, open: &mut Vec<OpenDir>) {
-        let meta = match self.source.stat(b"/").await {
-            Ok(stat) => stat.meta,
-            Err(error) => {
-                self.report.unreadable(b"/", &error);
-                Meta::default()
-            }
-        };
-        let root = self.base.map(|base| base.info.root);
-        let entered = PendingDir {
-            name: Vec::new(),
-            path: b"/".to_vec(),
-            meta,
-            was: root.map(|root| (None, root)),
-            wanted,
-            outer: Inherited::default(),
-            target_depth: 0,
-        };
-        self.enter(entered, open).await;
-    }
-
-    /// The next entry of a directory, with the requested paths at or below it.
-    async fn next_name(&self, open: &mut OpenDir) -> Option<(Listed, Wanted)> {
-        match &mut open.names {
-            Names::Wanted(names) => {
-                let (name, asked) = names.next()?;
-                let stat = self.source.stat(&join(&open.path, &name)).await;
-                Some((Listed { name, stat }, asked))
-            }
-            Names::Listing(listing, page, asked) => loop {
-                if let Some(listed) = page.next() {
-                    let asked = asked.remove(&listed.name).unwrap_or_default();
-                    return Some((listed, asked));
-                }
-                match listing.next().await {
-                    Ok(next) if next.is_empty() => {
-                        for name in std::mem::take(asked).into_keys() {
-                            let path = join(&open.path, &name);
-                            let why = match self.source.stat(&path).await {
-                                // Entries must be emitted in name order, so it is too late to add
-                                // this one.
-                                Ok(_) => io::Error::other("its directory does not list it: name it alone"),
-                                Err(error) => error,
-                            };
-                            self.report.unreadable(&path, &why);
-                        }
-                        return None;
-                    }
-                    Ok(next) => *page = next.into_iter(),
-                    Err(error) => {
-                        self.report.unreadable(&open.path, &error);
-                        return None;
-                    }
-                }
-            },
-        }
-    }
-
-    async fn visit(
-        &self,
-        listed: Listed,
-        asked: Wanted,
-        excludes: &PatternList,
-        own: &mut Sightings,
-        open: &mut Vec<OpenDir>,
-    ) {
-        let Listed { name, stat } = listed;
-        let Wanted { whole: is_target, below } = asked;
-        // Readers refuse trees that are deeper than this.
-        let (depth, too_deep) = (open.len(), open.len() >= TREE_DEPTH_MAX);
-        let top = open.last_mut().expect("the caller has just read a name from it");
-        let path = join(&top.path, &name);
-        // A requested path is never excluded. An excluded directory is still traversed if it leads
-        // to one.
-        let in_target = matches!(top.names, Names::Listing(..));
-        let mut whole = is_target || (in_target && !is_excluded(excludes, &path, top.target_depth));
-        if whole && !is_target && self.source.is_own(&path, depth - top.target_depth).await {
-            own.add(&path);
-            whole = false;
-        }
-        let attribute_error = self.source.take_attribute_error(&path);
-        if !whole && below.is_empty() {
-            return;
-        }
-        let stat = match stat {
-            Ok(_) if !name_is_sound(&name) => Err(io::Error::other("its name cannot be stored")),
-            Ok(stat) if too_deep && stat.kind == FileKind::Dir => {
-                Err(io::Error::other("directories are nested too deeply"))
-            }
-            Ok(stat) if !below.is_empty() && stat.kind != FileKind::Dir => {
-                let why = io::Error::other("a path to back up leads through it, but it is not a directory");
-                if whole {
-                    self.report.unreadable(&path, &why);
-                    Ok(stat)
-                } else {
-                    Err(why)
-                }
-            }
-            other => other,
-        };
-        let stat = match stat {
-            Ok(stat) => stat,
-            Err(error) => {
-                self.report.unreadable(&path, &error);
-                return;
-            }
-        };
-        let left_out = whole && !is_target && self.rules.leave_out(&path, &stat, &top.inherited);
-        // A requested path may be on any file system, but its contents must stay on that one.
-        let elsewhere = !is_target && self.rules.one_file_system && stat.meta.dev != top.dev;
-        let elsewhere = elsewhere && whole && !left_out && self.is_boundary(&path, &stat).await;
-        let is_dir = stat.kind == FileKind::Dir;
-        if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {
-            return;
-        }
-        // Ancestors of a requested path need only search permission, so their attribute errors are
-        // ignored.
-        if let Some(error) = attribute_error.filter(|_| whole && !left_out && !elsewhere) {
-            self.report.unreadable(&path, &error);
-        }
-        let was = self.was(top, &name).await;
-        match stat.kind {
-            FileKind::Dir => {
-                let was = was.and_then(|e| match e.node {
-                    Node::Dir { root } => Some((Some(e.meta), root)),
-                    _ => None,
-                });
-                let wanted = Wanted { whole: whole && !left_out && !elsewhere, below };
-                let outer = if is_target { Inherited::default() } else { top.inherited.clone() };
-                let target_depth = if is_target { depth } else { top.target_depth };
-                self.enter(
-                    PendingDir { name, path, meta: stat.meta, was, wanted, outer, target_depth },
-                    open,
-                )
-                .await;
-            }
-            FileKind::File { .. } => self.file(path, name, stat, was).await,
-            _ => {
-                self.report.found(&stat);
-                self.send(Step::Other(other_entry(name, stat))).await;
-            }
-        }
-    }
-
-    /// Whether another file system begins at an entry whose device differs from its directory's. On
-    /// an overlay, a file reports the device of its layer although nothing is mounted there.
-    async fn is_boundary(&self, path: &[u8], stat: &Stat) -> bool {
-        let (is_dir, is_mounted) = (stat.kind == FileKind::Dir, self.source.is_mount_point(path).await);
-        if is_dir && !is_mounted {
-            let path = String::from_utf8_lossy(path);
-            let text = format!("{path} is saved empty: it is a subvolume, and --one-file-system was given");
-            self.report.event(Event::Notice { text: &text });
-        }
-        is_dir || is_mounted
-    }
-
     /// The parent snapshot's entry of this name. An unreadable parent slows the backup but does not
     /// fail it.
     async fn was(&self, top: &mut OpenDir, name: &[u8]) -> Option<Entry> {
@@ -383,85 +228,97 @@ impl Scan<'_> {
         }
     }
 
-    async fn enter(&self, entered: PendingDir, open: &mut Vec<OpenDir>) {
-        let PendingDir { name, path, meta, was, wanted, outer, target_depth } = entered;
-        let parent = was
-            .as_ref()
-            .map(|(_, root)| ParentCursor { entries: DirIter::new(self.chunks.clone(), *root), ahead: None });
-        let was = was.and_then(|(meta, root)| Some(Box::new((meta?, root))));
-        let dev = meta.dev;
-        self.send(Step::Enter { name, meta, was }).await;
-        let (names, inherited) = if wanted.whole {
-            (self.names(&path, wanted.below).await, self.inherit(&path, outer).await)
-        } else {
-            (Names::Wanted(wanted.below.into_iter()), outer)
-        };
-        open.push(OpenDir { path, names, parent, inherited, dev, target_depth });
-    }
-
-    /// The names to visit in a directory that is backed up whole, unless a marker file excludes
-    /// them. Requested names are visited even if the directory cannot be listed.
-    async fn names(&self, path: &[u8], mut asked: BTreeMap<Vec<u8>, Wanted>) -> Names {
-        let marker = self.rules.find_marker(self.source, path).await;
-        if let Some(marker) = marker.map_err(|error| self.report_unusable_rules(&error)).ok().flatten() {
-            asked.entry(marker).or_default().whole = true;
-            return Names::Wanted(asked.into_iter());
-        }
-        match self.source.list(path).await {
-            Ok(listing) => Names::Listing(listing, Vec::new().into_iter(), asked),
-            Err(error) => {
-                self.report.unreadable(path, &error);
-                Names::Wanted(asked.into_iter())
-            }
-        }
-    }
-
-    /// Adds the directory's ignore files to the inherited rules. Unreadable ones exclude nothing.
-    async fn inherit(&self, path: &[u8], outer: Inherited) -> Inherited {
-        let inherited = self.rules.inherit(self.source, path, &outer).await;
-        inherited.map_err(|error| self.report_unusable_rules(&error)).unwrap_or(outer)
-    }
-
-    fn report_unusable_rules(&self, error: &Error) {
-        self.report.event(Event::Notice {
-            text: &format!(
-                "ignoring an unusable marker or ignore file, so nothing is left out by it: {error}"
-            ),
+    async fn enter(&self, top: &mut OpenDir, name: Vec<u8>, meta: Meta, items: &mut Vec<Item>) -> OpenDir {
+        let was = self.was(top, &name).await.and_then(|was| match was.node {
+            Node::Dir { root } => Some(Box::new((was.meta, root))),
+            _ => None,
         });
+        top.is_identical &= was.as_ref().is_some_and(|was| was.0 == meta);
+        // The root has no entry.
+        let root = if name.is_empty() {
+            self.base.map(|base| base.info.root)
+        } else {
+            was.as_ref().map(|was| was.1)
+        };
+        let cursor = |root| ParentCursor {
+            entries: DirIter::new(self.chunks.clone(), root),
+            ahead: None,
+            has_skipped: false,
+        };
+        items.push(Item::Step(Step::Enter { name, meta, was }));
+        OpenDir {
+            page: Vec::new().into_iter(),
+            is_last_page: false,
+            parent: root.map(cursor),
+            is_identical: true,
+        }
     }
 
-    async fn file(&self, path: Vec<u8>, name: Vec<u8>, stat: Stat, was: Option<Entry>) {
+    /// Handles an entry that is not a directory.
+    async fn visit(
+        &self,
+        top: &mut OpenDir,
+        name: Vec<u8>,
+        path: Vec<u8>,
+        mut stat: Stat,
+        items: &mut Vec<Item>,
+    ) {
         self.report.found(&stat);
-        let is_object = self.source.holds_objects();
-        let same = !self.image
-            && !self.source.is_inconsistent(&path)
-            && self.base.zip(was.as_ref()).zip(stat.fingerprint()).is_some_and(|((base, was), now)| {
+        let was = self.was(top, &name).await;
+        let same = was.as_ref().is_some_and(|was| self.has_same_contents(&path, &stat, was));
+        if let Some(was) = was.as_ref().filter(|_| same && self.source.holds_objects()) {
+            stat.meta.xattrs.clone_from(&was.meta.xattrs);
+        }
+        let step = match was {
+            Some(was) if same && was.meta == stat.meta && !has_indirect_list(&was) => {
+                return match items.last_mut() {
+                    Some(Item::Identical(entries, _)) => entries.push((path, was)),
+                    _ => items.push(Item::Identical(vec![(path, was)], None)),
+                };
+            }
+            _ if stat.fingerprint().is_none() => Step::Other(other_entry(name, stat)),
+            Some(was) if same => {
+                let reread = Box::new(Reread { name, stat, was: Some(was.clone()) });
+                Step::Same { path, entry: kept_entry(&reread, was), reread }
+            }
+            was => Step::Read { path, reread: Box::new(Reread { name, stat, was }) },
+        };
+        top.is_identical = false;
+        items.push(Item::Step(step));
+    }
+
+    fn has_same_contents(&self, path: &[u8], stat: &Stat, was: &Entry) -> bool {
+        let Some(now) = stat.fingerprint() else { return stat.kind == was.node.kind() && !was.inconsistent };
+        !self.image
+            && !self.source.is_inconsistent(path)
+            && self.base.is_some_and(|base| {
                 // An ETag shows a change however soon after the last scan it happened.
-                let has_etag = is_object && now.ino != 0 && self.trust.inode;
+                let has_etag = self.source.holds_objects() && now.ino != 0 && self.trust.inode;
                 let scan_ms =
                     if has_etag { (0, 0) } else { (base.info.scan_start_ms, base.info.scan_end_ms) };
                 is_same(&now, was, scan_ms, self.trust)
-            });
-        let mut reread = Box::new(Reread { name, stat, was });
-        if let Some(was) = reread.was.as_ref().filter(|_| same && is_object) {
-            reread.stat.meta.xattrs.clone_from(&was.meta.xattrs);
-        }
-        let step = match reread.was.clone() {
-            Some(was) if same => Step::Same { path, entry: kept_entry(&reread, was), reread },
-            _ => Step::Read { path, reread },
-        };
-        self.send(step).await;
+            })
     }
+}
+
+/// Ends the innermost directory. What lies above the root has no step.
+async fn leave(open: &mut Vec<OpenDir>) -> Option<Item> {
+    let (dir, outer) = (open.pop()?, open.last_mut()?);
+    let nodes = match dir.parent.filter(|_| dir.is_identical) {
+        Some(parent) => parent.nodes_if_exhausted().await,
+        None => None,
+    };
+    outer.is_identical &= nodes.is_some();
+    Some(nodes.map_or(Item::Step(Step::Leave), |nodes| Item::LeaveIdentical(nodes, None)))
+}
+
+fn has_indirect_list(entry: &Entry) -> bool {
+    matches!(entry.node, Node::File { content: Content::List { .. }, .. })
 }
 
 /// The entry of an unchanged file: its current name and attributes with the parent's contents.
 pub fn kept_entry(now: &Reread, was: Entry) -> Entry {
     Entry { name: now.name.clone(), node: was.node, meta: now.stat.meta.clone(), inconsistent: false }
-}
-
-fn is_excluded(excludes: &PatternList, path: &[u8], target_depth: usize) -> bool {
-    !excludes.is_empty()
-        && excludes.matches_below(&pattern::names(path).collect::<Vec<_>>(), target_depth + 1)
 }
 
 fn other_entry(name: Vec<u8>, stat: Stat) -> Entry {

@@ -2,6 +2,7 @@
 //! in their pack.
 
 use super::read::BudgetedChunk;
+use crate::budget::Budget;
 use crate::crypto::RepoKeys;
 use crate::error::Result;
 use crate::format::{Compression, Pool, Sealer};
@@ -19,9 +20,6 @@ use tokio::sync::mpsc::{Receiver, Sender};
 const JOB_BYTES: usize = 512 << 10;
 /// Maximum chunks per job.
 const JOB_CHUNKS: usize = 256;
-/// Maximum concurrent jobs, regardless of the core count. Each takes memory, and this many saturate
-/// any network.
-pub(super) const JOBS_MAX: usize = 8;
 
 /// A chunk ready for a pack.
 pub struct SealedChunk {
@@ -52,7 +50,7 @@ type Running = Pin<Box<dyn Future<Output = Vec<SealedChunk>> + Send>>;
 impl Seal<'_> {
     /// Runs until deduplication ends.
     pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
-        let jobs_max = JOBS_MAX.min(self.host.compute.width() + 1);
+        let jobs_max = Budget::of(&*self.host.compute).jobs() + 1;
         let sealers = Arc::new(Pool::default());
         let mut running: FuturesOrdered<Running> = FuturesOrdered::new();
         let mut waiting: Vec<BudgetedChunk> = Vec::with_capacity(JOB_CHUNKS);

@@ -1,4 +1,5 @@
-//! Connects the stages that store chunks: dedup → seal → pack → upload → commit.
+//! Connects the stages that store chunks: dedup → seal → pack → upload → commit. Packing and
+//! uploading copy every byte, so each has a task of its own.
 
 use super::commit::Commit;
 use super::dedup::Dedup;
@@ -11,6 +12,7 @@ use super::upload::Upload;
 use super::{CHUNKS_WAITING, PACKS_IN_FLIGHT, Run};
 use crate::error::Result;
 use crate::format::{ChunkSource, Pool};
+use crate::spawn::spawned;
 use farshore_core::catalogue::PackKind;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -54,14 +56,17 @@ impl Run<'_> {
             // Waiting for the buffer of an uploaded pack would leave processors or the link idle.
             memory.give(Vec::new());
         }
-        let fill = Fill {
-            target: ctx.config.pack_bytes as usize,
-            entropy: ctx.host.entropy.as_ref(),
-            slots,
-            memory: memory.clone(),
-            out: full_in,
+        let (target, entropy, buffers) =
+            (ctx.config.pack_bytes as usize, ctx.host.entropy.clone(), memory.clone());
+        let fill = async move {
+            Fill { target, entropy: &*entropy, slots, memory: buffers, out: full_in }.run(offered).await
         };
-        let upload = Upload { ctx, topology: &self.topology, coding: &self.coding, memory, out: uploaded_in };
+        let (owned, topology, coding) = ((*ctx).clone(), self.topology.clone(), self.coding.clone());
+        let upload = async move {
+            Upload { ctx: &owned, topology: &topology, coding: &coding, memory, out: uploaded_in }
+                .run(full)
+                .await
+        };
         let commit = Commit { catalogue, session: *session, ledger: tracker, report };
 
         let store = async {
@@ -69,9 +74,15 @@ impl Run<'_> {
                 return count(sealed, report).await;
             }
             let offer = offer_trees(sealed, &*ctx.chunks, offered_in);
-            tokio::try_join!(offer, fill.run(offered), upload.run(full), commit.run(uploaded)).map(drop)
+            tokio::try_join!(offer, spawned(fill), spawned(upload), commit.run(uploaded)).map(drop)
         };
-        tokio::try_join!(dedup.run(chunks), seal.run(new), store).map(drop)
+        let seal = async {
+            if let Some(confirmed) = self.keys_confirmed {
+                confirmed.wait().await;
+            }
+            seal.run(new).await
+        };
+        tokio::try_join!(dedup.run(chunks), seal, store).map(drop)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::files::source::{Listed, Listing, Opened, SourceFile};
 use crate::files::{FileKind, FileTime, Fingerprint, Meta, Stat, StreamSource};
 use crate::format::RepoConfig;
 use crate::format::config::ChunkSizes;
-use crate::format::{ContentIter, DirIter, Entry, Node, unseal};
+use crate::format::{Compression, ContentIter, DirIter, Entry, Node, unseal};
 use crate::pattern::Case;
 use crate::progress::Silent;
 use crate::testing::{MemoryCluster, Notices, host};
@@ -27,6 +27,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 mod bundles;
+mod parallel;
+mod reuse;
 mod upload;
 
 /// An in-memory source that records which files are opened.

@@ -5,18 +5,32 @@
 use super::live::LiveSet;
 use crate::api::CatalogueApi;
 use crate::error::{Error, Result};
+use farshore_core::host::task::splitmix;
 use farshore_core::id::{ChunkId, Ordinal, RepoId, SessionId};
 use std::collections::HashSet;
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Mutex, MutexGuard};
 
 /// Ids per generation of the two-generation cache of present chunks. An eviction only costs another
 /// lookup.
 const KNOWN_MAX: usize = 65_536;
 
-/// A set of chunk ids. It is never iterated, and its hasher has no random seed, so simulated runs
-/// stay deterministic. Ids are keyed hashes, which nobody without the key can make collide.
-type Ids = HashSet<ChunkId, BuildHasherDefault<DefaultHasher>>;
+/// A set of chunk ids. It is never iterated.
+type Ids = HashSet<ChunkId, BuildHasherDefault<IdHasher>>;
+
+/// Uses the start of a chunk id as its hash. Ids are keyed hashes, which nobody without the key can
+/// make collide. There is no random seed, so simulated runs stay deterministic.
+#[derive(Debug, Default)]
+pub(super) struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = splitmix(self.0, bytes.first_chunk().copied().map_or(0, u64::from_le_bytes));
+    }
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
 
 /// The chunk state that the stages share. No lock is held across an await.
 #[derive(Debug, Default)]
@@ -81,6 +95,23 @@ pub async fn lookup(
     tracker: &ChunkTracker,
     ids: &[ChunkId],
 ) -> Result<Vec<Option<Ordinal>>> {
+    let found = find(catalogue, session, repo, tracker, ids).await?;
+    for (id, ordinal) in ids.iter().zip(&found) {
+        if let Some(ordinal) = ordinal {
+            tracker.present(*id, *ordinal);
+        }
+    }
+    Ok(found)
+}
+
+/// Like [`lookup`], but records nothing.
+pub(super) async fn find(
+    catalogue: &dyn CatalogueApi,
+    session: SessionId,
+    repo: RepoId,
+    tracker: &ChunkTracker,
+    ids: &[ChunkId],
+) -> Result<Vec<Option<Ordinal>>> {
     let only_readable = tracker.lock().only_readable;
     let found = if only_readable {
         catalogue.lookup_readable(session, repo, ids)
@@ -94,11 +125,6 @@ pub async fn lookup(
             ids.len(),
             found.len()
         )));
-    }
-    for (id, ordinal) in ids.iter().zip(&found) {
-        if let Some(ordinal) = ordinal {
-            tracker.present(*id, *ordinal);
-        }
     }
     Ok(found)
 }

@@ -1,4 +1,5 @@
-//! Confirms that the chunks of unchanged files still exist, so that those files need not be read.
+//! Confirms that the chunks of unchanged files still exist, so that those files need not be read. It
+//! sees the files that `reuse` has not confirmed: large ones, and those with new attributes.
 
 use super::lookups::Batching;
 use super::scan::Step;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// The steps in flight take about a kilobyte of memory each.
-const BATCHING: Batching = Batching { items_max: 2_048, in_flight: 8 };
+const BATCHING: Batching = Batching { items_max: 512, in_flight: 8 };
 /// Files of one batch whose indirect chunk lists are checked concurrently.
 const LISTS_IN_FLIGHT: usize = 8;
 

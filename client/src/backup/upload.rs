@@ -9,10 +9,11 @@ use super::parity::ParityBuffers;
 use super::upload_progress::PackProgress;
 use super::verify::Verifier;
 use crate::api::Topology;
+use crate::budget;
 use crate::error::{Error, Result};
 use crate::format::Pool;
 use crate::outage::OutageGuard;
-use farshore_core::catalogue::PackCommit;
+use farshore_core::catalogue::{PackCommit, PackKind};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::compute;
 use farshore_core::id::SessionId;
@@ -23,8 +24,8 @@ use farshore_core::retry::Budget;
 use farshore_core::scatter::{Scattered, scatter};
 use farshore_core::stripe::{Coding, Stripe, encode_in, shards_of};
 use farshore_core::topology::NodeState;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -38,6 +39,9 @@ use tokio::time::Instant;
 const TOPOLOGY_REFRESH_MS: u64 = 60_000;
 const _: () =
     assert!(2 * TOPOLOGY_REFRESH_MS < NODE_SLOW_REPORTED_MS, "slow-node hints must outlast a refresh");
+
+/// If a pack takes less time than this, the processors may be the bottleneck.
+const FAST_UPLOAD: Duration = Duration::from_secs(1);
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
@@ -58,7 +62,7 @@ pub struct Upload<'a> {
     pub topology: &'a Topology,
     /// The erasure coding of the latest pack.
     pub coding: &'a Mutex<Coding>,
-    /// Pool that takes back the buffers of uploaded packs.
+    /// Pool that takes back the buffers of uploaded data packs.
     pub memory: Arc<Pool<Vec<u8>>>,
     /// Receives the uploaded packs.
     pub out: Sender<Uploaded>,
@@ -74,12 +78,13 @@ impl Upload<'_> {
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let verifier = Verifier::default();
         let mut in_flight = FuturesUnordered::new();
-        let (mut open, mut extra_slots) = (true, 0);
+        let (mut open, mut extra_slots, mut is_fast) = (true, 0, false);
         while open || !in_flight.is_empty() {
             tokio::select! {
                 biased;
                 done = in_flight.next(), if !in_flight.is_empty() => {
-                    if let Some(done) = done {
+                    if let Some((done, took)) = done {
+                        is_fast = took < FAST_UPLOAD;
                         // A closed channel means that a later stage failed. Its error ends this
                         // stage too.
                         let _ = self.out.send(done?).await;
@@ -91,10 +96,17 @@ impl Upload<'_> {
                 }
                 pack = packs.recv(), if open => match pack {
                     Some(pack) => {
-                        let more = self.extra_slots().saturating_sub(extra_slots);
-                        pack.slot.semaphore().add_permits(more);
-                        extra_slots += more;
-                        in_flight.push(self.upload(pack, nodes.clone(), &buffers, &verifier, began));
+                        while extra_slots < self.extra_slots(is_fast) {
+                            pack.slot.semaphore().add_permits(1);
+                            extra_slots += 1;
+                            // The first has its buffer from the start.
+                            if is_fast && extra_slots > 1 {
+                                self.memory.give(Vec::new());
+                            }
+                        }
+                        let arrived = Instant::now();
+                        let upload = self.upload(pack, nodes.clone(), &buffers, &verifier, began);
+                        in_flight.push(upload.map(move |done| (done, arrived.elapsed())));
                     }
                     None => open = false,
                 },
@@ -114,9 +126,11 @@ impl Upload<'_> {
         ClusterView::new(self.ctx, self.topology.clone(), self.ctx.repo.policy)
     }
 
-    /// The additional packs in flight that keep the link busy during round trips.
-    fn extra_slots(&self) -> usize {
-        self.ctx.health.link().extra_batches(self.ctx.config.pack_bytes.into()) as usize
+    /// The additional packs in flight that keep the link busy during round trips, or the processors
+    /// while uploads are fast.
+    fn extra_slots(&self, is_fast: bool) -> usize {
+        let for_link = self.ctx.health.link().extra_batches(self.ctx.config.pack_bytes.into()) as usize;
+        for_link.max(if is_fast { budget::Budget::of(&*self.ctx.host.compute).extra_packs() } else { 0 })
     }
 
     /// Waits for the refresh interval, then reloads the topology and the repository's policy.
@@ -179,7 +193,8 @@ impl Upload<'_> {
         let Stripe { pack, puts } = stripe;
         drop(puts);
         buffers.give(parity, permit);
-        pack.into_memory().into_iter().for_each(|memory| self.memory.give(memory));
+        let is_data = pack.kind == PackKind::Data;
+        pack.into_memory().filter(|_| is_data).into_iter().for_each(|memory| self.memory.give(memory));
         drop(slot);
         Ok(uploaded)
     }

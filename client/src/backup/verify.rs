@@ -2,7 +2,7 @@
 //! detected now and not at restore time. From here on, the hashes of the shards protect them.
 
 use super::Context;
-use super::seal::JOBS_MAX;
+use crate::budget::Budget;
 use crate::error::{Error, Result};
 use crate::format::{Opener, Pool};
 use farshore_core::host::compute;
@@ -16,7 +16,7 @@ pub(super) struct Verifier(Arc<Pool<Opener>>);
 
 impl Verifier {
     pub async fn verify(&self, ctx: &Context, pack: &Pack) -> Result<()> {
-        let (jobs, pack) = (ctx.host.compute.width().clamp(1, JOBS_MAX), Arc::new(pack.clone()));
+        let (jobs, pack) = (Budget::of(&*ctx.host.compute).jobs(), Arc::new(pack.clone()));
         let job = |first: usize| {
             let (openers, keys, pack) = (self.0.clone(), ctx.keys.clone(), pack.clone());
             compute(&*ctx.host.compute, move || {

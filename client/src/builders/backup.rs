@@ -2,11 +2,13 @@
 
 use super::rename::Rename;
 use crate::backup::incomplete::{IncompletePath, IncompletePaths};
+use crate::backup::listing::Pages;
 use crate::backup::rules::Exclude;
-use crate::backup::{Extras, Options, Summary};
+use crate::backup::{Extras, Options, Started, Summary, without_cache};
 use crate::bucket::{BucketSource, Environment, ObjectUrl};
 use crate::cache::Cache;
-use crate::client::{Access, Repository};
+use crate::client::{Access, Client, Repository, SealedRepository};
+use crate::crypto::Secret;
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
 use crate::files::real_source::absolute;
@@ -47,7 +49,8 @@ use tokio::io::AsyncRead;
 #[derive(Clone)]
 #[must_use = "nothing is backed up before `run`"]
 pub struct Backup {
-    access: Access,
+    client: Client,
+    key: Key,
     paths: Vec<PathBuf>,
     exclude: Vec<String>,
     accepted: Vec<Pattern>,
@@ -62,6 +65,14 @@ pub struct Backup {
     expected_absent: Vec<String>,
     attachment: Option<Vec<u8>>,
     progress: Arc<dyn Progress>,
+}
+
+/// How a backup gets access to its repository.
+#[derive(Clone)]
+enum Key {
+    Open(Access),
+    /// The first secret that is not wrong opens it.
+    Sealed(SealedRepository, Vec<Secret>),
 }
 
 /// A reader and its confirmation. Clones of a backup share them, and only one can run.
@@ -97,7 +108,22 @@ impl Backup {
     /// Like [`Backup::new`], with any kind of key. A put-only key remembers its last run in the
     /// [client's cache](crate::Client::with_cache).
     pub fn with_access<P: Into<PathBuf>>(access: &Access, paths: impl IntoIterator<Item = P>) -> Self {
-        let now_ms = access.client().host().clock.now_ms();
+        Self::with_key(access.client(), Key::Open(access.clone()), paths)
+    }
+
+    /// Like [`Backup::with_access`], but scans the paths while it tries the secrets in turn.
+    #[doc(hidden)]
+    pub fn unlocking<P: Into<PathBuf>>(
+        client: &Client,
+        repository: SealedRepository,
+        secrets: Vec<Secret>,
+        paths: impl IntoIterator<Item = P>,
+    ) -> Self {
+        Self::with_key(client, Key::Sealed(repository, secrets), paths)
+    }
+
+    fn with_key<P: Into<PathBuf>>(client: &Client, key: Key, paths: impl IntoIterator<Item = P>) -> Self {
+        let now_ms = client.host().clock.now_ms();
         let options = Options {
             host_name: local::host_name(),
             user: local::user_name(),
@@ -105,7 +131,8 @@ impl Backup {
             ..Options::default()
         };
         Backup {
-            access: access.clone(),
+            client: client.clone(),
+            key,
             paths: paths.into_iter().map(Into::into).collect(),
             exclude: Vec::new(),
             accepted: Vec::new(),
@@ -263,7 +290,7 @@ impl Backup {
 
     /// Like [`Backup::run`], and also returns what was found out about the sources.
     pub async fn run_with_report(self) -> Result<BackupReport> {
-        let (cache, progress) = (self.access.client().cache().map(Cache::dir), self.progress.clone());
+        let (cache, progress) = (self.client.cache().map(Cache::dir), self.progress.clone());
         let incomplete = Arc::new(IncompletePaths::accepting(&self.accepted));
         let extras = Extras {
             force: self.force,
@@ -272,9 +299,8 @@ impl Backup {
             attachment: self.attachment.as_deref(),
             ..Extras::default()
         };
-        let report = |summary: Summary| BackupReport {
-            group: self
-                .access
+        let report = |access: &Access, summary: Summary| BackupReport {
+            group: access
                 .whole()
                 .ok()
                 .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
@@ -286,9 +312,10 @@ impl Backup {
             incomplete: std::mem::take(&mut incomplete.found().listed),
         };
         if let Some(disks) = &self.disks {
+            let access = self.unlock().await?;
             let DiskBackup { summary, disks, freeze_error } =
-                disks.back_up_with(extras, &self.access, &self.options, cache, progress).await?;
-            return Ok(BackupReport { disks, freeze_error, ..report(summary) });
+                disks.back_up_with(extras, &access, &self.options, cache, progress).await?;
+            return Ok(BackupReport { disks, freeze_error, ..report(&access, summary) });
         }
         let urls = if self.source.is_some() || self.stream.is_some() {
             Vec::new()
@@ -306,16 +333,40 @@ impl Backup {
             let rename = Rename::new(&options.paths, recorded)?;
             (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
         }
-        let summary = match &self.access {
+        let listed = without_cache(&options, self.client.cache().filter(|_| !source.is_snapshot()));
+        let pages = Some(Pages::start(self.client.host(), source.clone(), &listed));
+        let name = match &self.key {
+            Key::Open(Access::Whole(whole)) => whole.name(),
+            Key::Open(Access::PutOnly(put)) => put.name(),
+            Key::Sealed(sealed, _) => sealed.name(),
+        };
+        let (access, (record, topology)) = tokio::try_join!(self.unlock(), self.client.prepare_backup(name))?;
+        let started = Started { pages, topology: Some(topology) };
+        let summary = match &access {
             Access::Whole(whole) => {
-                Box::pin(whole.backup_with(extras, &options, source.clone(), progress)).await?
+                Box::pin(whole.backup_with(extras, (record, started), &options, source.clone(), progress))
+                    .await?
             }
             Access::PutOnly(put) => {
-                Box::pin(put.backup_with(extras, &options, source.clone(), cache, progress)).await?
+                Box::pin(put.backup_with(extras, started, &options, source.clone(), cache, progress)).await?
             }
         };
         let missing_sources = count_missing(&options, &summary, &*source).await;
-        Ok(BackupReport { missing_sources, unsaved: buckets.unsaved(), ..report(summary) })
+        Ok(BackupReport { missing_sources, unsaved: buckets.unsaved(), ..report(&access, summary) })
+    }
+
+    async fn unlock(&self) -> Result<Access> {
+        let (repository, secrets) = match &self.key {
+            Key::Open(access) => return Ok(access.clone()),
+            Key::Sealed(repository, secrets) => (repository, secrets),
+        };
+        for secret in secrets {
+            match self.client.unlock_as_allowed(repository.clone(), secret.clone()).await {
+                Err(Error::WrongPassword(_)) => {}
+                opened => return opened,
+            }
+        }
+        Err(Error::WrongPassword(repository.name().to_string()))
     }
 
     /// The options with the distinct absolute paths, and with the parsed patterns.
@@ -341,13 +392,13 @@ impl Backup {
         let taken = stream.lock().expect("lock poisoned").take();
         let (stream, verdict) =
             taken.ok_or_else(|| Error::Invalid("a stream can be backed up only once".into()))?;
-        let now_ms = self.access.client().host().clock.now_ms();
+        let now_ms = self.client.host().clock.now_ms();
         Ok(Some(Arc::new(StreamSource::new(path.clone(), now_ms, stream, verdict))))
     }
 
     fn file_system(&self, options: &Options) -> RealSource {
         let source = RealSource::new(match self.shares_threads {
-            true => self.access.client().host().compute.clone(),
+            true => self.client.host().compute.clone(),
             false => Arc::new(Processors::new()),
         });
         if self.saves_atime { source.with_atime() } else { source }.for_backup(&options.paths, options.image)

@@ -152,6 +152,16 @@ impl Source for Renamed {
         Ok(Box::new(RenamedListing { inner, dev: self.dev.get().copied() }))
     }
 
+    async fn list_ahead(&self, paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
+        let Ok(paths) = paths.iter().map(|path| self.rename.to_read(path)).collect::<io::Result<Vec<_>>>()
+        else {
+            return Vec::new();
+        };
+        let renamed =
+            |inner| Box::new(RenamedListing { inner, dev: self.dev.get().copied() }) as Box<dyn Listing>;
+        self.inner.list_ahead(&paths).await.into_iter().map(|listing| listing.map(renamed)).collect()
+    }
+
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
         self.inner.open(&self.rename.to_read(path)?, want).await
     }

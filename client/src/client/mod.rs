@@ -330,6 +330,12 @@ impl Client {
         self.0.api.get_repository(&parse_name(name)?).await.map(SealedRepository)
     }
 
+    /// Fetches what a backup needs of the cluster and can have without keys.
+    pub(crate) async fn prepare_backup(&self, name: &Name) -> Result<(RepoRecord, Topology)> {
+        let api = &*self.0.api;
+        tokio::try_join!(biased; api.get_repository(name), crate::backup::timed_topology(api, &self.0.health))
+    }
+
     /// The date of a repository's newest complete snapshot, in Unix milliseconds. It needs no key.
     pub async fn last_commit_ms(&self, repo: RepoId) -> Result<Option<u64>> {
         let listed = crate::list::records(self.0.api.as_ref(), repo, false).await?;

@@ -5,7 +5,6 @@
 //! enforce the list.
 
 use super::Client;
-use crate::backup::rules::Exclude;
 use crate::backup::tree_cache::TreeCache;
 use crate::backup::{self, Parent};
 use crate::cache::Cache;
@@ -19,7 +18,6 @@ use crate::retention::GroupBy;
 use farshore_core::catalogue::{RepoRecord, SnapshotKind};
 use farshore_core::policy::Policy;
 use farshore_core::topology::Name;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -57,23 +55,21 @@ impl PutOnly {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        self.backup_with(Default::default(), options, source, cache, progress).await
+        self.backup_with(Default::default(), Default::default(), options, source, cache, progress).await
     }
 
     pub(crate) async fn backup_with(
         &self,
         extras: backup::Extras<'_>,
+        started: backup::Started,
         options: &backup::Options,
         source: Arc<dyn Source>,
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let context = self.backup_context(options, source, cache, progress).await?;
-        let mut options = options.clone();
-        // The cache changes with every run, and holds nothing that the repository lacks.
-        let cached = cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs());
-        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        backup::run_with(&context, &options, extras).await
+        let options = backup::without_cache(options, cache.map(Cache::new).as_ref());
+        backup::run_with(&context, &options, extras, started).await
     }
 
     pub(crate) async fn backup_context(

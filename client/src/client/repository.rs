@@ -2,9 +2,7 @@
 
 use super::Client;
 use crate::api::{CatalogueApi, Dates, GarbageReport};
-use crate::backup::rules::Exclude;
 use crate::bucket::BucketTarget;
-use crate::cache::Cache;
 use crate::crypto::{RepoKeys, Unlocked};
 use crate::dump::{self, Dump};
 use crate::error::{Error, Result};
@@ -26,8 +24,8 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::Name;
 use futures_util::FutureExt as _;
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
+use tokio::sync::SetOnce;
 
 /// An unlocked repository: one owner's backups, encrypted with keys that no node has. Cheap to
 /// clone.
@@ -393,23 +391,32 @@ impl Repository {
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        self.backup_with(Default::default(), options, source, progress).await
+        let (record, topology) = self.0.client.prepare_backup(self.name()).await?;
+        let started = backup::Started { pages: None, topology: Some(topology) };
+        self.backup_with(Default::default(), (record, started), options, source, progress).await
     }
 
+    /// `record` must be recent. A second node confirms its keys while the backup starts.
     #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
     pub(crate) async fn backup_with(
         &self,
         extras: backup::Extras<'_>,
+        (record, started): (RepoRecord, backup::Started),
         options: &backup::Options,
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        let (context, mut options) = (self.backup_context(source, progress).await?, options.clone());
-        // The cache changes with every run, and holds nothing that the repository lacks.
-        let cached =
-            self.0.client.0.cache.iter().filter(|_| !context.source.is_snapshot()).flat_map(Cache::own_dirs);
-        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        backup::run_with(&context, &options, extras).await
+        let parts = &self.0.client.0;
+        let options = backup::without_cache(options, parts.cache.as_ref().filter(|_| !source.is_snapshot()));
+        self.0.ring.learn_from(&record)?;
+        let (context, confirmed) = (self.context_with(record, source, progress)?, SetOnce::new());
+        let confirm = async {
+            // Hashing a passphrase may have delayed the first measurement of the round trip.
+            let measure = backup::timed_topology(&*parts.api, &parts.health);
+            tokio::join!(self.0.ring.reload(), measure).0.map(|_| confirmed.set(()))
+        };
+        let extras = backup::Extras { keys_confirmed: Some(&confirmed), ..extras };
+        Ok(tokio::try_join!(biased; confirm, backup::run_with(&context, &options, extras, started))?.1)
     }
 
     /// Like [`Self::backup`], for a source from the past. The snapshot counts by `date_ms` if
@@ -425,7 +432,8 @@ impl Repository {
     ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
         let extras = backup::Extras { date_ms, ..Default::default() };
-        backup::run_with(&self.backup_context(source, progress).await?, options, extras).await
+        backup::run_with(&self.backup_context(source, progress).await?, options, extras, Default::default())
+            .await
     }
 
     pub(crate) async fn backup_context(
@@ -433,11 +441,19 @@ impl Repository {
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Context> {
-        let parts = &self.0.client.0;
         // Reload the record. The policy may have changed more than once since the repository was
         // opened, and packs encoded for an outdated one would be rejected. The reload also selects
         // the newest key epoch and fails if our key was removed.
-        let (mut repo, _) = self.0.ring.reload().await?;
+        self.context_with(self.0.ring.reload().await?.0, source, progress)
+    }
+
+    fn context_with(
+        &self,
+        mut repo: RepoRecord,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Context> {
+        let parts = &self.0.client.0;
         if mutant(Mutant::StalePolicy) {
             repo.policy = self.policy();
         }

@@ -4,16 +4,19 @@
 
 mod attributes;
 mod file;
+mod listing;
+mod threads;
 
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
 use super::own;
-use super::source::{Listed, Listing, Opened, Source, join};
+use super::source::{Listing, Opened, Source};
 use super::syscalls::{self, is_native, retry};
 use async_trait::async_trait;
 use attributes::{AttributeErrors, xattrs};
 use farshore_core::host::{Compute, compute};
 use farshore_core::limits::FILE_LEASE_WAIT_MS;
 use file::{fingerprint, open_file, open_quietly};
+use listing::Lister;
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 use rustix::time::{ClockId, clock_gettime};
@@ -25,12 +28,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
-use std::vec::IntoIter;
-use tokio::sync::oneshot;
+use threads::Threads;
 use tokio::time::Instant;
 
-/// Directory entries to stat per compute job.
-const LIST_PAGE: usize = 256;
 /// Retry interval for opening a file that is under a lease.
 const LEASE_POLL: Duration = Duration::from_millis(100);
 /// Longest path that Linux accepts in one call, excluding the trailing NUL.
@@ -38,7 +38,7 @@ const PATH_BYTES_MAX: usize = 4_095;
 
 /// The local file system.
 pub struct RealSource {
-    compute: Arc<dyn Compute>,
+    compute: Arc<Threads>,
     names: Arc<Names>,
     requested: Arc<Requested>,
     attribute_errors: Arc<AttributeErrors>,
@@ -50,7 +50,7 @@ impl RealSource {
     pub fn new(compute: Arc<dyn Compute>) -> Self {
         let names = Names { users: id_names("/etc/passwd"), groups: id_names("/etc/group"), atime: false };
         RealSource {
-            compute,
+            compute: Arc::new(Threads::new(compute)),
             names: Arc::new(names),
             requested: Arc::default(),
             attribute_errors: Arc::default(),
@@ -86,6 +86,16 @@ impl RealSource {
     #[must_use]
     pub fn for_backup(self, paths: &[Vec<u8>], are_images: bool) -> Self {
         if are_images { self.with_images(paths) } else { self.leading_to(paths) }
+    }
+
+    fn lister(&self) -> Lister {
+        let RealSource { compute, names, requested, attribute_errors } = self;
+        Lister {
+            threads: compute.clone(),
+            names: names.clone(),
+            requested: requested.clone(),
+            attribute_errors: attribute_errors.clone(),
+        }
     }
 
     /// Runs a blocking call on a path, after resolving the permitted links in it.
@@ -277,19 +287,14 @@ impl Source for RealSource {
     }
 
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>> {
-        let (asked, names, attribute_errors) =
-            (path.to_vec(), self.names.clone(), self.attribute_errors.clone());
-        // Most directories have one page, which then takes no second trip to another thread.
-        let begin = move |path: &[u8]| {
-            let (dir, entries) = read_names(path)?;
-            let (lister, mut left) =
-                (Lister { dir, path: asked, names, attribute_errors }, entries.into_iter());
-            Ok((lister.describe(left.by_ref().take(LIST_PAGE).collect()), Arc::new(lister), left))
-        };
-        let (first, lister, left) = self.at(path, begin).await?;
-        let (send, ahead) = oneshot::channel();
-        drop(send.send(first));
-        Ok(Box::new(RealListing { compute: self.compute.clone(), lister, left, ahead: Some(ahead) }))
+        self.lister()
+            .list(path.to_vec(), usize::MAX)
+            .await?
+            .ok_or_else(|| io::Error::other("it has too many entries"))
+    }
+
+    async fn list_ahead(&self, paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
+        self.lister().list_small(paths).await
     }
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
@@ -320,92 +325,10 @@ impl Source for RealSource {
     }
 }
 
-/// Opens a directory and reads all its names, sorted. Only the names are held, so a million entries
-/// take tens of MiB.
-fn read_names(path: &[u8]) -> io::Result<(OpenDir, Vec<Vec<u8>>)> {
-    let dir = OpenDir::new(path)?;
-    let names = retry(|| syscalls::names(&dir.fd))?;
-    Ok((dir, names))
-}
-
 /// Lists a directory in sorted order, following symbolic links. Its access time is not updated.
 pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     Ok(retry(|| syscalls::names(rustix::fs::open(dir, flags, Mode::empty())?))?)
-}
-
-struct RealListing {
-    compute: Arc<dyn Compute>,
-    lister: Arc<Lister>,
-    left: IntoIter<Vec<u8>>,
-    /// The next page, which is read while the caller works on the current one.
-    ahead: Option<oneshot::Receiver<Vec<Listed>>>,
-}
-
-impl RealListing {
-    fn start_page(&mut self) -> Option<oneshot::Receiver<Vec<Listed>>> {
-        let page: Vec<Vec<u8>> = self.left.by_ref().take(LIST_PAGE).collect();
-        if page.is_empty() {
-            return None;
-        }
-        let (lister, (send, receive)) = (self.lister.clone(), oneshot::channel());
-        // The receiver is gone if the backup was cancelled.
-        self.compute.submit(Box::new(move || drop(send.send(lister.describe(page)))));
-        Some(receive)
-    }
-}
-
-#[async_trait]
-impl Listing for RealListing {
-    async fn next(&mut self) -> io::Result<Vec<Listed>> {
-        let Some(page) = self.ahead.take().or_else(|| self.start_page()) else { return Ok(Vec::new()) };
-        self.ahead = self.start_page();
-        page.await.map_err(|_| io::Error::other("the task listing it was stopped"))
-    }
-}
-
-/// Stats the entries of one directory.
-struct Lister {
-    dir: OpenDir,
-    /// The path under which the directory was requested.
-    path: Vec<u8>,
-    names: Arc<Names>,
-    attribute_errors: Arc<AttributeErrors>,
-}
-
-impl Lister {
-    fn describe(&self, page: Vec<Vec<u8>>) -> Vec<Listed> {
-        let mut page: Vec<Listed> =
-            page.into_iter().map(|name| Listed { stat: self.stat(&name), name }).collect();
-        if page.iter().any(|listed| is_not_found(&listed.stat)) && !is_native(&self.dir.fd) {
-            self.confirm_removals(&mut page);
-        }
-        page
-    }
-
-    fn stat(&self, name: &[u8]) -> io::Result<Stat> {
-        let (stat, lost) = stat_entry(&self.dir, name, &self.names)?;
-        if lost.is_some() {
-            self.attribute_errors.set(&join(&self.path, name), lost);
-        }
-        Ok(stat)
-    }
-
-    /// A share with the wrong character set lists names that it cannot look up. Those files were
-    /// not removed, so they must be reported.
-    fn confirm_removals(&self, page: &mut [Listed]) {
-        let Ok(names) = syscalls::names(&self.dir.fd) else { return };
-        let missing = page.iter_mut().filter(|listed| is_not_found(&listed.stat));
-        for listed in missing.filter(|listed| names.binary_search(&listed.name).is_ok()) {
-            let unreachable =
-                |error| io::Error::other(format!("it is listed but cannot be looked up: {error}"));
-            listed.stat = self.stat(&listed.name).map_err(unreachable);
-        }
-    }
-}
-
-fn is_not_found(stat: &io::Result<Stat>) -> bool {
-    stat.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// An open directory. It stays valid if its path is later renamed or replaced.
@@ -523,6 +446,7 @@ pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::source::join;
     use crate::files::xattr::CAPABILITY;
     use farshore_core::host::real::Processors;
     use rustix::fs::XattrFlags;

@@ -98,6 +98,11 @@ pub trait Source: Send + Sync {
     async fn stat(&self, path: &[u8]) -> io::Result<Stat>;
     /// Lists a directory.
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>>;
+    /// Lists directories before they are needed, and in any order. One that has no result is listed
+    /// with [`Self::list`] in its turn.
+    async fn list_ahead(&self, _paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
+        Vec::new()
+    }
     /// Opens a regular file and reads its first `want` bytes; anything but a regular file is an
     /// error.
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened>;

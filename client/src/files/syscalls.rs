@@ -69,6 +69,11 @@ pub fn reopen_dir(dir: impl AsFd) -> Result<OwnedFd> {
 
 /// Lists a directory in sorted order, without updating its access time.
 pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
+    Ok(names_up_to(dir, usize::MAX)?.unwrap_or_default())
+}
+
+/// Like [`names`], but `None` if there are more than `max`.
+pub fn names_up_to(dir: impl AsFd, max: usize) -> Result<Option<Vec<Vec<u8>>>> {
     let mut names = Vec::new();
     for entry in Dir::new(reopen_dir(dir)?)? {
         let entry = entry?;
@@ -76,10 +81,13 @@ pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
         if name != b"." && name != b".." {
             names.push(name.to_vec());
         }
+        if names.len() > max {
+            return Ok(None);
+        }
     }
     names.sort_unstable();
     names.dedup();
-    Ok(names)
+    Ok(Some(names))
 }
 
 /// The length of the hole at an offset; 0 if there is data, or the file system cannot tell.

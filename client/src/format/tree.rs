@@ -136,13 +136,18 @@ pub struct DirIter {
     links: Vec<(u8, IntoIter<Link>)>,
     leaf: IntoIter<Entry>,
     last: Vec<u8>,
+    visited: Vec<ChunkId>,
 }
 
 impl DirIter {
     /// Starts at the first entry.
     pub fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
         let leaf = Vec::new().into_iter();
-        DirIter { source, root: Some(root), links: Vec::new(), leaf, last: Vec::new() }
+        DirIter { source, root: Some(root), links: Vec::new(), leaf, last: Vec::new(), visited: Vec::new() }
+    }
+    /// The nodes that [`Self::next`] has read.
+    pub(crate) fn into_visited(self) -> Vec<ChunkId> {
+        self.visited
     }
     /// Starts after the first `skip` entries, reading one node per level. Also returns the number of
     /// entries in the directory.
@@ -193,6 +198,7 @@ impl DirIter {
                     "a node's first name differs from the name in its link",
                 ));
             }
+            self.visited.push(id);
             self.source.expect(children_of(&node));
             match node {
                 Nodes::Leaf(entries) => self.leaf = entries.into_iter(),

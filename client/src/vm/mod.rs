@@ -182,8 +182,13 @@ impl Job<'_> {
 
     async fn save(&self, ctx: &Context, disks: &[Disk], view: Option<&dyn FrozenView>) -> Result<DiskBackup> {
         let disks = Disks { disks, view, reports: Default::default() };
-        let summary =
-            backup::run_with(ctx, &self.options, Extras { disks: Some(&disks), ..self.extras }).await?;
+        let summary = backup::run_with(
+            ctx,
+            &self.options,
+            Extras { disks: Some(&disks), ..self.extras },
+            Default::default(),
+        )
+        .await?;
         let disks = disks.reports.lock().expect("lock poisoned").clone();
         Ok(DiskBackup { summary, disks, freeze_error: None })
     }

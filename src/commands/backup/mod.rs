@@ -9,7 +9,7 @@ use crate::args::{BackupArgs, Global};
 use crate::context::backup_options::options;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
-use crate::context::{patterns, profile};
+use crate::context::{patterns, profile, secret};
 use crate::exit::{self, Exit};
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
@@ -21,6 +21,7 @@ use farshore_client::client::Access;
 use farshore_client::format::UnreadablePath;
 use farshore_client::list::Filter;
 use farshore_client::{Backup, BackupReport, Client};
+use farshore_core::policy::Policy;
 use farshore_core::retention::BackupResult;
 use farshore_sdk::health::status::until_full;
 use farshore_sdk::local_cluster;
@@ -40,17 +41,29 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let (paths, gaps) = if disks.is_some() { Default::default() } else { all_paths(&args, global)? };
     let mut options = Options { gaps, ..options(&args, global)? };
     let accepted = patterns::accepted(&args.accept, global)?;
-    let opened = profile::open_any_key(global).await?;
-    if let Some(name) = &args.parent {
-        options.parent =
-            Parent::Snapshot(opened.whole()?.resolve(name.as_bytes(), &Filter::default()).await?.0.id);
-    }
-    let began_ms = opened.client().host().clock.now_ms();
+    let (client, sealed) = profile::find_for_backup(global).await?;
+    let policy = sealed.policy();
+    let backup =
+        if disks.is_some() || args.parent.is_some() || args.input.stdin || args.input.stdin_from_command {
+            let opened = profile::unlock_any_key(global, &client, &sealed).await?;
+            if let Some(name) = &args.parent {
+                options.parent = Parent::Snapshot(
+                    opened.whole()?.resolve(name.as_bytes(), &Filter::default()).await?.0.id,
+                );
+            }
+            match &disks {
+                Some(disks) => Backup::of_disks(&opened, disks.clone()),
+                None => for_paths(
+                    of_stream(&opened, &args)?.unwrap_or_else(|| Backup::with_access(&opened, paths)),
+                    &args,
+                ),
+            }
+        } else {
+            let (first, others) = secret::candidates(global)?;
+            for_paths(Backup::unlocking(&client, sealed, [vec![first], others].concat(), paths), &args)
+        };
+    let began_ms = client.host().clock.now_ms();
     options.utc_offset_min = zone::utc_offset_min(options.time_ms.unwrap_or(began_ms));
-    let backup = match &disks {
-        Some(disks) => Backup::of_disks(&opened, disks.clone()),
-        None => of_paths(&opened, paths, &args)?,
-    };
     let host_name = args.host.clone().filter(|name| !name.is_empty());
     let backup = backup
         .force(args.force)
@@ -63,23 +76,22 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     if let (Err(Exit { code: exit::INTERRUPTED, .. }), Some(disks)) = (&saved, &disks) {
         disks::clean_up(disks, global).await;
     }
-    Ok(report(saved?, &opened, began_ms, &meter, args.dry_run, global).await)
+    Ok(report(saved?, (&client, policy), began_ms, &meter, args.dry_run, global).await)
 }
 
-/// A backup of files, buckets or a stream.
-fn of_paths(opened: &Access, paths: Vec<OsString>, args: &BackupArgs) -> Result<Backup, Exit> {
-    let backup = of_stream(opened, args)?.unwrap_or_else(|| Backup::with_access(opened, paths));
-    let mut backup = backup.atime(args.with_atime).share_threads();
-    if let Some(path) = &args.recorded_as {
-        backup = backup.recorded_as(path);
+/// Applies the flags for files, buckets or a stream.
+fn for_paths(backup: Backup, args: &BackupArgs) -> Backup {
+    let backup = backup.atime(args.with_atime).share_threads();
+    match &args.recorded_as {
+        Some(path) => backup.recorded_as(path),
+        None => backup,
     }
-    Ok(backup)
 }
 
 /// Prints the outcome, and returns the exit code.
 async fn report(
     saved: BackupReport,
-    opened: &Access,
+    (client, policy): (&Client, Policy),
     began_ms: u64,
     meter: &Meter,
     dry_run: bool,
@@ -91,11 +103,10 @@ async fn report(
     for (what, objects) in unsaved {
         terminal::warn(global, &format!("the {what} of {} cannot be saved", count(objects, "object")));
     }
-    let (client, policy) = (opened.client(), opened.policy());
     let ended_ms = client.host().clock.now_ms();
     // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
     // already saved, so an error is ignored. A put-only key does not query the status.
-    let now = if opened.whole().is_ok() { client.status().await.ok() } else { None };
+    let now = if group.is_some() { client.status().await.ok() } else { None };
 
     let down = stores_down(client, now.as_ref(), summary.under_target, global).await;
     let stats = &summary.info.stats;

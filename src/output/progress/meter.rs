@@ -306,8 +306,14 @@ impl Meter {
     }
 
     fn on_entry_restored(&self, action: &str, path: &[u8], size: u64) {
-        self.bar.set_message(sanitize(display_path(path)));
+        self.show_path(path);
         self.list_file(action, path, |item| RestoreItem { action, item, size });
+    }
+
+    fn show_path(&self, path: &[u8]) {
+        if !self.bar.is_hidden() {
+            self.bar.set_message(sanitize(display_path(path)));
+        }
     }
 
     fn list_file<T: Serialize>(&self, action: &str, path: &[u8], line: impl FnOnce(String) -> T) {
@@ -328,7 +334,7 @@ impl Progress for Meter {
                 counts.found_bytes = counts.found_bytes.saturating_add(bytes);
             }
             Event::Reading { path } => {
-                self.bar.set_message(sanitize(display_path(path)));
+                self.show_path(path);
                 self.counts().reading.insert(path.to_vec(), Instant::now());
             }
             Event::Bytes { bytes } => {

@@ -2,7 +2,7 @@
 //! file on is held back until the bundle is closed.
 
 use super::recent::Recent;
-use super::{Item, SmallFile};
+use super::{Item, ParentFiles, SmallFile};
 use crate::backup::read::{BudgetedChunk, Piece};
 use crate::crypto::RepoKeys;
 use crate::format::{Content, ContentChunk, Entry, InBundle, NewChunk, Node, Slice};
@@ -66,8 +66,12 @@ impl Join {
     }
 
     /// Runs until reading ends.
-    pub async fn run(mut self, mut items: Receiver<Item<SmallFile>>) {
+    pub async fn run(mut self, mut items: Receiver<Item<SmallFile>>, parent: &ParentFiles<'_>) {
         while let Some(item) = items.recv().await {
+            // A bundle's files must be close together in later scans too.
+            if let Item::Piece(Piece::Done(_, Entry { node: Node::Dir { .. }, .. })) = item {
+                self.open.weight += parent.take_reused_dir();
+            }
             let is_cut = self.add(item);
             let is_full = self.open.len as usize >= self.full_bytes || self.open.weight >= HELD_MAX;
             if is_cut || is_full || self.open.parts.is_empty() {

@@ -33,7 +33,7 @@ const ITEMS_WAITING: usize = 256;
 
 const _: () = assert!(BATCHING.items_max <= LOOKUP_CHUNKS_MAX);
 // A new bundle must not look sparse because its files are too far apart.
-const _: () = assert!(join::HELD_MAX < sparse::WINDOW_STEPS);
+const _: () = assert!(join::HELD_MAX + super::scan::GROUP_STEPS < sparse::WINDOW_STEPS);
 // The open bundle and a file's first chunk keep their budget while the read stage waits for its own.
 const _: () = assert!(
     join::BUNDLE_BYTES_FULL + RepoConfig::BUNDLE_BYTES_MAX as usize + CHUNK_BYTES_MAX / 2 <= CHUNK_BYTES_MAX
@@ -93,7 +93,12 @@ impl Bundle<'_> {
             let checked_in = checked_in;
             BATCHING.run(selected, |_| false, |batch| self.reuse(batch), &checked_in).await
         };
-        tokio::try_join!(self.select(pieces, selected_in).map(Ok), reuse, join.run(checked).map(Ok)).map(drop)
+        tokio::try_join!(
+            self.select(pieces, selected_in).map(Ok),
+            reuse,
+            join.run(checked, self.parent).map(Ok)
+        )
+        .map(drop)
     }
 
     /// Turns each file that is one small chunk into one item.

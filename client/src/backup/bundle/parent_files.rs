@@ -2,13 +2,16 @@
 //!
 //! The index costs a second walk of the parent's tree, so it is built only once a backup needs it.
 
+use super::recent::Recent;
 use crate::backup::Context;
 use crate::files::FileTime;
-use crate::format::{ContentChunk, InBundle, Node, Slice, SnapshotInfo};
+use crate::format::{Content, ContentChunk, Entry, InBundle, Node, Slice, SnapshotInfo};
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 
 /// Most files in the index, at 64 bytes each. Those that were modified longest ago are left out.
@@ -23,6 +26,14 @@ pub struct ParentFiles<'a> {
     parent: Option<&'a SnapshotInfo>,
     new_files: AtomicU64,
     index: OnceCell<Index>,
+    reused: Mutex<Reused>,
+}
+
+/// What the bundle stage does not see of the directories that are reused whole.
+struct Reused {
+    files: Recent<InBundle>,
+    /// The steps that each of those on their way to it stands for.
+    dirs: VecDeque<usize>,
 }
 
 /// The bundles of which the parent uses at least half, and their files. Both are sorted by id.
@@ -48,12 +59,40 @@ fn key(chunk: ContentChunk) -> Key {
 
 impl<'a> ParentFiles<'a> {
     pub fn new(ctx: &'a Context, parent: Option<&'a SnapshotInfo>) -> Self {
-        ParentFiles { ctx, parent, new_files: AtomicU64::new(0), index: OnceCell::new() }
+        let reused = Mutex::new(Reused { files: Recent::new(), dirs: VecDeque::new() });
+        ParentFiles { ctx, parent, new_files: AtomicU64::new(0), index: OnceCell::new(), reused }
+    }
+
+    /// Remembers the small files of a reused directory, so that a copy of one is not stored again.
+    pub fn note_reused<'e>(&self, entries: impl Iterator<Item = &'e Entry>) {
+        let mut reused = self.reused();
+        for entry in entries {
+            if let Node::File { content: Content::Slice(slice), .. } = &entry.node {
+                reused.files.insert(slice.chunk.id, slice.bundle);
+            }
+        }
+    }
+
+    /// Announces a reused directory that stands for so many steps.
+    pub fn note_reused_dir(&self, steps: usize) {
+        self.reused().dirs.push_back(steps);
+    }
+
+    /// The steps of the next reused directory.
+    pub(super) fn take_reused_dir(&self) -> usize {
+        self.reused().dirs.pop_front().unwrap_or(0)
+    }
+
+    fn reused(&self) -> MutexGuard<'_, Reused> {
+        self.reused.lock().expect("lock poisoned")
     }
 
     /// Where the parent stores these contents under any name.
     pub(super) async fn find(&self, chunk: ContentChunk, modified: FileTime) -> Option<Slice> {
         let parent = self.parent?;
+        if let Some(bundle) = self.reused().files.get(&chunk.id) {
+            return Some(Slice { chunk, bundle });
+        }
         // A rename keeps the modification time.
         let is_worth_it = modified.as_ms() <= parent.scan_end_ms as i64
             || self.new_files.fetch_add(1, Ordering::Relaxed)

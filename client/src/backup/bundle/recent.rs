@@ -1,14 +1,15 @@
 //! A bounded map from chunk ids to values that forgets the least recently used.
 
+use crate::backup::tracker::IdHasher;
 use farshore_core::id::ChunkId;
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::hash::BuildHasherDefault;
 
 /// Entries per generation: as many as a hash table with 65,536 slots takes without growing.
 const GENERATION_MAX: usize = 57_344;
 
-/// It is never iterated, and its hasher has no random seed, so simulated runs stay deterministic.
-type Generation<V> = HashMap<ChunkId, V, BuildHasherDefault<DefaultHasher>>;
+/// It is never iterated.
+type Generation<V> = HashMap<ChunkId, V, BuildHasherDefault<IdHasher>>;
 
 /// A cache of two generations. An entry stays for at least [`GENERATION_MAX`] further insertions.
 pub struct Recent<V> {

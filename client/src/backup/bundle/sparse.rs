@@ -7,9 +7,9 @@
 
 use super::parent_files::ParentFiles;
 use super::recent::Recent;
-use crate::backup::scan::Step;
+use crate::backup::scan::{GROUP_STEPS, Item, Step};
 use crate::error::Result;
-use crate::format::{Content, Node, Slice};
+use crate::format::{Content, Entry, Node, Slice};
 use farshore_core::id::ChunkId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -17,10 +17,12 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// Most steps held back. They take about a kilobyte of memory each.
 pub const WINDOW_STEPS: usize = 4_096;
 
-/// The stage between the scan and the confirmation of unchanged files.
+/// The stage between the scan and the reuse of what is unchanged.
 pub struct SparseBundles<'a> {
     parent: &'a ParentFiles<'a>,
-    window: VecDeque<Step>,
+    window: VecDeque<Item>,
+    /// The steps in the window.
+    steps: usize,
     /// What the window uses of each bundle without a verdict.
     counting: BTreeMap<ChunkId, Usage>,
     is_sparse: Recent<bool>,
@@ -35,30 +37,52 @@ struct Usage {
 
 impl<'a> SparseBundles<'a> {
     pub fn new(parent: &'a ParentFiles<'a>) -> Self {
-        SparseBundles { parent, window: VecDeque::new(), counting: BTreeMap::new(), is_sparse: Recent::new() }
+        SparseBundles {
+            parent,
+            window: VecDeque::new(),
+            steps: 0,
+            counting: BTreeMap::new(),
+            is_sparse: Recent::new(),
+        }
     }
 
     /// Runs until the scan ends.
-    pub async fn run(mut self, mut steps: Receiver<Step>, out: Sender<Step>) -> Result<()> {
+    pub async fn run(mut self, mut groups: Receiver<Vec<Item>>, out: Sender<Vec<Item>>) -> Result<()> {
+        let (mut ready, mut ready_steps) = (Vec::new(), 0);
+        // A closed channel means that a later stage failed. Its error ends this stage too.
+        let send = async |group| drop(out.send(group).await);
         loop {
-            let step = steps.recv().await;
-            let has_ended = step.is_none();
-            step.into_iter().for_each(|step| self.push(step));
-            while let Some(step) = self.pop(has_ended).await {
-                // A closed channel means that a later stage failed. Its error ends this stage too.
-                let _ = out.send(step).await;
+            let group = groups.recv().await;
+            let has_ended = group.is_none();
+            group.into_iter().flatten().for_each(|item| self.push(item));
+            while let Some(is_sparse) = self.judge_first(has_ended).await {
+                let item = self.window.pop_front().expect("it has just been judged");
+                (self.steps, ready_steps) = (self.steps - item.steps(), ready_steps + item.steps());
+                if is_sparse {
+                    ready.extend(
+                        item.into_steps().into_iter().map(|step| Item::Step(self.without_sparse(step))),
+                    );
+                } else {
+                    ready.push(item);
+                }
+                if ready_steps >= GROUP_STEPS {
+                    send(std::mem::take(&mut ready)).await;
+                    ready_steps = 0;
+                }
             }
             if has_ended {
+                send(ready).await;
                 return Ok(());
             }
         }
     }
 
     /// A file that is read again counts as live. If it has changed, the next backup sees the waste.
-    fn push(&mut self, step: Step) {
-        if let Some(Slice { chunk, bundle }) = parent_slice(&step)
-            && self.is_sparse.get(&bundle.id).is_none()
-        {
+    fn push(&mut self, item: Item) {
+        for Slice { chunk, bundle } in parent_slices(&item) {
+            if self.is_sparse.get(&bundle.id).is_some() {
+                continue;
+            }
             let usage = self.counting.entry(bundle.id).or_default();
             if usage.offsets.insert(bundle.offset) {
                 usage.bytes += u64::from(chunk.len);
@@ -67,22 +91,31 @@ impl<'a> SparseBundles<'a> {
                 self.decide(bundle.id, false);
             }
         }
-        self.window.push_back(step);
+        self.steps += item.steps();
+        self.window.push_back(item);
     }
 
-    /// Takes the first step, unless the verdict on its bundle depends on steps still to come.
-    async fn pop(&mut self, has_ended: bool) -> Option<Step> {
-        let Some(Slice { bundle, .. }) = parent_slice(self.window.front()?) else {
-            return self.window.pop_front();
-        };
-        let is_sparse = match self.is_sparse.get(&bundle.id) {
-            Some(verdict) => verdict,
-            None if has_ended || self.window.len() >= WINDOW_STEPS => {
-                self.decide(bundle.id, !self.parent.is_dense(bundle.id).await)
-            }
-            None => return None,
-        };
-        self.window.pop_front().map(|step| if is_sparse { without_bundle(step) } else { step })
+    /// Whether the first item uses a sparse bundle. `None` if that depends on steps still to come.
+    async fn judge_first(&mut self, has_ended: bool) -> Option<bool> {
+        let mut bundles = Vec::from_iter(parent_slices(self.window.front()?).map(|slice| slice.bundle.id));
+        bundles.dedup();
+        let mut is_sparse = false;
+        for bundle in bundles {
+            is_sparse |= match self.is_sparse.get(&bundle) {
+                Some(verdict) => verdict,
+                None if has_ended || self.steps >= WINDOW_STEPS => {
+                    self.decide(bundle, !self.parent.is_dense(bundle).await)
+                }
+                None => return None,
+            };
+        }
+        Some(is_sparse)
+    }
+
+    fn without_sparse(&mut self, step: Step) -> Step {
+        let slice = parent_entry(&step).and_then(slice_of);
+        let is_sparse = slice.is_some_and(|slice| self.is_sparse.get(&slice.bundle.id) == Some(true));
+        if is_sparse { without_bundle(step) } else { step }
     }
 
     fn decide(&mut self, bundle: ChunkId, is_sparse: bool) -> bool {
@@ -92,10 +125,23 @@ impl<'a> SparseBundles<'a> {
     }
 }
 
-/// The slice that the step's file has in the parent snapshot.
-fn parent_slice(step: &Step) -> Option<Slice> {
+/// The slices that the item's files have in the parent snapshot.
+fn parent_slices(item: &Item) -> impl Iterator<Item = Slice> {
+    let (one, many) = match item {
+        Item::Step(step) => (parent_entry(step), &[][..]),
+        Item::Identical(entries, _) => (None, &entries[..]),
+        Item::LeaveIdentical(..) => (None, &[][..]),
+    };
+    one.into_iter().chain(many.iter().map(|(_, entry)| entry)).filter_map(slice_of)
+}
+
+fn parent_entry(step: &Step) -> Option<&Entry> {
     let (Step::Same { reread, .. } | Step::Read { reread, .. }) = step else { return None };
-    match reread.was.as_ref()?.node {
+    reread.was.as_ref()
+}
+
+fn slice_of(entry: &Entry) -> Option<Slice> {
+    match entry.node {
         Node::File { content: Content::Slice(slice), .. } => Some(slice),
         _ => None,
     }

@@ -4,6 +4,7 @@
 use super::*;
 use crate::api::*;
 use crate::backup::parent::Trust;
+use crate::backup::rules::Exclude;
 use crate::check::{self, Subset};
 use crate::client::{Access, NewKey, Repository};
 use crate::crypto::{KdfParams, Secret, SlotNote};
@@ -23,6 +24,7 @@ use farshore_core::id::*;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
 use farshore_core::shard::ShardRange;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
