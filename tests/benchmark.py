@@ -18,6 +18,7 @@ Sections:
   disaster  requests and memory of --store on 300,000 synthetic packs (only when named)
   year     stored bytes after a year of daily backups, beside restic (only when named)
   vm       a 20 GiB disk by changed blocks, beside restic, and a sparse 2 TiB one (only when named)
+  slow-source  backups of a source that answers after 2 ms; needs libfuse3-dev (only when named)
   data     only generate the source trees, for --keep-data
 
 Use release builds and an idle machine. Tables go to standard output, progress to standard error.

@@ -32,6 +32,7 @@ GENERATORS: dict[str, Callable[[Path, float], object]] = {
     "tiny": tiny,
     "dense": dense,
     "cold": lambda root, part: tiny(root, part / 100),
+    "slow-source": lambda root, part: tiny(root, part / 50),
     "aged": long_names,
     "distant": lambda root, part: tiny(root, part / 2),
     "link": lambda root, part: tree(root, int(1024 * part), 6),

@@ -18,6 +18,7 @@ from . import (
     link,
     local,
     options,
+    slow_source,
     small,
     vm,
     year,
@@ -39,6 +40,7 @@ SECTIONS = {
     "growth": small.growth,
     "neighbour": small.neighbour,
     "catalogue": catalogue.report,
+    "slow-source": slow_source.report,
     "year": year.report,
     "vm": vm.report,
 }

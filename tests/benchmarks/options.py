@@ -8,8 +8,8 @@ from pathlib import Path
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
-# These need hours or up to 60 GB of disk, and run only when named.
-LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "year", "vm"]
+# These need hours, up to 60 GB of disk or further packages, and run only when named.
+LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "year", "vm", "slow-source"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
