@@ -63,19 +63,28 @@ pub(crate) mod scan {
     use std::sync::Arc;
     use tokio::sync::mpsc::{self, Sender};
 
-    #[doc(hidden)]
+    /// Lists a source and compares it with the parent snapshot, step by step.
     pub struct Scan<'a> {
+        /// The file tree to walk.
         pub source: &'a dyn Source,
+        /// Reads the parent snapshot's tree.
         pub chunks: Arc<dyn ChunkSource>,
+        /// The parent snapshot, if any.
         pub base: Option<&'a ParentSnapshot>,
+        /// Which metadata must match for a file to count as unchanged.
         pub trust: Trust,
+        /// The exclusion rules.
         pub rules: &'a Rules,
+        /// The files are disk images, whose timestamps do not show whether they changed.
         pub image: bool,
+        /// The backup's statistics and problems.
         pub report: &'a Report,
+        /// Receives the steps.
         pub out: Sender<Step>,
     }
 
     impl Scan<'_> {
+        /// Walks the given absolute paths. Fails only if `stat` fails for all of them.
         pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
             let Scan { source, chunks, base, trust, rules, image, report, out } = self;
             let ((pages, list), (items_in, mut items)) =
