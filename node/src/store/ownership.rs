@@ -158,10 +158,12 @@ pub(super) async fn claim(host: &Host) -> Result<(), StoreError> {
     let markers = Markers::read(disk).await?;
     // An unreadable marker may become readable again, and would then conflict with a fresh one.
     if markers.here.or(markers.own).is_none()
-        && disk.len(HERE_FILE).await?.is_some()
         && (has_marker(disk, HERE_FILE).await? || has_marker(disk, PLACE_FILE).await?)
     {
-        return Ok(());
+        return match disk.len(HERE_FILE).await? {
+            Some(_) => Ok(()),
+            None => Err(io::Error::other("`place` is unreadable, and the shards' disk may be away").into()),
+        };
     }
     let fresh = || Marker { token: random(host.entropy.as_ref()), count: 0 };
     write(disk, markers.here.or(markers.own).unwrap_or_else(fresh)).await.map(drop)

@@ -434,3 +434,18 @@ async fn a_bucket_that_cannot_be_used_loses_no_shard() {
     }
     wait_for_cleanup(&bench, &store).await;
 }
+
+/// A fresh marker would make the node's own disk look foreign when it returns.
+#[tokio::test]
+async fn an_unreadable_marker_is_not_replaced_while_the_disk_is_away() {
+    let bench = Bench::directory().await;
+    drop(bench.open().await);
+    let shards = bench.dir.path().join(SHARDS_DIR);
+    let away = bench.dir.path().join("away");
+    std::fs::rename(&shards, &away).unwrap();
+    let disk = FaultyDisk::healthy(&bench);
+    disk.bad_sectors.lock().unwrap().insert("place".into());
+    assert!(ShardStore::open(&bench.host(Arc::new(disk)), CLUSTER, LARGE).await.is_err());
+    std::fs::rename(away, shards).unwrap();
+    drop(bench.open().await);
+}
