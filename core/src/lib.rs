@@ -57,3 +57,16 @@ pub mod limits;
 pub mod mutant;
 
 mod aliases;
+
+/// For this project's crates only.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::retention::lineage::{
+        Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
+    };
+
+    /// Listed in place of a job's exit code if all its good snapshots are gone.
+    pub const BACKUPS_GONE: u8 = 251;
+    /// The same if none of them can be read now.
+    pub const BACKUPS_UNREADABLE: u8 = 252;
+}

@@ -588,6 +588,12 @@ pub const SUSPECT_BASELINE_SNAPSHOTS: usize = 5;
 /// The baseline expires after this long without a trusted snapshot. An operator has this long to
 /// notice.
 pub const SUSPECT_BASELINE_MS: u64 = 30 * 86_400_000;
+/// Even a small source has collapsed if it shrinks by this factor, as a dump does to its header.
+pub(crate) const COLLAPSE_FACTOR: u64 = 10;
+/// The least loss to which that applies.
+pub(crate) const COLLAPSE_BYTES_MIN: u64 = 16 << 10;
+/// How long retention leaves the snapshots from before a recovery alone.
+pub(crate) const RECOVERY_HOLD_MS: u64 = 30 * 86_400_000;
 
 /// A stored retention policy is re-evaluated this often even without new snapshots, because locks
 /// expire.

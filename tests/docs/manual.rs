@@ -60,7 +60,7 @@ fn pages_that_the_source_cites_exist() {
 
 #[test]
 fn the_newest_feature_level_is_documented() {
-    let docs = page("docs/reference/format/catalogue.md");
+    let docs = page("docs/reference/format/levels.md");
     let levels = docs.split("# Feature levels").nth(1).unwrap().split("\n#").next().unwrap();
     assert!(levels.contains(&format!("\n| {} | ", farshore_core::level::FEATURE_LEVEL)));
 }

@@ -11,6 +11,7 @@
 
 mod calendar;
 mod history;
+pub(crate) mod lineage;
 mod policy;
 mod reason;
 mod result;
@@ -29,6 +30,7 @@ pub use suspect::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH, Suspicion};
 
 use crate::id::SnapshotId;
 use crate::limits::SUSPECT_BASELINE_MS;
+use lineage::is_lineage;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -50,7 +50,7 @@ impl TagHash {
     }
 
     pub(super) fn is_reserved(&self) -> bool {
-        RESERVED.iter().any(|(_, hash)| hash == self)
+        RESERVED.iter().any(|(_, hash)| hash == self) || super::is_lineage(self)
     }
 }
 

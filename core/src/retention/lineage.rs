@@ -1,0 +1,275 @@
+//! How snapshots relate to each other: which installation and job made one, and which older ones it
+//! needs. This is the part of a machine's history that nodes know too, from the tags of a label.
+
+use super::{BackupResult, Candidate, Group, TagHash};
+use crate::id::{SnapshotId, sum_parts};
+use crate::limits::{
+    COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, RECOVERY_HOLD_MS, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A tag has two zero bytes, a byte for its kind, and a value of 40 bits.
+const VALUE_BITS: u32 = 40;
+const INSTALLATION: u64 = 1;
+const SINCE: u64 = 2;
+const RECOVERED: u64 = 3;
+const JOB: u64 = 4;
+const CONTINUES: u64 = 5;
+const NEEDS: u64 = 6;
+
+/// The relations of one snapshot. Those of earlier releases have none.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Lineage {
+    /// The random id of the installation that made it.
+    pub installation: Option<u64>,
+    /// The installations whose history that one has taken over.
+    pub continues: Vec<u64>,
+    /// When it took them over, in Unix milliseconds.
+    pub since_ms: u64,
+    /// When its machine was last recovered, or 0.
+    pub recovered_ms: u64,
+    /// The [key](Self::job_key) of its job.
+    pub job: Option<u64>,
+    /// The own times of the snapshots that fill its gaps. Unlike ids, they survive a copy or a rewrite.
+    pub needs: Vec<u64>,
+}
+
+impl Lineage {
+    /// The part of a number that a tag holds.
+    pub fn truncate(value: u64) -> u64 {
+        value % (1 << VALUE_BITS)
+    }
+
+    /// Stands for the name by which the cluster knows a job.
+    pub fn job_key(name: &str) -> u64 {
+        Self::truncate(u64::from_be_bytes(sum_parts(&[name.as_bytes()])))
+    }
+
+    /// Encodes it, the most important tags first. Times are rounded up to seconds.
+    pub fn tags(&self) -> impl Iterator<Item = TagHash> {
+        let seconds = |ms: u64| (ms > 0).then(|| ms.div_ceil(1_000));
+        let single = [
+            (INSTALLATION, self.installation),
+            (SINCE, seconds(self.since_ms)),
+            (RECOVERED, seconds(self.recovered_ms)),
+            (JOB, self.job),
+        ];
+        let single = single.into_iter().filter_map(|(kind, value)| Some((kind, value?)));
+        single
+            .chain(self.needs.iter().map(|ms| (NEEDS, *ms)))
+            .chain(self.continues.iter().map(|id| (CONTINUES, *id)))
+            .map(|(kind, value)| TagHash((kind << VALUE_BITS | Self::truncate(value)).to_be_bytes()))
+    }
+
+    /// Decodes it from the tags of a label.
+    pub fn of(tags: &[TagHash]) -> Self {
+        let values = |kind| tags.iter().map(split).filter(move |tag| tag.0 == kind).map(|tag| tag.1);
+        Lineage {
+            installation: values(INSTALLATION).next(),
+            continues: values(CONTINUES).collect(),
+            since_ms: values(SINCE).next().unwrap_or(0) * 1_000,
+            recovered_ms: values(RECOVERED).next().unwrap_or(0) * 1_000,
+            job: values(JOB).next(),
+            needs: values(NEEDS).collect(),
+        }
+    }
+}
+
+fn split(tag: &TagHash) -> (u64, u64) {
+    let number = u64::from_be_bytes(tag.0);
+    (number >> VALUE_BITS, Lineage::truncate(number))
+}
+
+pub(super) fn is_lineage(tag: &TagHash) -> bool {
+    (INSTALLATION..=NEEDS).contains(&split(tag).0)
+}
+
+/// For each snapshot, given with its own time, the installation that owns it today. One that went on backing
+/// up after it was taken over is a clone's original, and keeps its snapshots.
+pub fn owners(all: &[(u64, Lineage)]) -> Vec<Option<u64>> {
+    let mut last_ms = BTreeMap::new();
+    for (time_ms, lineage) in all {
+        let last = last_ms.entry(lineage.installation).or_insert(0);
+        *last = u64::max(*last, *time_ms);
+    }
+    let mut heirs = BTreeMap::new();
+    for (_, heir) in all {
+        let has_ended = |id: &&u64| last_ms.get(&Some(**id)).is_none_or(|last| *last <= heir.since_ms);
+        for id in heir.continues.iter().filter(has_ended) {
+            let claim = (heir.since_ms, heir.installation);
+            let latest = heirs.entry(*id).or_insert(claim);
+            *latest = claim.max(*latest);
+        }
+    }
+    let owner = |first| std::iter::successors(first, |id| heirs.get(id)?.1).take(heirs.len() + 1).last();
+    all.iter().map(|(_, lineage)| owner(lineage.installation)).collect()
+}
+
+/// Splits the groups that several installations share. The first keeps the snapshots without an owner.
+pub fn split_by_owner(candidates: &mut [Candidate], owners: &[Option<u64>]) {
+    let mut first = BTreeMap::<Group, (u64, u64)>::new();
+    for (candidate, owner) in candidates.iter().zip(owners) {
+        let Some(claim) = owner.map(|owner| (candidate.committed_ms, owner)) else { continue };
+        let earliest = first.entry(candidate.group).or_insert(claim);
+        *earliest = claim.min(*earliest);
+    }
+    for (candidate, owner) in candidates.iter_mut().zip(owners) {
+        let offset = owner.map_or(0, |owner| owner ^ first[&candidate.group].1);
+        candidate.group = (u128::from_be_bytes(candidate.group) ^ u128::from(offset)).to_be_bytes();
+    }
+}
+
+/// Until when a recovery holds a snapshot of this date, if it does.
+pub fn recovery_hold(recovered_ms: u64, date_ms: u64, now_ms: u64) -> Option<u64> {
+    Some(recovered_ms.saturating_add(RECOVERY_HOLD_MS)).filter(|end| date_ms < recovered_ms && now_ms < *end)
+}
+
+/// Whether a source has lost so much that its user must be told.
+pub fn has_collapsed(before: u64, now: u64) -> bool {
+    let lost = before.saturating_sub(now);
+    now == 0 && lost > 0
+        || now < before / SUSPECT_SHRUNK && lost >= SUSPECT_BYTES_MIN
+        || now < before / COLLAPSE_FACTOR && lost >= COLLAPSE_BYTES_MIN
+}
+
+/// The snapshots of a repository as their labels relate them.
+#[non_exhaustive]
+pub struct Succession {
+    /// In the given order. Each group has one owner.
+    pub candidates: Vec<Candidate>,
+    lineages: Vec<Lineage>,
+    owners: Vec<Option<u64>>,
+}
+
+impl Succession {
+    /// Relates all snapshots of a repository.
+    pub fn new(mut candidates: Vec<Candidate>) -> Self {
+        let lineages = Vec::from_iter(candidates.iter().map(|c| (c.label_ms, Lineage::of(&c.tags))));
+        let owners = owners(&lineages);
+        split_by_owner(&mut candidates, &owners);
+        Succession {
+            candidates,
+            lineages: lineages.into_iter().map(|(_, lineage)| lineage).collect(),
+            owners,
+        }
+    }
+
+    fn complete(&self) -> impl Iterator<Item = (&Candidate, &Lineage)> {
+        self.candidates.iter().zip(&self.lineages).filter(|(candidate, _)| !candidate.partial)
+    }
+
+    /// What no policy may remove: the last snapshot of each job, those that fill its gaps, and those from
+    /// before a recent recovery.
+    pub fn held(&self, now_ms: u64) -> BTreeSet<SnapshotId> {
+        let mut oldest_first = Vec::from_iter(self.complete());
+        oldest_first.sort_by_key(|(c, _)| c.committed_ms);
+        let newest = BTreeMap::from_iter(oldest_first.iter().map(|all| ((all.0.group, all.1.job), all)));
+        let needed = BTreeSet::from_iter(newest.values().flat_map(|(_, lineage)| &lineage.needs));
+        let recoveries = oldest_first.iter().map(|(c, lineage)| (c.group, lineage.recovered_ms));
+        let recoveries = BTreeMap::from_iter(recoveries.filter(|(_, ms)| *ms > 0));
+        let is_held = |(c, lineage): &(&Candidate, &Lineage)| {
+            needed.contains(&Lineage::truncate(c.label_ms))
+                || lineage.job.is_some() && newest[&(c.group, lineage.job)].0.id == c.id
+                || recoveries
+                    .get(&c.group)
+                    .and_then(|ms| recovery_hold(*ms, c.committed_ms, now_ms))
+                    .is_some()
+        };
+        self.complete().filter(is_held).map(|(c, _)| c.id).collect()
+    }
+
+    /// Those of the `newer` snapshots that take the place of `old`, all by position. The closest relatives
+    /// count: its rewrites, else later backups of its paths, else those of its job with other paths. A worse
+    /// backup counts only if there is no other.
+    pub fn successors(&self, old: usize, newer: &[usize]) -> Vec<usize> {
+        let distances =
+            Vec::from_iter(newer.iter().filter_map(|new| Some((self.distance(old, *new)?, *new))));
+        let least = distances.iter().map(|(distance, _)| *distance).min();
+        distances.into_iter().filter(|(distance, _)| Some(*distance) == least).map(|(_, new)| new).collect()
+    }
+
+    fn distance(&self, old: usize, new: usize) -> Option<[bool; 4]> {
+        let [was, now] = [old, new].map(|at| &self.candidates[at]);
+        let is_same_group = was.group == now.group;
+        if is_same_group && was.committed_ms == now.committed_ms {
+            return Some([false; 4]);
+        }
+        let is_same_job = match self.lineages[old].job {
+            Some(job) => self.lineages[new].job == Some(job) && self.owners[old] == self.owners[new],
+            // In earlier releases only a tag names the job.
+            None => is_same_group || was.tags.iter().any(|tag| !tag.is_reserved() && now.tags.contains(tag)),
+        };
+        let is_worse = now.result() > was.result()
+            || self.lineages[new].needs.contains(&Lineage::truncate(was.label_ms))
+            || now.looks_encrypted() && !was.looks_encrypted()
+            || has_collapsed(was.bytes, now.bytes);
+        (is_same_group || is_same_job).then_some([true, is_worse, !is_same_job, !is_same_group])
+    }
+}
+
+/// Whether the tags of a label are those of a failed run.
+pub fn has_failed(tags: &[[u8; 8]]) -> bool {
+    BackupResult::Failed.tag().and_then(TagHash::reserved).is_some_and(|failed| tags.contains(&failed.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::units::DAY_MS;
+
+    fn nightly(all: &[(u8, Lineage)]) -> Vec<Candidate> {
+        let candidate = |(day, (group, lineage)): (u8, &(u8, Lineage))| Candidate {
+            id: SnapshotId([day; 32]),
+            group: [*group; 16],
+            committed_ms: u64::from(day) * DAY_MS,
+            utc_offset_min: None,
+            label_ms: u64::from(day) * DAY_MS,
+            bytes: 9,
+            tags: lineage.tags().collect(),
+            partial: false,
+            verified: false,
+            locked_until_ms: None,
+        };
+        (0..).zip(all).map(candidate).collect()
+    }
+
+    fn by(id: u64) -> Lineage {
+        Lineage { installation: Some(id), job: Some(7), ..Lineage::default() }
+    }
+
+    #[test]
+    fn the_tags_are_stable_and_are_no_user_tags() {
+        let all =
+            Lineage { continues: vec![2], since_ms: 3_000, recovered_ms: 4_000, needs: vec![5], ..by(1) };
+        let tags = [(1, 1), (2, 3), (3, 4), (4, 7), (6, 5), (5, 2)];
+        let tags = tags.map(|(kind, value)| TagHash([0, 0, kind, 0, 0, 0, 0, value]));
+        assert!(all.tags().eq(tags) && tags.iter().all(TagHash::is_reserved));
+        assert_eq!(Lineage::of(&tags), all);
+    }
+
+    #[test]
+    fn an_installation_that_goes_on_keeps_its_snapshots() {
+        let heir = Lineage { continues: vec![1], since_ms: 5, ..by(2) };
+        assert_eq!(owners(&[(4, by(1)), (6, heir.clone())]), [Some(2); 2]);
+        assert_eq!(owners(&[(4, by(1)), (6, heir), (7, by(1))]), [1, 2, 1].map(Some));
+        let split = Succession::new(nightly(&[(0, Lineage::default()), (0, by(1)), (0, by(2))])).candidates;
+        assert!(split[0].group == split[1].group && split[1].group != split[2].group);
+    }
+
+    #[test]
+    fn gaps_and_recoveries_hold_snapshots() {
+        let last = Lineage { needs: vec![2 * DAY_MS], recovered_ms: DAY_MS, ..by(1) };
+        let all = Succession::new(nightly(&[by(1), by(1), by(1), by(1), last].map(|made| (0, made))));
+        let held = |day| Vec::from_iter(all.held(day * DAY_MS).iter().map(|id| id.0[0]));
+        assert_eq!((held(30), held(31)), (vec![0, 2, 4], vec![2, 4]));
+    }
+
+    #[test]
+    fn a_job_with_other_paths_is_a_closer_successor_than_a_failed_run() {
+        let mut all = nightly(&[(0, by(1)), (0, by(1)), (1, by(1)), (1, by(2))]);
+        all[1].tags.extend(TagHash::reserved("farshore:failed"));
+        let all = Succession::new(all);
+        assert_eq!((all.successors(0, &[1, 2, 3]), all.successors(0, &[1, 3])), (vec![2], vec![1]));
+    }
+}
