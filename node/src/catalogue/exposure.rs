@@ -3,16 +3,15 @@
 
 use super::error::CatalogueError;
 use super::live::LiveSet;
-use super::read::Read;
-use super::stored_live;
-use super::tables::LiveSets;
 use super::view::View;
+use farshore_core::__private::{Succession, has_failed};
 use farshore_core::catalogue::{PackRecord, SnapshotRecord};
 use farshore_core::id::{NodeId, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::mutant::{Defect, defect};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The chunks that would be lost with each provider or region whose loss the policy names.
@@ -37,17 +36,29 @@ impl View {
         leaving: &BTreeSet<SnapshotId>,
     ) -> Result<BTreeMap<SnapshotId, String>, CatalogueError> {
         let exposure = if leaving.is_empty() { Exposure::default() } else { self.exposure(repo)? };
-        let (mut stronger, mut kept) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut stronger = BTreeMap::new();
         if exposure.0.is_empty() {
             return Ok(stronger);
         }
-        for (date_ms, SnapshotRecord { id, group, .. }) in self.newest_first(repo, leaving)? {
-            let (fatal, newer) = (exposure.of(&self.live_of(repo, id)?), kept.entry(group).or_default());
-            if leaving.contains(&id) {
-                let Some(domain) = only_survivor_of(date_ms, &fatal, newer) else { continue };
-                stronger.insert(id, domain.to_owned());
+        let mut all = self.labels(repo, false, |_| true)?;
+        all.extend(self.labels(repo, true, |row| leaving.contains(&row.id))?);
+        all.sort_by_key(|row| (Reverse(row.committed_ms), leaving.contains(&row.id)));
+        let all = Succession::new(all);
+        let mut kept = Vec::new();
+        let mut fatal = BTreeMap::new();
+        for (at, row) in all.candidates.iter().enumerate() {
+            if leaving.contains(&row.id) {
+                let successors = all.successors(at, &kept);
+                for other in successors.iter().chain([&at]) {
+                    if let Entry::Vacant(unknown) = fatal.entry(*other) {
+                        unknown.insert(exposure.of(&self.live_of(repo, all.candidates[*other].id)?));
+                    }
+                }
+                let shared = successors.iter().map(|new| fatal[new].clone()).reduce(|a, b| &a & &b);
+                let Some(domain) = (&shared.unwrap_or_default() - &fatal[&at]).pop_first() else { continue };
+                stronger.insert(row.id, domain.to_owned());
             }
-            newer.push((date_ms, fatal));
+            kept.push(at);
         }
         Ok(stronger)
     }
@@ -122,59 +133,12 @@ impl View {
     pub(crate) fn restores_every_group(&self, nodes: &BTreeSet<NodeId>) -> Result<bool, CatalogueError> {
         let mut groups = BTreeMap::<_, bool>::new();
         for repo in self.policies()?.into_keys() {
-            let (readable, mut next) = (self.readable_chunks(repo, nodes)?, Some(None));
-            while let Some(after) = next {
-                let page = self.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
-                for row in page.rows.iter().filter(|row| !row.label.partial) {
-                    let restores = groups.entry((repo, row.group)).or_default();
-                    *restores = *restores || self.live_of(repo, row.id)?.without(&readable).is_empty();
-                }
-                next = page.next.map(Some);
+            let readable = self.readable_chunks(repo, nodes)?;
+            for row in self.labels(repo, false, |row| !has_failed(&row.label.tags))? {
+                let restores = groups.entry((repo, row.group)).or_default();
+                *restores = *restores || self.live_of(repo, row.id)?.without(&readable).is_empty();
             }
         }
         Ok(groups.into_values().all(|restores| restores))
     }
-
-    /// The `leaving` snapshots and the listed ones of their groups, with their dates.
-    fn newest_first(
-        &self,
-        repo: RepoId,
-        leaving: &BTreeSet<SnapshotId>,
-    ) -> Result<Vec<(u64, SnapshotRecord)>, CatalogueError> {
-        let mut all = Vec::new();
-        for is_trash in [false, true] {
-            let mut next = Some(None);
-            while let Some(after) = next {
-                let page = if is_trash {
-                    self.trash(repo, after, PAGE_ROWS_MAX)?
-                } else {
-                    self.snapshots(repo, after, PAGE_ROWS_MAX, false)?
-                };
-                let counts =
-                    |row: &SnapshotRecord| !row.label.partial && (!is_trash || leaving.contains(&row.id));
-                for row in page.rows.into_iter().filter(counts) {
-                    all.push((self.date_of(&row)?, SnapshotRecord { sealed: Vec::new(), ..row }));
-                }
-                next = page.next.map(Some);
-            }
-        }
-        let groups = BTreeSet::from_iter(
-            all.iter().filter(|(_, row)| leaving.contains(&row.id)).map(|(_, row)| row.group),
-        );
-        all.retain(|(_, row)| groups.contains(&row.group));
-        all.sort_by_key(|(date_ms, row)| (Reverse(*date_ms), leaving.contains(&row.id)));
-        Ok(all)
-    }
-
-    fn live_of(&self, repo: RepoId, id: SnapshotId) -> Result<LiveSet, CatalogueError> {
-        stored_live::of_snapshot(self, repo, &self.get::<LiveSets>(&(repo, id))?.unwrap_or_default())
-    }
-}
-
-/// A loss that a snapshot survives and its successors do not. Those are its rewrites, which have its date,
-/// or else all `newer` snapshots.
-fn only_survivor_of<'a>(date_ms: u64, fatal: &Fatal<'_>, newer: &[(u64, Fatal<'a>)]) -> Option<&'a str> {
-    let successors = &newer[newer.iter().position(|(ms, _)| *ms == date_ms).unwrap_or(0)..];
-    let is_fatal_to_all = |domain: &&str| successors.iter().all(|(_, fatal)| fatal.contains(*domain));
-    successors.first()?.1.iter().copied().filter(|domain| !fatal.contains(*domain)).find(is_fatal_to_all)
 }

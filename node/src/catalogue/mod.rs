@@ -17,6 +17,7 @@ mod size;
 pub(crate) mod history;
 
 mod exposure;
+mod labels;
 
 mod readable;
 
@@ -57,6 +58,7 @@ mod error;
 pub use error::CatalogueError;
 pub use garbage::{PackUse, RepoUse};
 pub use image::{ImagePage, ImageReader, ImageRow, ImageWriter};
+pub(crate) use labels::unmarked_candidate;
 pub use live::LiveSet;
 pub use ordinals::Ordinals;
 pub use part::{Part, PartBuilder, PartHeader};

@@ -1,9 +1,11 @@
 //! Applies a repository's stored retention policy. Pure. Nodes never see hosts, paths or tags in
 //! the clear: groups and tags are keyed hashes, and times are catalogue time.
 
+use crate::catalogue::unmarked_candidate;
+use farshore_core::__private::Succession;
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied_groups, evaluate_history};
+use farshore_core::retention::{BadPolicy, Candidate, Policy, emptied_groups, evaluate_history};
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
@@ -12,16 +14,9 @@ pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &Sna
     let from_repository = settings.lock.filter(|_| !label.partial).map(|lock| lock.of(snapshot.committed_ms));
     let locks = [marks.lock, from_repository].into_iter().flatten();
     Candidate {
-        id: snapshot.id,
-        group: snapshot.group,
-        committed_ms: snapshot.committed_ms,
-        utc_offset_min: label.utc_offset_min,
-        label_ms: label.time_ms,
-        bytes: label.bytes,
-        tags: label.tags.iter().copied().map(TagHash).collect(),
-        partial: label.partial,
         verified: marks.verified_ms.is_some(),
         locked_until_ms: locks.map(|lock| lock.until_ms).max(),
+        ..unmarked_candidate(snapshot)
     }
 }
 
@@ -33,9 +28,11 @@ pub fn plan_retention(
     candidates: &[Candidate],
 ) -> Result<Vec<SnapshotId>, BadPolicy> {
     let policy: Policy = policy.parse()?;
-    let verdicts = evaluate_history(&policy, now_ms, candidates);
+    let succession = Succession::new(candidates.to_vec());
+    let held = succession.held(now_ms);
+    let verdicts = evaluate_history(&policy, now_ms, &succession.candidates);
     let spared = emptied_groups(&verdicts);
-    let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group));
+    let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group) && !held.contains(&v.id));
     Ok(due.map(|v| v.id).collect())
 }
 

@@ -8,6 +8,7 @@ use super::{answer, internal, jobs};
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::denials::Denials;
+use crate::maintain::gc::stronger::readable_chunks;
 use crate::maintain::leases::Leases;
 use crate::maintain::scrub::listing::{list_store, missing_of};
 use crate::maintain::scrub::suspects::Reports;
@@ -660,7 +661,13 @@ impl catalogue_server::Catalogue for CatalogueService {
         }
         let jobs = async {
             let view = self.read_as(stale).await?;
-            Ok(wire::ListJobsReply { jobs: jobs::list(&self.ctx, &view, repo)? })
+            // Only the leader knows which stores work.
+            let readable = if stale {
+                Default::default()
+            } else {
+                readable_chunks(&self.ctx).await.map_err(internal)?
+            };
+            Ok(wire::ListJobsReply { jobs: jobs::list(&self.ctx, &view, repo, &readable)? })
         };
         answer(jobs.await)
     }

@@ -2,7 +2,7 @@
 
 use super::auth::Gate;
 use super::internal;
-use crate::catalogue::View;
+use crate::catalogue::{LiveSet, View};
 use crate::maintain::context::NodeContext;
 use farshore_core::catalogue::{Command, Refusal, Right};
 use farshore_core::id::RepoId;
@@ -10,6 +10,7 @@ use farshore_proto::convert::jobs::from_report_request;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire;
+use std::collections::BTreeMap;
 
 /// Records a report. If another agent is running the job, the reply says so; that is no error.
 pub async fn report(
@@ -35,8 +36,14 @@ pub async fn report(
     Ok(wire::ReportJobReply { taken_until_ms })
 }
 
-/// Lists all jobs, or those of one repository.
-pub fn list(ctx: &NodeContext, view: &View, repo: Option<RepoId>) -> Result<Vec<wire::KnownJob>, ApiError> {
+/// Lists all jobs, or those of one repository. In the repositories of `readable`, a last good backup needs no
+/// other chunks.
+pub fn list(
+    ctx: &NodeContext,
+    view: &View,
+    repo: Option<RepoId>,
+    readable: &BTreeMap<RepoId, LiveSet>,
+) -> Result<Vec<wire::KnownJob>, ApiError> {
     // Catalogue time stops while nothing is committed, which is just when jobs become overdue.
     let now = view.time_ms().max(ctx.consensus.time_ms().unwrap_or(0));
     let mut known = Vec::new();
@@ -45,7 +52,12 @@ pub fn list(ctx: &NodeContext, view: &View, repo: Option<RepoId>) -> Result<Vec<
             continue;
         }
         let repo_name = view.repo(id).map_err(internal)?.map_or_else(String::new, |repo| repo.name.into());
+        let mut job = view.with_last_good(id, job, None).map_err(internal)?;
+        // An absent store has findings of its own, and makes no job late.
         let late_ms = job.late_ms(now).unwrap_or(0);
+        if readable.contains_key(&id) {
+            job = view.with_last_good(id, job, readable.get(&id)).map_err(internal)?;
+        }
         let repo = bytes::Bytes::copy_from_slice(id.as_bytes());
         known.push(wire::KnownJob { repo, repo_name, job: Some(job.into()), late_ms });
     }

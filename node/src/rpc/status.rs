@@ -51,7 +51,7 @@ impl StatusSources {
             let feature_level = levels.get(&node.id).copied().unwrap_or(LEVEL_FIRST);
             NodeStatus { feature_level, ..self.node_status(node, &standing.voters, time) }
         };
-        let known = jobs::list(ctx, &view, None)?;
+        let known = jobs::list(ctx, &view, None, &Default::default())?;
         Ok(StatusReply {
             cluster: Bytes::copy_from_slice(ctx.cluster.as_bytes()),
             answering: ctx.own.id.0,

@@ -6,6 +6,7 @@ use super::machine::Machine;
 use crate::text::{ago, period};
 use farshore_client::api::LateJob;
 use farshore_client::transport::jobs::KnownJob;
+use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE};
 
 /// An agent reports an incomplete run as saved, and then as failed with this in place of an exit code.
 pub const INCOMPLETE: u8 = 250;
@@ -14,7 +15,7 @@ const ADVICE: &str = "see its runs on its machine: farshore schedule history";
 
 /// Whether the code that the catalogue has for a run is the exit code of a failure.
 pub fn is_failure(code: u32) -> bool {
-    code != 0 && code != u32::from(INCOMPLETE)
+    ![0, INCOMPLETE, BACKUPS_GONE, BACKUPS_UNREADABLE].map(u32::from).contains(&code)
 }
 
 pub fn late(job: &LateJob) -> Finding {
@@ -29,6 +30,12 @@ pub fn late(job: &LateJob) -> Finding {
 pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
     let (subject, code) = (Subject::job(&job.job, &job.repo), job.failed?);
     let (health, what) = match is_failure(code) {
+        // The stores have findings of their own.
+        _ if code == u32::from(BACKUPS_UNREADABLE) => return None,
+        _ if code == u32::from(BACKUPS_GONE) => {
+            let next = "run the job again, or bring one back with `farshore undelete`";
+            return Some(subject.finding(Code::JobFailed, "has no good snapshot left", next));
+        }
         true => (Code::JobFailed, format!("failed with exit code {code}")),
         false => (Code::JobIncomplete, "made an incomplete backup".into()),
     };

@@ -1,7 +1,7 @@
 //! Keeps old snapshots and shards while what replaces them survives fewer losses. A store that is full
 //! cannot catch up before it has freed space, so it is not waited for.
 
-use crate::catalogue::{CatalogueError, View};
+use crate::catalogue::{CatalogueError, LiveSet, View};
 use crate::maintain::context::NodeContext;
 use crate::plan::export::{is_chain_durable, newest_chain};
 use crate::worker::WorkFailed;
@@ -38,6 +38,21 @@ pub(crate) async fn only_space_is_lacking(ctx: &NodeContext) -> bool {
     let nodes = storage_nodes(&ctx.leader_status(CATALOGUE_CALL_MS).await.unwrap_or_default());
     nodes.iter().all(|node| node.works() || node.record.state == NodeState::Draining)
         && nodes.iter().any(Observed::is_full)
+}
+
+/// The chunks of each repository that can be read now. It is empty while all can.
+pub(crate) async fn readable_chunks(ctx: &NodeContext) -> Result<BTreeMap<RepoId, LiveSet>, CatalogueError> {
+    let status = ctx.leader_status(CATALOGUE_CALL_MS).await.unwrap_or_default();
+    if status.unreadable == 0 {
+        return Ok(BTreeMap::new());
+    }
+    let view = ctx.view()?;
+    let present =
+        storage_nodes(&status).iter().filter(|node| node.works()).map(|node| node.record.id).collect();
+    let scan = move || {
+        view.policies()?.into_keys().map(|repo| Ok((repo, view.readable_chunks(repo, &present)?))).collect()
+    };
+    waiting(ctx.host.compute.as_ref(), scan).await
 }
 
 /// Why this node must keep the shards of dropped packs and old exports, if it must. They may be the last

@@ -78,7 +78,7 @@ impl observer_server::Observer for ObserverService {
     ) -> Result<Response<wire::LastBackups>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
         self.ctx.consensus.read_index().await.map_err(ApiError::from)?;
-        answer(backups::list(&self.ctx.view().map_err(internal)?).await.map_err(internal))
+        answer(backups::list(&self.ctx).await.map_err(internal))
     }
 
     async fn probe_snapshot(
