@@ -18,6 +18,13 @@ pub struct Attachment {
     record: SnapshotRecord,
 }
 
+impl Attachment {
+    /// The id of its snapshot.
+    pub fn snapshot(&self) -> farshore_core::id::SnapshotId {
+        self.record.id
+    }
+}
+
 impl Repository {
     /// The attachments of the snapshots, newest first. Of equal ones, only the newest is returned.
     #[doc(hidden)]

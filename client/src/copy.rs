@@ -91,8 +91,15 @@ impl Repository {
         // The source's date, because the time in a description may be forged.
         let date_ms = from.dates().await?.of(snapshot.id, snapshot.committed_ms);
         let (source, failures) = SnapshotSource::new(from, snapshot);
-        let summary =
-            failures.watch(self.backup_dated(date_ms, &options, Arc::new(source), progress)).await?;
+        let summary = failures
+            .watch(self.backup_copy(
+                date_ms,
+                &from.scope_of(snapshot).await?,
+                &options,
+                Arc::new(source),
+                progress,
+            ))
+            .await?;
         match missing(&summary.info, snapshot) {
             0 => Ok(summary),
             paths => Err(Error::CopyIncomplete { snapshot: snapshot.id, paths }),

@@ -94,7 +94,10 @@ impl Counts {
                 self.bytes_sent += sent;
             }
             Event::Problem { .. } => self.problems += 1,
-            Event::Notice { .. } | Event::Gone { .. } | Event::Uploading { .. } => {}
+            Event::Notice { .. }
+            | Event::Gone { .. }
+            | Event::Uploading { .. }
+            | Event::Unavailable { .. } => {}
         }
     }
 

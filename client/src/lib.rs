@@ -94,6 +94,8 @@ pub mod backup;
 
 pub mod retention;
 
+mod history;
+
 #[doc(hidden)]
 pub mod diff;
 
@@ -111,9 +113,6 @@ pub mod list;
 
 #[doc(hidden)]
 pub mod select;
-
-#[doc(hidden)]
-pub mod pattern;
 
 #[doc(hidden)]
 pub mod hardlinks;
@@ -147,6 +146,11 @@ pub mod crypto;
 #[doc(hidden)]
 pub mod nbd;
 
+#[doc(hidden)]
+pub mod pattern;
+
+mod paths;
+
 pub mod files;
 
 pub mod events;
@@ -168,7 +172,7 @@ pub mod error;
 
 #[doc(inline)]
 pub use {
-    builders::{Backup, Restore},
+    builders::{Backup, MachineRestore, Restore},
     client::{Client, ConnectOptions, CreateOptions, Repository},
     crypto::Secret,
     error::{Error, Result},
@@ -181,7 +185,7 @@ pub use {
 #[doc(hidden)]
 pub use {
     backup::incomplete::IncompletePath,
-    builders::{BackupReport, OpenRestore, RestorePlan, RestoreSource},
+    builders::{BackupReport, MachineReport, OpenRestore, RestorePlan, RestoreSource},
     client::SealedRepository,
     crypto::KdfParams,
     farshore_core::{
@@ -197,6 +201,17 @@ pub use {
 
 #[doc(hidden)]
 pub use crate::aliases::repository::root::*;
+
+/// For this project's crates only.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::builders::{MachinePlan, RestoreStep};
+    pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
+    pub use crate::format::snapshot::COLLAPSED_TAG;
+    pub use crate::history::{History, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of};
+    pub use crate::paths::{is_within, overlap};
+    pub use crate::retention::plan::{Selection, plan_history};
+}
 
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 
 mod glob;
 mod list;
+pub(crate) mod stored;
 
 pub use list::PatternList;
 

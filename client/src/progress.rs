@@ -94,6 +94,11 @@ pub enum Event<'a> {
         /// Bytes uploaded, including parity.
         sent: u64,
     },
+    /// The stores cannot supply a path that is being restored. It gets an [`Event::Problem`] too.
+    Unavailable {
+        /// Path below the target.
+        path: &'a [u8],
+    },
 }
 
 /// Receives progress events. The operation calls it inline, so it must not block.

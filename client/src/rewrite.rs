@@ -152,8 +152,14 @@ impl Rewrite<'_> {
             repository.forget(forget.as_slice(), false).await?;
         } else {
             let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
+            let mut scope = repository.scope_of(original).await?;
+            scope.origin.installation.take_if(|_| info.host != original.info.host);
             replay
-                .commit(&draft, backup::record(ctx, id, &info, None)?, Revision::Dated { date_ms, forget })
+                .commit(
+                    &draft,
+                    backup::record(ctx, id, &info, None, &scope)?,
+                    Revision::Dated { date_ms, forget },
+                )
                 .await?;
         }
         Ok(outcome)

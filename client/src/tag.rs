@@ -53,7 +53,7 @@ impl Repository {
         let listed = records(self.catalogue(), self.id(), false).await?;
         let record = listed.into_iter().map(|(record, _)| record).find(|record| record.id == snapshot.id);
         let record = record.ok_or_else(|| Error::SnapshotMissing(snapshot.id.to_string()))?;
-        let mut info = SnapshotInfo::open(&keys, &record.id, &record.sealed)?;
+        let (mut info, _, scope) = SnapshotInfo::open_with_scope(&keys, &record.id, &record.sealed)?;
         // A change based on stale tags would undo the newer one.
         if info.tags != snapshot.info.tags {
             let short = snapshot.id.short();
@@ -66,7 +66,7 @@ impl Repository {
             snapshot: record.id,
             expected: record.sealed_hash(),
             sealed: info.seal_over(&record.sealed, &keys, &record.id, self.host().entropy.as_ref())?,
-            tags: label_tags(&keys, &info, self.catalogue().feature_level()),
+            tags: label_tags(&keys, &info, &scope, self.catalogue().feature_level()),
         };
         self.catalogue().change_repository(self.id(), change).await?;
         Ok(true)

@@ -7,6 +7,7 @@ use super::sample::{Counting, fixtures};
 use super::{Recode, Target, joined, one_of, pieces, seeds_for, settles};
 use async_trait::async_trait;
 use bytes::Bytes;
+use farshore_client::__private::Scope;
 use farshore_client::api::{ChunkPlace, Located};
 use farshore_client::backup::rules::{Exclude, Rules};
 use farshore_client::backup::tree_cache::read_tail;
@@ -199,6 +200,7 @@ const DESCRIPTIONS: &[Recode] = &[
         let config = RepoConfig::open(&KEYS, &seal_blob(&KEYS, &Counting, b"config", plain)).ok()?;
         open_blob(&KEYS, b"config", &config.seal(&KEYS, &Counting)).ok()
     },
+    |plain| Some(Scope::decode(plain)?.encode()),
 ];
 
 /// Decodes snapshot metadata and repository settings.
@@ -214,7 +216,10 @@ fn description_seeds() -> Vec<Vec<u8>> {
     let plain = |(_, sealed): (&str, Vec<u8>)| {
         open_blob(&KEYS, &purpose, &sealed).or_else(|_| open_blob(&KEYS, b"config", &sealed)).ok()
     };
-    seeds_for(DESCRIPTIONS, &objects().filter_map(plain).collect::<Vec<_>>())
+    seeds_for(
+        DESCRIPTIONS,
+        &objects().filter_map(plain).chain([Scope::default().encode()]).collect::<Vec<_>>(),
+    )
 }
 
 /// A file in memory.

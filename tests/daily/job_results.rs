@@ -56,7 +56,8 @@ fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
     run();
     set_mode(&home, "source/a[1]", 0o755);
     assert_eq!(home.results("source"), ["good", "incomplete", "incomplete", "incomplete", "good"]);
-    assert_eq!((snapshots(&home), hook.changes("JOB_INCOMPLETE").len()), (vec!["good".into()], 4));
+    // The first one fills the accepted gap.
+    assert_eq!((snapshots(&home), hook.changes("JOB_INCOMPLETE").len()), (vec!["good".into(); 2], 4));
 }
 
 #[test]
@@ -71,11 +72,12 @@ fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
     home.ok(&["schedule", "--name=j", "--after="]);
     fs::remove_file(home.path("disk/file")).unwrap();
     run_twice();
-    assert_eq!(snapshots(&home), ["good", "good", "failed", "failed"]);
+    // The run whose hook failed is the last to have seen the disk.
+    assert_eq!(snapshots(&home), ["good", "good", "failed", "failed", "failed"]);
 
     assert!(home.ok(&["schedule", "source", "--name=j"]).contains("disk is no longer backed up"));
     run_twice();
-    assert_eq!(snapshots(&home), ["good", "failed", "good", "good"]);
+    assert_eq!(snapshots(&home), ["good", "failed", "failed", "good", "good"]);
     assert!(home.ok(&["find", "file"]).contains("disk/file"));
 }
 

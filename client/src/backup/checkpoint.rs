@@ -4,9 +4,10 @@
 //! sends only what is missing. Each checkpoint replaces the previous one, and the final snapshot
 //! replaces the last. Snapshot listings do not show them.
 
+use super::Context;
+use super::label::label_tags;
 use super::report::Report;
 use super::tracker::ChunkTracker;
-use super::{Context, tag_hashes};
 use crate::error::{Error, Result};
 use crate::format::{SnapshotInfo, SnapshotStats};
 use crate::progress::Event;
@@ -107,6 +108,7 @@ impl<'a> Checkpoints<'a> {
         // Record the id first: the commit may succeed even if this future is dropped.
         self.own().push(id);
         let now_ms = ctx.host.clock.now_ms();
+        let info = describe(self.options, now_ms);
         let record = SnapshotRecord {
             id,
             repo: ctx.repo.id,
@@ -118,10 +120,10 @@ impl<'a> Checkpoints<'a> {
                 time_ms: now_ms,
                 utc_offset_min: self.options.utc_offset_min,
                 bytes: 0,
-                tags: tag_hashes(&ctx.keys, &self.options.tags),
+                tags: label_tags(&ctx.keys, &info, &Default::default(), ctx.catalogue.feature_level()),
                 partial: true,
             },
-            sealed: describe(self.options, now_ms).seal(&ctx.keys, &id, &*ctx.host.entropy)?,
+            sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,
             live,
         };
         ctx.catalogue.commit_snapshot(self.session, record, before).await?;

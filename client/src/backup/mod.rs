@@ -19,10 +19,12 @@ pub mod checkpoint;
 #[doc(hidden)]
 pub mod chunker;
 mod cluster_view;
+mod collapse;
 #[doc(hidden)]
 pub mod commit;
 mod confirm;
 mod context;
+mod coverage;
 mod cutter;
 #[doc(hidden)]
 pub mod dedup;
@@ -32,6 +34,7 @@ mod growth;
 #[doc(hidden)]
 pub mod hardlinks;
 pub(crate) mod incomplete;
+mod label;
 mod large_file;
 #[doc(hidden)]
 pub mod lease;
@@ -81,10 +84,10 @@ pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::budget::Budget;
 use crate::cache::Cache;
-use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::{Meta, Source};
 use crate::format::path_list::{summarize, summary_root};
+use crate::format::scope::{Origin, Scope};
 use crate::format::snapshot::ACCEPTED_TAG;
 use crate::format::tree::{are_equal, lookup};
 use crate::format::{ChunkSource, Entry, Node, SnapshotInfo, UnreadablePath};
@@ -99,20 +102,21 @@ use checkpoint::Checkpoints;
 use chunker::Chunker;
 #[doc(hidden)]
 pub use context::Context;
+use coverage::Coverage;
 use disks::Disks;
-use farshore_core::catalogue::{Revision, SnapshotLabel, SnapshotRecord};
+use farshore_core::catalogue::{Revision, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
-use farshore_core::level::LEVEL_DUPLICATES;
-use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS, SNAPSHOT_TAGS_MAX};
+use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS};
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hardlinks::HardLinks;
 use incomplete::IncompletePaths;
+pub(crate) use label::{label_tags, record};
 use lease::Lease;
 use listing::Pages;
 pub use options::{Options, Parent, Summary};
@@ -188,6 +192,12 @@ pub(crate) struct Extras<'a> {
     pub incomplete: Option<&'a Arc<IncompletePaths>>,
     /// See [`Backup::attach`](crate::Backup::attach).
     pub attachment: Option<&'a [u8]>,
+    /// The machine and the job.
+    pub origin: Option<&'a Origin>,
+    /// See [`Backup::accept`](crate::Backup::accept).
+    pub accepted: &'a [Pattern],
+    /// The scope of the snapshot that is being copied.
+    pub copied: Option<&'a Scope>,
     /// Nothing is sealed before this is set, because the keys may still change.
     pub keys_confirmed: Option<&'a SetOnce<()>>,
 }
@@ -358,11 +368,13 @@ impl<'a> Run<'a> {
     async fn snapshot(
         &self,
         group: [u8; 16],
-        parent: ParentChoice,
+        (parent, parent_scope): (ParentChoice, Scope),
         extras: Extras<'_>,
         pages: Option<Pages>,
     ) -> Result<Summary> {
         let ParentChoice { base, checkpoints: earlier } = parent;
+        let mut coverage =
+            Coverage::begin(self, group, base.as_ref().zip(Some(parent_scope)), extras).await?;
         let tracker = ChunkTracker::new(extras.force);
         let scan_start_ms =
             pages.as_ref().map_or_else(|| self.ctx.host.clock.now_ms(), |pages| pages.began_ms);
@@ -385,6 +397,7 @@ impl<'a> Run<'a> {
                 self.report.unreadable(&path, &error);
             }
         }
+        coverage.end(self).await;
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
             self.report.event(Event::Notice {
                 text: "saving a snapshot even if nothing changed: a put-only key cannot check that the previous one still exists",
@@ -403,7 +416,10 @@ impl<'a> Run<'a> {
         };
         let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
         // The parent cannot stand for a backup with another result.
-        let unchanged = unchanged && base.as_ref().is_some_and(|base| base.info.result() == info.result());
+        let unchanged = unchanged
+            && base
+                .as_ref()
+                .is_some_and(|base| base.info.result() == info.result() && coverage.is_unchanged(&base.info));
         if self.options.dry_run || unchanged {
             checkpoints.give_up().await;
             return Ok(Summary {
@@ -420,11 +436,12 @@ impl<'a> Run<'a> {
             info.tags.push(ENCRYPTED_TAG.into());
         }
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
-        let record = record(self.ctx, id, &info, extras.attachment)?;
+        let scope = coverage.finish(self, &mut info).await;
+        let record = record(self.ctx, id, &info, extras.attachment, &scope)?;
         let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {
-            self.report_cache_error(list.finish(&id, &info).await);
+            self.report_cache_error(list.finish_with(&id, &info, &scope).await);
         }
         let SnapshotCommitted { committed_ms, under_target } = committed;
         Ok(Summary {
@@ -653,32 +670,6 @@ impl<'a> Run<'a> {
     }
 }
 
-/// A snapshot's record, without its live set.
-pub(crate) fn record(
-    ctx: &Context,
-    id: SnapshotId,
-    info: &SnapshotInfo,
-    attachment: Option<&[u8]>,
-) -> Result<SnapshotRecord> {
-    Ok(SnapshotRecord {
-        id,
-        repo: ctx.repo.id,
-        kind: info.kind,
-        parent: info.parent,
-        group: ctx.keys.group(&info.host, &info.paths),
-        committed_ms: 0,
-        label: SnapshotLabel {
-            time_ms: info.time_ms,
-            utc_offset_min: info.utc_offset_min,
-            bytes: info.stats.total_bytes,
-            tags: label_tags(&ctx.keys, info, ctx.catalogue.feature_level()),
-            partial: false,
-        },
-        sealed: info.seal_with(attachment, &ctx.keys, &id, &*ctx.host.entropy)?,
-        live: Vec::new(),
-    })
-}
-
 /// The memory budget for plaintext chunks, in bytes.
 fn data_budget(ctx: &Context) -> usize {
     let sealing = Budget::of(&*ctx.host.compute).plaintext_bytes();
@@ -700,19 +691,4 @@ async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) 
         }
     }
     Ok(Some(Entry { name: Vec::new(), node: Node::Dir { root }, meta: Meta::default(), inconsistent: false }))
-}
-
-/// The tags of a snapshot's label. To the nodes of earlier releases, a result would be a user's tag.
-pub(crate) fn label_tags(keys: &RepoKeys, info: &SnapshotInfo, level: u32) -> Vec<[u8; 8]> {
-    if level >= LEVEL_DUPLICATES {
-        tag_hashes(keys, &info.retention_tags())
-    } else {
-        tag_hashes(keys, &info.tags)
-    }
-}
-
-/// Keyed hashes of the tags. Nodes can compare them but not read them.
-fn tag_hashes(keys: &RepoKeys, tags: &[String]) -> Vec<[u8; 8]> {
-    let hashes: BTreeSet<[u8; 8]> = tags.iter().map(|tag| keys.tag(tag)).collect();
-    hashes.into_iter().take(SNAPSHOT_TAGS_MAX).collect()
 }

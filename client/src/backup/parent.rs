@@ -3,6 +3,7 @@
 use super::{Context, Options, Parent};
 use crate::error::{Error, Result};
 use crate::files::{FileTime, Fingerprint};
+use crate::format::scope::Scope;
 use crate::format::{Entry, Node, SnapshotInfo};
 use crate::progress::Event;
 use crate::retention::GroupBy;
@@ -47,19 +48,20 @@ pub struct ParentChoice {
 /// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
 /// tree cache.
 pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
-    choose_as_of(ctx, options, group, u64::MAX).await
+    Ok(choose_as_of(ctx, options, group, u64::MAX).await?.0)
 }
 
-/// Like [`choose`], but prefers snapshots up to `date_ms`, so that imported history builds on itself.
+/// Like [`choose`], but prefers snapshots up to `date_ms`, so that imported history builds on itself. Also
+/// returns the parent's scope.
 pub(super) async fn choose_as_of(
     ctx: &Context,
     options: &Options,
     group: [u8; 16],
     date_ms: u64,
-) -> Result<ParentChoice> {
+) -> Result<(ParentChoice, Scope)> {
     if let Some(own_list) = &ctx.own_list {
         let base = own_list.base().filter(|_| options.kind != SnapshotKind::Full);
-        return Ok(ParentChoice { base, checkpoints: Vec::new() });
+        return Ok((ParentChoice { base, checkpoints: Vec::new() }, own_list.scope()));
     }
     let fits = |s: &SnapshotRecord| match (options.kind, options.parent) {
         _ if s.label.partial => false,
@@ -73,6 +75,7 @@ pub(super) async fn choose_as_of(
         }
     };
     let mut checkpoints = Vec::new();
+    let mut scope = Scope::default();
     let (mut newest, mut broken) = (None::<(Rank, ParentSnapshot)>, None::<(Rank, Error)>);
     let list = |after| {
         if options.parent == Parent::Newest(GroupBy::default()) {
@@ -94,8 +97,11 @@ pub(super) async fn choose_as_of(
             if !fits(&snapshot) || newest.as_ref().is_some_and(|(best, _)| *best >= at) {
                 continue;
             }
-            match SnapshotInfo::open(&ctx.keys, &id, &snapshot.sealed) {
-                Ok(info) => newest = Some((at, ParentSnapshot { id, info })),
+            match SnapshotInfo::open_with_scope(&ctx.keys, &id, &snapshot.sealed) {
+                Ok((info, _, own)) => {
+                    newest = Some((at, ParentSnapshot { id, info }));
+                    scope = own;
+                }
                 Err(error) if broken.as_ref().is_none_or(|(last, _)| *last < at) => {
                     broken = Some((at, error));
                 }
@@ -116,7 +122,7 @@ pub(super) async fn choose_as_of(
         (None, Parent::Snapshot(id)) if options.kind != SnapshotKind::Full && broken.is_none() => {
             Err(Error::SnapshotMissing(id.to_string()))
         }
-        (newest, _) => Ok(ParentChoice { base: newest.map(|(_, base)| base), checkpoints }),
+        (newest, _) => Ok((ParentChoice { base: newest.map(|(_, base)| base), checkpoints }, scope)),
     }
 }
 

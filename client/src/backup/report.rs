@@ -7,10 +7,14 @@ use super::incomplete::{Found, IncompletePaths};
 use crate::files::Stat;
 use crate::files::source::join;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
+use crate::paths::is_within;
 use crate::progress::{Change, Event, Progress};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Space in a scope for the paths that were left out.
+const LEFT_OUT_BYTES_MAX: usize = 64 << 10;
 
 /// Shared by the stages. No lock is held across an await or while an event is delivered.
 pub struct Report {
@@ -32,6 +36,10 @@ struct Inner {
     used_bytes: usize,
     degraded_packs: u64,
     shrunk: BTreeSet<Vec<u8>>,
+    /// The files and the bytes that were saved at or below some paths.
+    watched: Vec<(Vec<u8>, [u64; 2])>,
+    left_out: Vec<Vec<u8>>,
+    left_out_bytes: usize,
 }
 
 /// Paths that could not be read.
@@ -79,6 +87,29 @@ impl Report {
     pub(super) fn accepts_all(&self, stats: &SnapshotStats) -> bool {
         let accepted = self.incomplete.as_ref().map_or(0, |paths| paths.found().accepted);
         accepted > 0 && accepted == stats.unreadable.saturating_add(stats.inconsistent)
+    }
+    pub(super) fn watch<'a>(&self, paths: impl Iterator<Item = &'a Vec<u8>>) {
+        self.lock().watched = paths.map(|path| (path.clone(), [0; 2])).collect();
+    }
+    /// The files and the bytes that were saved at or below a watched path.
+    pub(super) fn amount(&self, path: &[u8]) -> [u64; 2] {
+        self.lock().watched.iter().find(|(watched, _)| watched == path).map_or([0; 2], |(_, amount)| *amount)
+    }
+    pub(super) fn has_gap_at(&self, path: &[u8]) -> bool {
+        self.lock().unreadable.iter().any(|gap| is_within(path, &gap.path))
+    }
+    /// Records a path that a rule other than a pattern leaves out.
+    pub(super) fn left_out(&self, path: Vec<u8>) {
+        let mut inner = self.lock();
+        inner.left_out_bytes = inner.left_out_bytes.saturating_add(path.len());
+        if inner.left_out_bytes <= LEFT_OUT_BYTES_MAX {
+            inner.left_out.push(path);
+        }
+    }
+    /// `None` if there were too many.
+    pub(super) fn take_left_out(&self) -> Option<Vec<Vec<u8>>> {
+        let mut inner = self.lock();
+        (inner.left_out_bytes <= LEFT_OUT_BYTES_MAX).then(|| std::mem::take(&mut inner.left_out))
     }
     /// Records a file that changed while it was read.
     pub(super) fn inconsistent(&self, path: &[u8]) {
@@ -139,6 +170,9 @@ impl Report {
                 Change::Unmodified => stats.files_unmodified += 1,
             }
         });
+        for (_, amount) in self.lock().watched.iter_mut().filter(|(dir, _)| is_within(path, dir)) {
+            *amount = [amount[0] + 1, amount[1] + bytes];
+        }
         self.encryption.file_done(path, bytes, change);
         self.progress.event(Event::FileDone { path, bytes, change });
     }

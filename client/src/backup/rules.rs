@@ -84,6 +84,10 @@ impl Rules {
         PatternList::new(self.exclude.iter().map(|exclude| &exclude.pattern))
     }
 
+    pub(super) fn patterns(&self) -> Vec<Pattern> {
+        self.exclude.iter().map(|exclude| exclude.pattern.clone()).collect()
+    }
+
     /// Whether the patterns exclude a path, regardless of its type.
     pub fn exclude(&self, path: &[u8]) -> bool {
         self.excludes().matches(&names(path).collect::<Vec<_>>())

@@ -180,7 +180,11 @@ impl Comparison<'_> {
                     self.visit(top, name, path, stat, &mut items).await
                 }
                 Some(Found::Unreadable(path, error)) => self.report.unreadable(&path, &error),
-                Some(Found::Own(path)) => own.add(&path),
+                Some(Found::Own(path)) => {
+                    own.add(&path);
+                    self.report.left_out(path);
+                }
+                Some(Found::LeftOut(path)) => self.report.left_out(path),
                 Some(Found::Notice(text)) => self.report.event(Event::Notice { text: &text }),
                 None if top.is_last_page => items.extend(leave(&mut open).await),
                 None => {

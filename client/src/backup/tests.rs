@@ -4,6 +4,7 @@ use super::parent::is_same;
 use super::rules::Exclude;
 use super::*;
 use crate::crypto::MasterKey;
+use crate::crypto::RepoKeys;
 use crate::files::Source;
 use crate::files::source::{Listed, Listing, Opened, SourceFile};
 use crate::files::{FileKind, FileTime, Fingerprint, Meta, Stat, StreamSource};

@@ -15,6 +15,7 @@ use crate::cache::PUT_ONLY_DIR;
 use crate::crypto::{PutKeys, RepoKeys, checksum};
 use crate::error::{Error, Result};
 use crate::files::{FileTime, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile, WriteMode};
+use crate::format::scope::Scope;
 use crate::format::{ChunkSource, Compression, Content, ContentIter, NewChunk, Sealer, SnapshotInfo, unseal};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -44,6 +45,7 @@ pub struct TreeCache {
     /// The cache file's directory and name. `None` if there is no usable cache directory.
     location: Option<(RealTarget, RelPath)>,
     last: Option<(ParentSnapshot, ChunkFile)>,
+    last_scope: Scope,
 }
 
 impl TreeCache {
@@ -56,7 +58,13 @@ impl TreeCache {
         group: &[u8; 16],
         cache: Option<&Path>,
     ) -> (Self, Option<String>) {
-        let mut list = TreeCache { host, keys: keys.local(repo), location: None, last: None };
+        let mut list = TreeCache {
+            host,
+            keys: keys.local(repo),
+            location: None,
+            last: None,
+            last_scope: Scope::default(),
+        };
         let Some(cache) = cache else {
             return (
                 list,
@@ -100,7 +108,15 @@ impl TreeCache {
         self.last.as_ref().map(|(base, _)| base.clone())
     }
 
-    async fn read(&self, dir: &RealTarget, path: &RelPath) -> Result<Option<(ParentSnapshot, ChunkFile)>> {
+    pub(super) fn scope(&self) -> Scope {
+        self.last_scope.clone()
+    }
+
+    async fn read(
+        &mut self,
+        dir: &RealTarget,
+        path: &RelPath,
+    ) -> Result<Option<(ParentSnapshot, ChunkFile)>> {
         let failed = |e| Error::local("read it", e);
         let existing = dir.look(std::slice::from_ref(path)).await.pop();
         let existing = existing.unwrap_or(Ok(None)).map_err(failed)?;
@@ -110,7 +126,8 @@ impl TreeCache {
         let tail = compute(&*self.host.compute, move || read_tail(&*reader, len)).await.map_err(failed)?;
         let Tail { places, snapshot, sealed } =
             tail.ok_or_else(|| Error::corrupt("it", "its end is damaged"))?;
-        let info = SnapshotInfo::open(&self.keys, &snapshot, &sealed)?;
+        let (info, _, scope) = SnapshotInfo::open_with_scope(&self.keys, &snapshot, &sealed)?;
+        self.last_scope = scope;
         let chunk_file = ChunkFile { host: self.host.clone(), keys: self.keys.clone(), places, file };
         Ok(Some((ParentSnapshot { id: snapshot, info }, chunk_file)))
     }
@@ -303,7 +320,16 @@ impl TreeCacheWriter {
     }
 
     /// Writes the index and replaces the old cache.
-    pub async fn finish(mut self, snapshot: &SnapshotId, info: &SnapshotInfo) -> Result<()> {
+    pub async fn finish(self, snapshot: &SnapshotId, info: &SnapshotInfo) -> Result<()> {
+        self.finish_with(snapshot, info, &Scope::default()).await
+    }
+
+    pub(super) async fn finish_with(
+        mut self,
+        snapshot: &SnapshotId,
+        info: &SnapshotInfo,
+        scope: &Scope,
+    ) -> Result<()> {
         self.write_waiting().await;
         let mut tail = Vec::with_capacity(self.places.len() * ROW_BYTES);
         for (id, (offset, len)) in &self.places {
@@ -311,7 +337,7 @@ impl TreeCacheWriter {
             tail.extend_from_slice(&offset.to_le_bytes());
             tail.extend_from_slice(&len.to_le_bytes());
         }
-        let sealed = info.seal(&self.keys, snapshot, &*self.host.entropy)?;
+        let sealed = info.seal_with(None, scope, &self.keys, snapshot, &*self.host.entropy)?;
         tail.extend_from_slice(snapshot.as_bytes());
         tail.extend_from_slice(&sealed);
         let numbers = [self.places.len() as u32, sealed.len() as u32].map(u32::to_le_bytes).concat();

@@ -14,6 +14,7 @@ use crate::events::{Events, events};
 use crate::files::real_source::absolute;
 use crate::files::stream_source::{Stream, Verdict};
 use crate::files::{FileKind, RealSource, Source, StreamSource};
+use crate::format::scope::Origin;
 use crate::local;
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Progress, Silent};
@@ -64,6 +65,7 @@ pub struct Backup {
     force: bool,
     expected_absent: Vec<String>,
     attachment: Option<Vec<u8>>,
+    origin: Origin,
     progress: Arc<dyn Progress>,
 }
 
@@ -146,6 +148,7 @@ impl Backup {
             force: false,
             expected_absent: Vec::new(),
             attachment: None,
+            origin: Origin::default(),
             progress: Arc::new(Silent),
         }
     }
@@ -201,6 +204,16 @@ impl Backup {
     #[doc(hidden)]
     pub fn attach(mut self, bytes: Option<Vec<u8>>) -> Self {
         self.attachment = bytes;
+        self
+    }
+
+    /// Names the machine and the job. A machine's jobs record its lasting name as their host.
+    #[doc(hidden)]
+    pub fn origin(mut self, origin: Origin) -> Self {
+        if let Some(own) = origin.installation.as_ref().filter(|_| origin.job.is_some()) {
+            self.options.host_name = self.options.host_name.replacen(&local::host_name(), &own.machine, 1);
+        }
+        self.origin = origin;
         self
     }
 
@@ -297,6 +310,8 @@ impl Backup {
             expected_absent: &self.expected_absent,
             incomplete: Some(&incomplete),
             attachment: self.attachment.as_deref(),
+            origin: Some(&self.origin),
+            accepted: &self.accepted,
             ..Extras::default()
         };
         let report = |access: &Access, summary: Summary| BackupReport {

@@ -2,10 +2,12 @@
 //! done in `backup` and `restore`.
 
 mod backup;
+mod machine;
 mod open_restore;
 mod rename;
 mod restore;
 
 pub use backup::{Backup, BackupReport};
+pub use machine::{MachinePlan, MachineReport, MachineRestore, RestoreStep};
 pub use open_restore::OpenRestore;
 pub use restore::{Restore, RestorePlan, RestoreSource};

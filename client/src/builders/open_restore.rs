@@ -3,7 +3,7 @@
 use crate::bucket::BucketTarget;
 use crate::client::Repository;
 use crate::error::Result;
-use crate::files::RealTarget;
+use crate::files::{RealTarget, RelPath};
 use crate::list::Snapshot;
 use crate::progress::Progress;
 use crate::restore::{Options, Summary, Verified};
@@ -51,6 +51,19 @@ impl OpenRestore {
                 repository.verify_bucket(snapshot, options, target, &**progress).await
             }
         }
+    }
+
+    /// Counts the entries in restored directories that the snapshot lacks, and names the first few. A directory
+    /// counts once, and a bucket is not examined.
+    pub async fn foreign(&self) -> Result<(u64, Vec<RelPath>)> {
+        let Destination::Directory(target) = &self.target else { return Ok(Default::default()) };
+        crate::restore::foreign::find(
+            &self.repository.restore_context(),
+            &self.snapshot,
+            &self.options,
+            target,
+        )
+        .await
     }
 
     /// Removes what a cancelled run has left in a bucket.

@@ -133,6 +133,11 @@ impl Source for Renamed {
         self.inner.is_mount_point(&path).await
     }
 
+    async fn mounts_below(&self, path: &[u8]) -> Vec<Vec<u8>> {
+        let Ok(path) = self.rename.to_read(path) else { return Vec::new() };
+        self.inner.mounts_below(&path).await
+    }
+
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {
         let Ok(path) = self.rename.to_read(path) else { return false };
         self.inner.is_own(&path, depth).await

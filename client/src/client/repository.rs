@@ -8,10 +8,15 @@ use crate::dump::{self, Dump};
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, ReadStats, TreeReader, Watch};
 use crate::files::{Source, Target};
+use crate::format::ChunkSource;
 use crate::format::RepoConfig;
+use crate::format::SnapshotInfo;
+use crate::format::scope::Scope;
+use crate::history::History;
 use crate::keyring::KeyRing;
 use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
 use crate::progress::{Event, Progress};
+use crate::retention::plan::{Selection, plan_history};
 use crate::retention::{self, ForgetPlan, Keep};
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
@@ -44,6 +49,8 @@ pub(super) struct Opened {
     pub(super) watch: Arc<Watch>,
     pub(super) reader: Arc<ChunkReader>,
     pub(super) trees: Arc<TreeReader>,
+    /// Takes the place of `trees` for the parts of a machine.
+    merged: Option<Arc<dyn ChunkSource>>,
 }
 
 impl Repository {
@@ -80,7 +87,7 @@ impl Repository {
             .map(|cache| cache.chunks(record.id, parts.host.clock.clone(), parts.notices.clone()));
         let trees = Arc::new(TreeReader::new(reader.clone()).with_local_cache(local));
         let client = client.clone();
-        Repository(Arc::new(Opened { client, record, ring, config, watch, reader, trees }))
+        Repository(Arc::new(Opened { client, record, ring, config, watch, reader, trees, merged: None }))
     }
 
     /// Returns a handle that reads every tree chunk from the cluster, whatever was cached before.
@@ -89,6 +96,14 @@ impl Repository {
     pub fn uncached(&self) -> Repository {
         let trees = Arc::new(TreeReader::new(self.reader()));
         Repository(Arc::new(Opened { trees, ..self.0.as_ref().clone() }))
+    }
+
+    pub(crate) fn with_trees(&self, merged: Arc<dyn ChunkSource>) -> Repository {
+        Repository(Arc::new(Opened { merged: Some(merged), ..self.0.as_ref().clone() }))
+    }
+
+    pub(crate) fn restore_context(&self) -> restore::Context {
+        restore::Context { reader: self.reader(), trees: self.0.merged.clone().unwrap_or(self.trees()) }
     }
 
     /// Returns a handle that sends no shard requests to these nodes, as if they were lost.
@@ -169,6 +184,31 @@ impl Repository {
         list::snapshots(self.catalogue(), &self.0.ring, filter).await
     }
 
+    /// Like [`Self::snapshots`], with their machines and series.
+    #[doc(hidden)]
+    pub async fn history(&self) -> Result<History> {
+        let mut history = History::load(self.catalogue(), self.keys_of()).await?;
+        // The keys may have been rotated since they were loaded.
+        if !history.unreadable.is_empty() && self.0.ring.reload().await.is_ok() {
+            history = History::load(self.catalogue(), self.keys_of()).await?;
+        }
+        if let Some(text) =
+            (Listing { snapshots: Vec::new(), unreadable: history.unreadable.clone() }).notice()
+        {
+            self.0.client.0.notices.event(Event::Notice { text: &text });
+        }
+        Ok(history)
+    }
+
+    /// The scope of a listed snapshot.
+    pub(crate) async fn scope_of(&self, snapshot: &Snapshot) -> Result<Scope> {
+        let listed = list::records(self.catalogue(), self.id(), false).await?;
+        let Some((record, _)) = listed.iter().find(|(record, _)| record.id == snapshot.id) else {
+            return Ok(Scope::default());
+        };
+        Ok(SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?.2)
+    }
+
     /// Returns the dates by which the snapshots that were listed before are ordered and retained.
     pub async fn dates(&self) -> Result<Dates> {
         self.catalogue().dates(self.id()).await
@@ -194,12 +234,12 @@ impl Repository {
         recursive: bool,
         each: &mut (dyn FnMut(ListedEntry) + Send),
     ) -> Result<()> {
-        list::ls(self.0.trees.clone(), snapshot, path, recursive, each).await
+        list::ls(self.restore_context().trees, snapshot, path, recursive, each).await
     }
 
     /// Returns the entry at a path of a snapshot, or `None` for the root, which has no entry.
     pub async fn entry(&self, snapshot: &Snapshot, path: &[u8]) -> Result<Option<ListedEntry>> {
-        browse::entry(self.0.trees.as_ref(), snapshot, path).await
+        browse::entry(&*self.restore_context().trees, snapshot, path).await
     }
 
     /// Returns up to `limit` entries of a directory after the first `skip`, which are not read.
@@ -251,6 +291,15 @@ impl Repository {
         self.0.client.change_each(self.id(), snapshots, change).await
     }
 
+    /// Applies retention rules to the snapshots that match the filter, and returns what they decided. It removes
+    /// nothing if they would keep no snapshot of a group, as with a mistyped tag.
+    pub async fn apply_retention(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
+        let plan = self.plan_forget(keep, filter).await?;
+        plan.check()?;
+        self.forget(&plan.removed(), keep.bypass).await?;
+        Ok(plan)
+    }
+
     /// Plans what a retention policy would forget among the snapshots that match the filter.
     pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
         self.plan_forget_series(keep, filter, &[]).await
@@ -264,17 +313,19 @@ impl Repository {
         filter: &Filter,
         series: &[[u8; 16]],
     ) -> Result<ForgetPlan> {
-        let snapshots = self.snapshots(filter).await?;
+        let selection = Selection { filter: filter.clone(), groups: series.into(), ..Selection::default() };
+        self.plan_retention(&self.history().await?, keep, &selection).await
+    }
+    /// Like [`Self::plan_forget`], for any selection.
+    #[doc(hidden)]
+    pub async fn plan_retention(
+        &self,
+        history: &History,
+        keep: &Keep,
+        selection: &Selection,
+    ) -> Result<ForgetPlan> {
         let (settings, now_ms) = self.expiry_settings().await?;
-        let mut plan = retention::plan_dated(
-            self.keys_of(),
-            keep,
-            series,
-            snapshots,
-            &self.dates().await?,
-            &settings,
-            now_ms,
-        )?;
+        let mut plan = plan_history(self.keys_of(), keep, history, selection, &settings, now_ms)?;
         plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
         Ok(plan)
     }
@@ -430,8 +481,20 @@ impl Repository {
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
+        self.backup_copy(date_ms, &Scope::default(), options, source, progress).await
+    }
+
+    /// Like [`Self::backup_dated`], with the scope of the original.
+    pub(crate) async fn backup_copy(
+        &self,
+        date_ms: u64,
+        scope: &Scope,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
-        let extras = backup::Extras { date_ms, ..Default::default() };
+        let extras = backup::Extras { date_ms, copied: Some(scope), ..Default::default() };
         backup::run_with(&self.backup_context(source, progress).await?, options, extras, Default::default())
             .await
     }
@@ -480,7 +543,7 @@ impl Repository {
         target: &dyn Target,
         progress: &dyn Progress,
     ) -> Result<restore::Summary> {
-        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        let context = self.restore_context();
         restore::run(&context, snapshot, options, target, progress).await
     }
 
@@ -492,7 +555,7 @@ impl Repository {
         target: &dyn Target,
         progress: &dyn Progress,
     ) -> Result<restore::Verified> {
-        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        let context = self.restore_context();
         restore::verify::run(&context, snapshot, options, target, progress).await
     }
 
@@ -505,7 +568,7 @@ impl Repository {
         target: &dyn Target,
         progress: &dyn Progress,
     ) -> Result<restore::Compared> {
-        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        let context = self.restore_context();
         restore::compare::run(&context, snapshot, options, target, progress).await
     }
 
@@ -519,7 +582,7 @@ impl Repository {
         target: &BucketTarget,
         progress: &dyn Progress,
     ) -> Result<restore::Summary> {
-        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        let context = self.restore_context();
         target.restore(&context, snapshot, options, progress).boxed().await
     }
 
@@ -532,7 +595,7 @@ impl Repository {
         target: &BucketTarget,
         progress: &dyn Progress,
     ) -> Result<restore::Verified> {
-        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        let context = self.restore_context();
         target.verify(&context, snapshot, options, progress).boxed().await
     }
 

@@ -5,6 +5,7 @@
 mod attributes;
 mod file;
 mod listing;
+mod mounts;
 mod threads;
 
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
@@ -257,6 +258,10 @@ impl Source for RealSource {
             Ok(if is_known { seen.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) } else { is_dir })
         };
         self.at(path, is_mounted).await.unwrap_or(false)
+    }
+
+    async fn mounts_below(&self, path: &[u8]) -> Vec<Vec<u8>> {
+        self.at(path, mounts::below).await.unwrap_or_default()
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {

@@ -85,6 +85,10 @@ pub trait Source: Send + Sync {
     async fn is_mount_point(&self, _path: &[u8]) -> bool {
         true
     }
+    /// The mount points at or below a path, relative to it. A later backup reports one that has gone as a gap.
+    async fn mounts_below(&self, _path: &[u8]) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
     /// Whether an entry, `depth` levels below the path that is backed up, belongs to a Farshore store
     /// or cluster and is left out. A wrapper must pass this call on.
     async fn is_own(&self, _path: &[u8], _depth: usize) -> bool {

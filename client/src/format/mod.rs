@@ -5,6 +5,8 @@
 
 pub mod snapshot;
 
+pub(crate) mod scope;
+
 pub mod path_list;
 
 pub mod config;

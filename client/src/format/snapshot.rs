@@ -1,5 +1,6 @@
 //! A snapshot's description: the metadata that nodes must not see, sealed into its record.
 
+use super::scope::Scope;
 use crate::crypto::{RepoKeys, open_blob, seal_blob};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
@@ -13,12 +14,15 @@ use serde::{Deserialize, Serialize};
 /// The tag of a snapshot whose unreadable and changing paths were all accepted by the user.
 pub(crate) const ACCEPTED_TAG: &str = "farshore:accepted";
 
+/// The tag of a snapshot that has far less data than the one before it.
+pub const COLLAPSED_TAG: &str = "farshore:collapsed";
+
 const SNAPSHOT_VERSION: u8 = 1;
 /// Space for the list of unreadable paths: half of a description.
 const UNREADABLE_BYTES_MAX: usize = SNAPSHOT_SEALED_BYTES_MAX / 2;
 /// Longest message kept with an unreadable path.
 const UNREADABLE_WHY_MAX: usize = 256;
-/// Largest attachment, before compression.
+/// Largest attachment or scope, before compression.
 const ATTACHMENT_BYTES_MAX: usize = 256 << 10;
 
 /// A path that could not be read, with the error.
@@ -124,6 +128,11 @@ impl SnapshotInfo {
         self.tags.iter().any(|tag| tag == ENCRYPTED_TAG)
     }
 
+    /// Whether its backup found far less data than the one before it.
+    pub fn has_collapsed(&self) -> bool {
+        self.tags.iter().any(|tag| tag == COLLAPSED_TAG)
+    }
+
     /// Whether its backup was good, incomplete or failed.
     pub fn result(&self) -> BackupResult {
         let has = |tag: &str| self.tags.iter().any(|own| own == tag);
@@ -134,13 +143,13 @@ impl SnapshotInfo {
 
     /// The tags by which it is grouped. Farshore's own leave a snapshot in its group.
     pub(crate) fn group_tags(&self) -> Vec<String> {
-        let is_users = |tag: &&String| *tag != ACCEPTED_TAG && TagHash::reserved(tag).is_none();
+        let is_users = |tag: &&String| !is_client_tag(tag) && TagHash::reserved(tag).is_none();
         self.tags.iter().filter(is_users).cloned().collect()
     }
 
     /// The tags that retention goes by, among them that of its result.
     pub(crate) fn retention_tags(&self) -> Vec<String> {
-        let own = self.tags.iter().map(String::as_str).filter(|tag| *tag != ACCEPTED_TAG);
+        let own = self.tags.iter().map(String::as_str).filter(|tag| !is_client_tag(tag));
         self.result().tag().into_iter().chain(own).map(String::from).collect()
     }
 
@@ -176,17 +185,24 @@ impl SnapshotInfo {
         self.seal_before(&later, keys, id, entropy)
     }
 
-    /// Like [`Self::seal`]. A backup must not fail for its attachment, so one that does not fit is left out.
+    /// Like [`Self::seal`]. A backup must not fail for its appended fields, so what does not fit is left out.
     pub(crate) fn seal_with(
         &self,
         attachment: Option<&[u8]>,
+        scope: &Scope,
         keys: &RepoKeys,
         id: &SnapshotId,
         entropy: &dyn Entropy,
     ) -> Result<Vec<u8>> {
-        let field = attachment.and_then(|bytes| encode_attachment(bytes).ok());
-        let sealed = field.and_then(|field| self.seal_before(&field, keys, id, entropy).ok());
-        sealed.map_or_else(|| self.seal(keys, id, entropy), Ok)
+        let seal = |attachment: Option<&[u8]>, scope: &Scope| {
+            let attachment = attachment.and_then(|bytes| encode_field(bytes).ok()).unwrap_or(vec![0]);
+            self.seal_before(&[attachment, encode_field(&scope.encode())?].concat(), keys, id, entropy)
+        };
+        let short = || Scope { exclusions: None, accepted: Vec::new(), ..scope.clone() };
+        seal(attachment, scope)
+            .or_else(|_| seal(attachment, &short()))
+            .or_else(|_| seal(None, &short()))
+            .or_else(|_| self.seal(keys, id, entropy))
     }
 
     /// Opens a description, and also returns its attachment if it has one that decodes.
@@ -196,9 +212,22 @@ impl SnapshotInfo {
         id: &SnapshotId,
         sealed: &[u8],
     ) -> Result<(Self, Option<Vec<u8>>)> {
+        Self::open_with_scope(keys, id, sealed).map(|(info, attachment, _)| (info, attachment))
+    }
+
+    /// Like [`Self::open_with_attachment`], and also returns the scope.
+    pub(crate) fn open_with_scope(
+        keys: &RepoKeys,
+        id: &SnapshotId,
+        sealed: &[u8],
+    ) -> Result<(Self, Option<Vec<u8>>, Scope)> {
         let (info, later) = Self::open_all(keys, id, sealed)?;
-        let decompress = |frame| zstd::bulk::decompress(frame, ATTACHMENT_BYTES_MAX).ok();
-        Ok((info, split_attachment(&later).0.and_then(decompress)))
+        let decompress = |frame: Option<&[u8]>| {
+            zstd::bulk::decompress(frame.filter(|frame| !frame.is_empty())?, ATTACHMENT_BYTES_MAX).ok()
+        };
+        let (attachment, later) = split_field(&later);
+        let scope = decompress(split_field(later).0).and_then(|bytes| Scope::decode(&bytes));
+        Ok((info, decompress(attachment), scope.unwrap_or_default()))
     }
 
     /// Seals `former` again with another attachment.
@@ -210,7 +239,7 @@ impl SnapshotInfo {
         entropy: &dyn Entropy,
     ) -> Result<Vec<u8>> {
         let (info, later) = Self::open_all(keys, id, former)?;
-        let later = [&encode_attachment(attachment)?, split_attachment(&later).1].concat();
+        let later = [&encode_field(attachment)?, split_field(&later).1].concat();
         info.seal_before(&later, keys, id, entropy)
     }
 
@@ -259,14 +288,19 @@ impl SnapshotInfo {
     }
 }
 
-fn encode_attachment(bytes: &[u8]) -> Result<Vec<u8>> {
+/// Whether a tag is Farshore's own, and unknown to nodes.
+fn is_client_tag(tag: &str) -> bool {
+    [ACCEPTED_TAG, COLLAPSED_TAG].contains(&tag)
+}
+
+fn encode_field(bytes: &[u8]) -> Result<Vec<u8>> {
     let frame = (bytes.len() <= ATTACHMENT_BYTES_MAX).then(|| zstd::bulk::compress(bytes, 0).ok()).flatten();
     let frame = frame.ok_or_else(|| Error::Invalid("an attachment can have at most 256 KiB".into()))?;
     Ok(postcard::to_stdvec(&frame).expect("plain data always encodes"))
 }
 
-/// The attachment's zstd frame, and the fields of later releases.
-fn split_attachment(trailing: &[u8]) -> (Option<&[u8]>, &[u8]) {
+/// The zstd frame of an appended field, and the fields after it.
+fn split_field(trailing: &[u8]) -> (Option<&[u8]>, &[u8]) {
     postcard::take_from_bytes(trailing).map_or((None, &[]), |(frame, later)| (Some(frame), later))
 }
 
@@ -330,14 +364,15 @@ mod tests {
     #[test]
     fn an_attachment_outlives_a_change_of_tags_and_never_fails_a_backup() {
         let (keys, id) = (MasterKey::new(&OsEntropy).keys(RepoId([1; 16])), SnapshotId([3; 32]));
-        let seal = |bytes: &[u8]| info().seal_with(Some(bytes), &keys, &id, &OsEntropy).unwrap();
+        let seal =
+            |bytes: &[u8]| info().seal_with(Some(bytes), &Scope::default(), &keys, &id, &OsEntropy).unwrap();
         let attached = |sealed: &[u8]| SnapshotInfo::open_with_attachment(&keys, &id, sealed).unwrap().1;
         let tagged = SnapshotInfo { tags: vec!["new".into()], ..info() };
         let sealed = tagged.seal_over(&seal(b"jobs"), &keys, &id, &OsEntropy).unwrap();
         assert_eq!(attached(&sealed).unwrap(), b"jobs");
         assert_eq!(attached(&seal(&vec![0; ATTACHMENT_BYTES_MAX + 1])), None);
 
-        let trailing = [encode_attachment(b"old").unwrap(), b"later".into()].concat();
+        let trailing = [encode_field(b"old").unwrap(), b"later".into()].concat();
         let former = info().seal_before(&trailing, &keys, &id, &OsEntropy).unwrap();
         let sealed = SnapshotInfo::reseal_with(&former, b"new", &keys, &id, &OsEntropy).unwrap();
         assert_eq!(attached(&sealed).unwrap(), b"new");

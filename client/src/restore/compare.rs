@@ -91,12 +91,12 @@ pub async fn run(
         }
         for step in &plan.after {
             if let After::Prune(dir, node) = step {
-                compared.new += deleter.count_extra(dir, *node).await;
+                compared.new += deleter.foreign(dir, *node).await.len() as u64;
             }
         }
     }
     if let Some(top) = top {
-        compared.new += deleter.count_extra(&RelPath::root(), top).await;
+        compared.new += deleter.foreign(&RelPath::root(), top).await.len() as u64;
     }
     Ok(compared)
 }

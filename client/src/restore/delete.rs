@@ -171,13 +171,18 @@ impl Deleter<'_> {
         }
     }
 
-    /// Counts the entries of `dir` that the snapshot lacks, if the directory was backed up whole.
-    pub async fn count_extra(&self, dir: &RelPath, node: ChunkId) -> u64 {
-        if !self.is_known(dir) {
-            return 0;
+    /// The entries of `dir` that the snapshot lacks and that are not Farshore's own, if it was backed up whole.
+    pub async fn foreign(&self, dir: &RelPath, node: ChunkId) -> Vec<RelPath> {
+        let mut foreign = Vec::new();
+        if self.is_known(dir) {
+            // A missing directory has no extra entries.
+            for path in self.extra(dir, node).await.unwrap_or_default() {
+                if !self.target.is_protected(&path).await.unwrap_or(false) {
+                    foreign.push(path);
+                }
+            }
         }
-        // A missing directory has no extra entries.
-        self.extra(dir, node).await.map_or(0, |extra| extra.len() as u64)
+        foreign
     }
 
     /// Returns `Some` if a directory is on another file system, with `true` if it is the mount

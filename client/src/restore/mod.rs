@@ -12,6 +12,7 @@ mod ahead;
 pub mod compare;
 mod context;
 pub(crate) mod delete;
+pub(crate) mod foreign;
 mod guard;
 #[doc(hidden)]
 pub mod plan;
@@ -27,9 +28,11 @@ mod tests;
 #[doc(hidden)]
 pub use crate::aliases::pipeline::restore::*;
 #[doc(inline)]
+pub use crate::history::{Remark, RemarkKind};
+#[doc(inline)]
 pub use crate::select::{Sample, Select};
 #[doc(inline)]
-pub use crate::{OpenRestore, RestorePlan, RestoreSource};
+pub use crate::{MachineReport, OpenRestore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use compare::Compared;
 #[doc(hidden)]
@@ -49,7 +52,7 @@ use crate::format::Node;
 use crate::format::path_list::summary_root;
 use crate::format::tree::lookup;
 use crate::list::{Snapshot, Spot, find};
-use crate::progress::Progress;
+use crate::progress::{Event, Progress};
 use crate::walk::Walk;
 use ahead::Ahead;
 #[doc(hidden)]
@@ -181,6 +184,9 @@ async fn restore(
     let mut next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
     while let Some((mut plan, ahead)) = next {
         for (path, error) in std::mem::take(&mut plan.problems) {
+            if !matches!(error, Error::Local { .. }) {
+                progress.event(Event::Unavailable { path: path.as_bytes() });
+            }
             writer.problem(&path, &error.to_string());
         }
         if options.delete && !matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {

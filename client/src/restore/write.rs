@@ -312,10 +312,10 @@ impl<'a> Writer<'a> {
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::IsADirectory => {
-            "a directory is in the way: remove it, or use --delete, which keeps excluded contents".into()
+            "a directory is in the way: remove it, or use --delete with one snapshot, which keeps excluded contents".into()
         }
         io::ErrorKind::NotADirectory => {
-            "a file or link is in the way of a directory: remove it, or use --delete, which keeps excluded paths"
+            "a file or link is in the way of a directory: remove it, or use --delete with one snapshot, which keeps excluded paths"
                 .into()
         }
         _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file"),

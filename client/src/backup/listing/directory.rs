@@ -34,6 +34,8 @@ pub(crate) enum Found {
     Unreadable(Vec<u8>, io::Error),
     /// A part of Farshore's own stores or state, which is left out.
     Own(Vec<u8>),
+    /// A rule other than a pattern leaves it out, or its contents.
+    LeftOut(Vec<u8>),
     Notice(String),
 }
 
@@ -213,6 +215,7 @@ impl<'a> Lister<'a> {
                 self.source.list(&dir.path).await.map_err(|error| draft.unreadable(&dir.path, error)).ok();
         }
         if let Some(marker) = marker {
+            draft.found.push(Found::LeftOut(dir.path.clone()));
             asked.entry(marker).or_default().whole = true;
         }
         if whole {
@@ -315,6 +318,7 @@ impl<'a> Lister<'a> {
         let elsewhere = !is_target && self.rules.one_file_system && stat.meta.dev != dir.dev;
         let elsewhere = elsewhere && whole && !left_out && self.is_boundary(&path, &stat, draft).await;
         let is_dir = stat.kind == FileKind::Dir;
+        draft.found.extend((left_out || elsewhere).then(|| Found::LeftOut(path.clone())));
         if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {
             return;
         }

@@ -178,7 +178,7 @@ impl Writer<'_> {
             }
         }
         for place in std::mem::take(&mut files.uses).into_values().flatten() {
-            self.fail(&mut files, place.slot, UNKNOWN);
+            self.lose(&mut files, place.slot, UNKNOWN);
         }
         self.carry(files.slots);
     }
@@ -196,7 +196,7 @@ impl Writer<'_> {
                     slot.missing -= 1;
                     self.advance(files, at);
                 }
-                Err(why) => self.fail(files, at, &why),
+                Err(why) => self.lose(files, at, &why),
             }
         }
     }
@@ -260,6 +260,12 @@ impl Writer<'_> {
             self.note_failed(&file.path, file.meta.nlink);
         }
         self.record(&file.path, file.size, Counted::File, verb, result);
+    }
+
+    /// Fails a file for which the stores lack a chunk.
+    fn lose(&mut self, files: &mut Files, at: usize, why: &str) {
+        self.progress.event(Event::Unavailable { path: files.slots[at].file.path.as_bytes() });
+        self.fail(files, at, why);
     }
 
     fn fail(&mut self, files: &mut Files, at: usize, why: &str) {

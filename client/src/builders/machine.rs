@@ -1,0 +1,286 @@
+//! The [`MachineRestore`] builder, and the steps through which it and the command restore a machine.
+
+use super::restore::Restore;
+use crate::client::Repository;
+use crate::error::{Error, Result};
+use crate::files::RelPath;
+use crate::files::source::join;
+use crate::format::ChunkSource;
+use crate::history::{History, LastState, Part, Remark, RemarkKind, Wanted};
+use crate::pattern::Pattern;
+use crate::progress::{Event, Progress, Silent};
+use crate::restore::{Select, Summary};
+use farshore_core::id::SnapshotId;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+/// Further failed paths of one snapshot are not listed, and not taken from older snapshots.
+const FAILED_PATHS_MAX: usize = 1_000;
+/// How many older versions of an unreadable file are tried.
+const FALLBACKS_MAX: usize = 32;
+
+/// A restore of a machine's last state, from all its jobs and manual backups.
+///
+/// Each path comes from the newest readable snapshot that looked at it. What that snapshot could not read
+/// comes from the last one that could.
+///
+/// ```no_run
+/// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
+/// farshore_client::MachineRestore::new(&repository, "/mnt/new").machine("web1").run().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "nothing is restored before `run`"]
+#[non_exhaustive]
+pub struct MachineRestore {
+    repository: Repository,
+    dir: PathBuf,
+    wanted: Wanted,
+    progress: Arc<dyn Progress>,
+}
+
+/// The result of a [`MachineRestore`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct MachineReport {
+    /// What was restored from each snapshot.
+    pub restored: Vec<(SnapshotId, Summary)>,
+    /// What is suspect, missing, older, torn or unused. The most serious come first.
+    pub remarks: Vec<Remark>,
+    /// The entries in restored directories that no snapshot has put there. A directory counts once.
+    pub foreign: u64,
+}
+
+impl MachineRestore {
+    /// Prepares a restore into `dir`, below which the absolute paths are recreated.
+    pub fn new(repository: &Repository, dir: impl Into<PathBuf>) -> Self {
+        MachineRestore {
+            repository: repository.clone(),
+            dir: dir.into(),
+            wanted: Wanted::default(),
+            progress: Arc::new(Silent),
+        }
+    }
+
+    /// Names the machine, which is necessary if the repository has several.
+    pub fn machine(mut self, name: impl Into<String>) -> Self {
+        self.wanted.filter.hosts = vec![name.into()];
+        self
+    }
+
+    /// Uses only the snapshots that began before this time, in Unix milliseconds.
+    pub fn before(mut self, time_ms: u64) -> Self {
+        self.wanted.before_ms = Some(time_ms);
+        self
+    }
+
+    /// Sends every event to `progress`.
+    pub fn progress(mut self, progress: Arc<dyn Progress>) -> Self {
+        self.progress = progress;
+        self
+    }
+
+    /// Restores all that it can, and then fails with [`Error::CheckFailed`] unless that is the last state,
+    /// whole. It is as cancel-safe as [`Restore::run`].
+    pub async fn run(self) -> Result<MachineReport> {
+        let report = self.run_with_report().await?;
+        match report.remarks.iter().find(|remark| remark.is_fault()) {
+            Some(first) => Err(Error::CheckFailed(format!("the restored state is not whole; {first}"))),
+            None => Ok(report),
+        }
+    }
+
+    /// Like [`Self::run`], but a state that is not whole shows only in [`Remark::is_fault`].
+    pub async fn run_with_report(self) -> Result<MachineReport> {
+        let history = self.repository.history().await?;
+        let mut plan = MachinePlan::new(&self.repository, history, self.wanted, Select::default()).await?;
+        let mut report = MachineReport::default();
+        while let Some(step) = plan.next().await? {
+            let restore = Restore::new(&step.repository, &step.part.snapshot, step.target(&self.dir));
+            let restore = restore.options(|options, _| options.select = step.select.clone());
+            report.restored.push((
+                step.part.snapshot.id,
+                restore.progress(step.watch(self.progress.clone())).run().await?,
+            ));
+        }
+        report.foreign = plan.foreign(&self.dir).await?.0;
+        Ok(MachineReport { remarks: plan.state.remarks, ..report })
+    }
+}
+
+/// The paths of one step that have failed, each with its error, and whether the stores are at fault.
+type Failures = Arc<Mutex<BTreeMap<Vec<u8>, (String, bool)>>>;
+
+/// The restore of one part.
+#[non_exhaustive]
+pub struct RestoreStep {
+    /// Only this handle can restore the part.
+    pub repository: Repository,
+    /// What to restore.
+    pub part: Part,
+    /// The paths to restore.
+    pub select: Select,
+    failures: Failures,
+}
+
+impl RestoreStep {
+    /// Its directory, if the machine goes to `dir`.
+    pub fn target(&self, dir: &Path) -> PathBuf {
+        if self.part.is_diverted { dir.join(self.part.snapshot.id.short()) } else { dir.into() }
+    }
+
+    /// The restore must report to this, so that the plan learns of its failures.
+    pub fn watch(&self, progress: Arc<dyn Progress>) -> Arc<dyn Progress> {
+        Arc::new(Watcher { progress, failures: self.failures.clone() })
+    }
+
+    /// Notes that the restore has ended early.
+    pub fn fail(&self, why: &str) {
+        let mut failures = self.failures.lock().expect("lock poisoned");
+        failures.extend(self.part.snapshot.info.paths.iter().map(|path| (path.clone(), (why.into(), false))));
+    }
+}
+
+struct Watcher {
+    progress: Arc<dyn Progress>,
+    failures: Failures,
+}
+
+impl Progress for Watcher {
+    fn event(&self, event: Event<'_>) {
+        if let Event::Problem { path, .. } | Event::Unavailable { path } = event {
+            let mut failures = self.failures.lock().expect("lock poisoned");
+            match event {
+                _ if failures.len() >= FAILED_PATHS_MAX => {
+                    _ = failures.insert(b"/".into(), ("many more paths have failed".into(), false))
+                }
+                Event::Problem { why, .. } => failures.entry(join(b"/", path)).or_default().0 = why.into(),
+                _ => failures.entry(join(b"/", path)).or_default().1 = true,
+            }
+        }
+        self.progress.event(event);
+    }
+}
+
+/// Yields the steps that restore a machine. What the stores fail to supply gets steps from older snapshots.
+#[non_exhaustive]
+pub struct MachinePlan {
+    /// Its remarks are final after the last step.
+    pub state: LastState,
+    repository: Repository,
+    /// A tree in the local cache proves nothing of the stores.
+    uncached: Arc<dyn ChunkSource>,
+    history: History,
+    wanted: Wanted,
+    select: Select,
+    steps: VecDeque<RestoreStep>,
+    failures: Vec<(SnapshotId, Failures)>,
+    failed: Vec<Remark>,
+    fallbacks: usize,
+}
+
+impl MachinePlan {
+    /// Plans the restore of the selected paths.
+    pub async fn new(
+        repository: &Repository,
+        history: History,
+        wanted: Wanted,
+        select: Select,
+    ) -> Result<Self> {
+        let mut plan = MachinePlan {
+            state: LastState::default(),
+            repository: repository.clone(),
+            uncached: repository.uncached().trees(),
+            history,
+            wanted,
+            select,
+            steps: VecDeque::new(),
+            failures: Vec::new(),
+            failed: Vec::new(),
+            fallbacks: 0,
+        };
+        plan.update().await?;
+        plan.state.parts.clone().into_iter().for_each(|part| plan.push(part, plan.select.clone()));
+        Ok(plan)
+    }
+
+    async fn update(&mut self) -> Result<()> {
+        let _outages = self.repository.catalogue().outlast_outages();
+        self.state =
+            Box::pin(self.history.last_state(&mut self.wanted, &self.uncached, self.repository.keys_of()))
+                .await?;
+        let select = self.select.compile();
+        self.state.remarks.retain(|remark| match RelPath::from_path(&remark.path) {
+            Ok(path) if remark.kind == RemarkKind::Torn => select.admits(&path),
+            Ok(path) => select.may_contain(&path),
+            Err(_) => true,
+        });
+        Ok(())
+    }
+
+    /// A handle that can list and restore the snapshots of [`Self::state`].
+    pub fn repository(&self) -> Repository {
+        self.repository.with_trees(self.state.trees(self.repository.trees()))
+    }
+
+    fn push(&mut self, part: Part, select: Select) {
+        let failures = Failures::default();
+        self.failures.push((part.snapshot.id, failures.clone()));
+        self.steps.push_back(RestoreStep { repository: self.repository(), part, select, failures });
+    }
+
+    /// The next step. The one before must have ended.
+    pub async fn next(&mut self) -> Result<Option<RestoreStep>> {
+        if self.steps.is_empty() {
+            self.fall_back().await?;
+        }
+        if self.steps.is_empty() {
+            self.state.remarks.splice(0..0, self.failed.drain(..));
+        }
+        Ok(self.steps.pop_front())
+    }
+
+    async fn fall_back(&mut self) -> Result<()> {
+        let mut lost = Vec::new();
+        for (id, failures) in std::mem::take(&mut self.failures) {
+            let failures = std::mem::take(&mut *failures.lock().expect("lock poisoned"));
+            for (path, (why, is_lost)) in failures {
+                if is_lost && self.fallbacks < FALLBACKS_MAX {
+                    self.history.note_lost(&mut self.wanted, id, &path, &*self.uncached).await;
+                    lost.push(path);
+                } else {
+                    self.failed.push(Remark::new(RemarkKind::Missing, &path, id, why).unsettled());
+                }
+            }
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        self.fallbacks += 1;
+        self.update().await?;
+        let select = self.select.compile();
+        lost.retain(|path| RelPath::from_path(path).is_ok_and(|path| select.admits(&path)));
+        let repository = self.repository();
+        for part in self.state.parts.clone() {
+            let mut include = Vec::new();
+            for path in &lost {
+                let is_missing =
+                    matches!(repository.entry(&part.snapshot, path).await, Err(Error::PathMissing { .. }));
+                include.extend((!is_missing).then(|| Pattern::exactly(path)));
+            }
+            if !include.is_empty() {
+                self.push(part, Select { include, ..self.select.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`OpenRestore::foreign`](super::OpenRestore::foreign), for the machine's files in `dir`.
+    pub async fn foreign(&self, dir: &Path) -> Result<(u64, Vec<RelPath>)> {
+        let Some(files) = &self.state.files else { return Ok(Default::default()) };
+        let restore = Restore::new(&self.repository(), files, dir)
+            .options(|options, _| options.select = self.select.clone());
+        restore.open().await?.foreign().await
+    }
+}

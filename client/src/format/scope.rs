@@ -1,0 +1,158 @@
+//! A snapshot's scope: who made it, and what its backup looked at. It tells a deleted path from one that was
+//! excluded or away. The snapshots of earlier releases have the default.
+
+use crate::pattern::Pattern;
+use farshore_core::__private::Lineage;
+use serde::{Deserialize, Serialize};
+
+/// The second appended field of a description. Later releases may append to it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Scope {
+    /// Who made it.
+    pub origin: Origin,
+    /// What kind of source it has.
+    pub kind: SourceKind,
+    /// What it left out on purpose; `None` if that is unknown, or too much to record.
+    pub exclusions: Option<Exclusions>,
+    /// The paths that the user allows to be unreadable or changing.
+    #[serde(with = "crate::pattern::stored")]
+    pub accepted: Vec<Pattern>,
+    /// The file systems that are or were mounted at or below its paths.
+    pub mounts: Vec<Mount>,
+    /// Its paths that held no data; `None` if that is unknown.
+    pub empty_sources: Option<Vec<Vec<u8>>>,
+    /// For its gaps, the own time of the last ancestor that looked there. The oldest comes first.
+    pub fillers: Vec<(Vec<u8>, u64)>,
+}
+
+/// The machine and the job of a backup.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Origin {
+    /// `None` if only the host name tells the machine.
+    pub installation: Option<Installation>,
+    /// When the machine was last recovered, in Unix milliseconds, or 0.
+    pub recovered_ms: u64,
+    /// The job's id, which a rename keeps, and its name in the cluster.
+    pub job: Option<(String, String)>,
+    /// The paths of recovered jobs that still wait for their files.
+    pub unrestored: Vec<Vec<u8>>,
+    /// Whether the paths come from a list, which a deleted one simply leaves.
+    pub is_listed: bool,
+    /// Whether the source may be emptied, as a spool is.
+    pub may_be_empty: bool,
+    /// Counts the runs of the installation, or is 0. It goes back only in an exact copy of the machine.
+    pub sequence: u64,
+}
+
+/// One installation of Farshore. A recovery or a clone is a new one.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Installation {
+    /// A random number of 40 bits.
+    pub id: u64,
+    /// The name of its machine, which a new host name does not change.
+    pub machine: String,
+    /// The installations whose history it has taken over.
+    pub continues: Vec<u64>,
+    /// When it did so, in Unix milliseconds.
+    pub since_ms: u64,
+}
+
+/// What a backup has read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SourceKind {
+    /// An earlier release made it.
+    #[default]
+    Unknown,
+    /// Files, whose paths mean the same in every snapshot of the machine.
+    Files,
+    /// A stream or the disks of a virtual machine, whose names are made up.
+    Dump,
+}
+
+/// What a backup left out on purpose.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Exclusions {
+    /// Its exclude patterns.
+    #[serde(with = "crate::pattern::stored")]
+    pub patterns: Vec<Pattern>,
+    /// What other rules left out: markers, ignore files, sizes and file system boundaries.
+    pub paths: Vec<Vec<u8>>,
+}
+
+/// A mount point.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Mount {
+    /// Its absolute path.
+    pub path: Vec<u8>,
+    /// The files and the bytes that were last saved from it. Zero once its data has moved.
+    pub amount: [u64; 2],
+    /// Whether it is a gap in this snapshot.
+    pub is_gone: bool,
+}
+
+impl Mount {
+    /// Its state after a backup that found `amount` there. Without a mount, half of the old data counts as
+    /// moved or restored, and less as stray writes to the mount point.
+    pub fn after(&self, is_mounted: bool, amount: [u64; 2]) -> Mount {
+        let is_gone = !is_mounted && (0..2).any(|by| amount[by].saturating_mul(2) < self.amount[by]);
+        let amount = match (is_mounted, is_gone) {
+            (true, _) => amount,
+            (_, true) => self.amount,
+            _ => [0; 2],
+        };
+        Mount { path: self.path.clone(), amount, is_gone }
+    }
+}
+
+impl Scope {
+    /// What nodes get to know of it.
+    pub fn lineage(&self) -> Lineage {
+        let mut lineage = Lineage::default();
+        if let Some(installation) = &self.origin.installation {
+            lineage.installation = Some(installation.id);
+            lineage.continues.clone_from(&installation.continues);
+            lineage.since_ms = installation.since_ms;
+        }
+        lineage.recovered_ms = self.origin.recovered_ms;
+        lineage.job = self.origin.job.as_ref().map(|(_, name)| Lineage::job_key(name));
+        lineage.needs = self.fillers.iter().map(|(_, time_ms)| *time_ms).collect();
+        lineage.needs.dedup();
+        lineage
+    }
+
+    /// Decodes the plaintext of the field.
+    pub fn decode(bytes: &[u8]) -> Option<Scope> {
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// The plaintext of the field.
+    pub fn encode(&self) -> Vec<u8> {
+        super::nodes::encode(self)
+    }
+
+    pub(crate) fn patterns(&self) -> Option<&[Pattern]> {
+        self.exclusions.as_ref().map(|exclusions| &exclusions.patterns[..])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_stable_and_may_grow() {
+        let stored = b"\x01\x07\x02pc\x01\x06\x05\x04\x01\x01j\x03c.j\x01\x02/u\x00\x01\x08\
+            \x01\x01\x01\x04**/x\x00\x01\x01\x02/l\x00\x01\x02/m\x02\x03\x01\x01\x00\x01\x02/m\x09";
+        let scope = Scope::decode(&[&stored[..], b"later"].concat()).unwrap();
+        assert_eq!(scope.encode(), stored);
+        assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);
+        assert_eq!((scope.lineage().continues, scope.lineage().needs), (vec![6], vec![9]));
+        assert_eq!(Scope::decode(&stored.map(|byte| if byte == b'x' { b'[' } else { byte })), None);
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads what the history needs from the record of jobs that the command attaches to a snapshot.
+
+use crate::pattern::{Case, Pattern};
+use serde::Deserialize;
+
+/// The jobs of one file.
+#[derive(Deserialize)]
+pub(super) struct JobsRecord {
+    /// The host of the jobs that name none.
+    pub host: String,
+    pub user: String,
+    pub file: Option<String>,
+    #[serde(rename = "jobs")]
+    text: String,
+    #[serde(skip)]
+    pub all: Vec<RecordedJob>,
+}
+
+#[derive(Deserialize)]
+struct JobsFile {
+    #[serde(default)]
+    job: Vec<RecordedJob>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct RecordedJob {
+    pub name: String,
+    id: Option<String>,
+    pub repository: Option<String>,
+    pub paths: Vec<String>,
+    flags: Vec<String>,
+    hooks: toml::Table,
+}
+
+impl JobsRecord {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let record: JobsRecord = serde_json::from_slice(bytes).ok()?;
+        Some(JobsRecord { all: toml::from_str::<JobsFile>(&record.text).ok()?.job, ..record })
+    }
+
+    pub fn job(&self, id: &str) -> Option<&RecordedJob> {
+        self.all.iter().find(|job| job.has_id(id))
+    }
+}
+
+impl RecordedJob {
+    /// A table that was copied with its `id` goes by its name.
+    pub fn has_id(&self, id: &str) -> bool {
+        self.name == id || self.id.as_deref() == Some(id)
+    }
+
+    fn values<'a>(&'a self, long: &'a str, short: &'a str) -> impl Iterator<Item = &'a str> {
+        let flags = self.flags.iter().take_while(|flag| *flag != "--").enumerate();
+        flags.filter_map(move |(at, flag)| match flag == long || flag == short {
+            true => self.flags.get(at + 1).map(String::as_str),
+            false => flag.strip_prefix(long)?.strip_prefix('='),
+        })
+    }
+
+    pub fn host(&self) -> Option<&str> {
+        self.values("--host", "-H").last()
+    }
+
+    /// Whether a hook may create or mount its paths, so that they exist only while it runs.
+    pub fn prepares_paths(&self) -> bool {
+        self.hooks.contains_key("before")
+    }
+
+    pub fn is_dump(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "--stdin-from-command")
+    }
+
+    pub fn excludes(&self) -> Vec<Pattern> {
+        let parse = |text: &str| Pattern::parse_negatable(text.as_bytes(), Case::Kept).ok();
+        self.values("--exclude", "-e").filter_map(parse).collect()
+    }
+}

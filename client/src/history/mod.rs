@@ -1,0 +1,248 @@
+//! The model of a machine's history, which restores, retention and the console share.
+//!
+//! This file sorts snapshots into machines and series. `layer` says what one snapshot knows of a path, and
+//! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, and `state`
+//! what a restore gives. None of them does I/O, apart from reading trees through a `ChunkSource`.
+
+mod holds;
+mod jobs;
+mod layer;
+mod merge;
+mod remarks;
+mod stack;
+mod state;
+
+pub(crate) use holds::Hold;
+pub use layer::Role;
+pub(crate) use layer::excludes_below;
+pub use remarks::{Remark, RemarkKind};
+pub use state::{LastState, Part, Wanted};
+
+use crate::api::{CatalogueApi, Dates};
+use crate::crypto::RepoKeys;
+use crate::error::Result;
+use crate::format::SnapshotInfo;
+use crate::format::scope::{Installation, Mount, Scope, SourceKind};
+use crate::list::{Snapshot, Unreadable, records};
+use farshore_core::__private::owners;
+use farshore_core::id::SnapshotId;
+use farshore_core::retention::BackupResult;
+use jobs::{JobsRecord, RecordedJob};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Paths that the name of a series shows.
+const PATHS_SHOWN_MAX: usize = 3;
+
+/// The job that made a snapshot. The agent gives this tag before any other.
+pub fn job_of(info: &SnapshotInfo) -> Option<&str> {
+    info.tags.iter().find_map(|tag| tag.strip_prefix("job-"))
+}
+
+/// The machine in a host name. That of a virtual machine is `MACHINE:SOCKET`.
+pub fn machine_of(host: &str) -> &str {
+    host.split_once(':').map_or(host, |(machine, _)| machine)
+}
+
+/// The job that made a snapshot, or else its first paths.
+pub fn source_of(info: &SnapshotInfo) -> String {
+    let paths = info.paths.iter().take(PATHS_SHOWN_MAX).map(|path| String::from_utf8_lossy(path));
+    job_of(info).map_or_else(|| Vec::from_iter(paths).join(" "), |job| format!("job {job}"))
+}
+
+/// A snapshot with its place in the history.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Saved {
+    /// The snapshot.
+    pub snapshot: Snapshot,
+    /// The date by which it is ordered.
+    pub date_ms: u64,
+    /// Its machine's present name.
+    pub machine: String,
+    pub(crate) scope: Scope,
+    /// The installation that owns it today.
+    pub(crate) owner: Option<u64>,
+    record: Option<Arc<JobsRecord>>,
+}
+
+/// What the snapshots of one series have in common, apart from their owner.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Source<'a> {
+    machine: &'a str,
+    socket: &'a str,
+    job: Option<&'a str>,
+    /// Empty for a job, whose paths may change.
+    paths: &'a [Vec<u8>],
+}
+
+impl Saved {
+    /// Takes a snapshot with its scope.
+    pub fn new(snapshot: Snapshot, scope: Scope, dates: &Dates) -> Self {
+        let date_ms = dates.of(snapshot.id, snapshot.committed_ms);
+        Saved {
+            machine: machine_of(&snapshot.info.host).into(),
+            snapshot,
+            date_ms,
+            scope,
+            owner: None,
+            record: None,
+        }
+    }
+
+    /// Adds the record of its machine's jobs, if the attachment is one.
+    pub fn attach(&mut self, attachment: &[u8]) {
+        self.record = JobsRecord::decode(attachment).map(Arc::new);
+    }
+
+    /// The id of its job.
+    pub fn job(&self) -> Option<&str> {
+        self.scope.origin.job.as_ref().map(|(id, _)| id.as_str()).or(job_of(self.info()))
+    }
+
+    /// The installation that made it.
+    pub fn installation(&self) -> Option<&Installation> {
+        self.scope.origin.installation.as_ref()
+    }
+
+    fn info(&self) -> &SnapshotInfo {
+        &self.snapshot.info
+    }
+
+    fn source(&self) -> Source<'_> {
+        let SnapshotInfo { host, paths, .. } = self.info();
+        let job = self.job();
+        let paths = if job.is_some() { &[] } else { &paths[..] };
+        Source { machine: &self.machine, socket: &host[machine_of(host).len()..], job, paths }
+    }
+
+    fn series(&self) -> (Source<'_>, Option<u64>) {
+        (self.source(), self.owner.filter(|_| self.job().is_some()))
+    }
+
+    fn recorded_job(&self) -> Option<&RecordedJob> {
+        self.record.as_ref()?.job(self.job()?)
+    }
+
+    /// For earlier releases, that is what has only files at the top, or what its job says.
+    fn is_dump(&self) -> bool {
+        let SnapshotInfo { paths, stats, .. } = self.info();
+        let dirs = [stats.dirs_new, stats.dirs_changed, stats.dirs_unmodified];
+        let is_flat = stats.total_files == paths.len() as u64 && farshore_core::units::total(dirs) <= 1;
+        match self.scope.kind {
+            SourceKind::Unknown => is_flat || self.recorded_job().is_some_and(RecordedJob::is_dump),
+            kind => kind == SourceKind::Dump,
+        }
+    }
+}
+
+/// The snapshots of a repository.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct History {
+    /// Oldest first.
+    pub saved: Vec<Saved>,
+    pub(crate) unreadable: Vec<Unreadable>,
+}
+
+impl History {
+    /// Finds the machine and the owner of each snapshot.
+    pub fn new(mut saved: Vec<Saved>) -> Self {
+        saved
+            .sort_by_key(|one| (one.date_ms, one.snapshot.committed_ms, one.info().time_ms, one.snapshot.id));
+        let owners =
+            owners(&Vec::from_iter(saved.iter().map(|one| (one.info().time_ms, one.scope.lineage()))));
+        let names = saved.iter().filter_map(Saved::installation).map(|own| (own.id, own.machine.clone()));
+        let names = BTreeMap::from_iter(names);
+        for (one, owner) in saved.iter_mut().zip(owners) {
+            one.owner = owner;
+            owner.and_then(|id| names.get(&id)).into_iter().for_each(|name| one.machine.clone_from(name));
+        }
+        // The snapshots of earlier releases belong to the first installation that has continued them.
+        let first =
+            BTreeMap::from_iter(saved.iter().rev().filter_map(|one| Some((one.source(), one.owner?))));
+        let owners = Vec::from_iter(saved.iter().map(|one| one.owner.or(first.get(&one.source()).copied())));
+        saved.iter_mut().zip(owners).for_each(|(one, owner)| one.owner = owner);
+        History { saved, unreadable: Vec::new() }
+    }
+
+    pub(crate) async fn load(api: &dyn CatalogueApi, keys: &RepoKeys) -> Result<Self> {
+        let listed = records(api, keys.repo(), false).await?;
+        let dates = api.dates(keys.repo()).await?;
+        let mut saved = Vec::new();
+        let mut unreadable = Vec::new();
+        let mut decoded = BTreeMap::new();
+        for (record, marks) in listed.into_iter().filter(|(record, _)| !record.label.partial) {
+            let farshore_core::catalogue::SnapshotRecord { id, committed_ms, group, .. } = record;
+            match SnapshotInfo::open_with_scope(keys, &id, &record.sealed) {
+                Ok((info, attachment, scope)) => {
+                    let snapshot = Snapshot { id, committed_ms, group, marks, info };
+                    let decode = |bytes: &Option<Vec<u8>>| JobsRecord::decode(bytes.as_ref()?).map(Arc::new);
+                    let record = decoded.entry(attachment).or_insert_with_key(decode).clone();
+                    saved.push(Saved { record, ..Saved::new(snapshot, scope, &dates) });
+                }
+                Err(why) => unreadable.push(Unreadable { id, committed_ms, marks, why: why.to_string() }),
+            }
+        }
+        Ok(History { unreadable, ..History::new(saved) })
+    }
+
+    /// The snapshots, oldest first.
+    pub fn snapshots(&self) -> Vec<Snapshot> {
+        self.saved.iter().map(|one| one.snapshot.clone()).collect()
+    }
+
+    /// Finds a snapshot.
+    pub fn get(&self, id: SnapshotId) -> Option<&Saved> {
+        self.saved.iter().find(|one| one.snapshot.id == id)
+    }
+
+    /// The snapshots of a machine, newest first.
+    pub fn of_machine<'a>(&'a self, machine: &str) -> Vec<&'a Saved> {
+        self.saved.iter().rev().filter(|one| one.machine == machine).collect()
+    }
+
+    /// For each series, its newest snapshot that has not failed, or else its newest. The newest comes first.
+    pub fn heads(&self) -> Vec<&Saved> {
+        let mut all = Vec::from_iter(self.saved.iter().rev());
+        let mut seen = BTreeSet::new();
+        all.sort_by_key(|one| one.info().result() == BackupResult::Failed);
+        all.retain(|one| seen.insert(one.series()));
+        all
+    }
+
+    /// The snapshots that are in one series with `member`. Without an installation, the name of their job in
+    /// the cluster must show that. One that has lost its job's tag is left out, and so escapes its retention.
+    pub fn series_of<'a>(&'a self, member: &'a Saved) -> impl Iterator<Item = &'a Saved> {
+        let tag = member.scope.origin.job.as_ref().map(|(_, name)| format!("job-{name}"));
+        self.saved.iter().filter(move |one| {
+            let is_identified = one.installation().and(member.installation()).is_some();
+            one.series() == member.series()
+                && one.job().is_some() == job_of(one.info()).is_some()
+                && (is_identified || tag.as_ref().is_none_or(|tag| one.info().tags.contains(tag)))
+        })
+    }
+
+    /// The snapshots that another installation has made under the same names as `member`.
+    pub fn namesakes<'a>(&'a self, member: &'a Saved) -> impl Iterator<Item = &'a Saved> {
+        self.saved.iter().filter(|one| one.source() == member.source() && one.series() != member.series())
+    }
+
+    /// The installations that have the same owner as a snapshot, newest first.
+    pub fn installations(&self, of: &Saved) -> Vec<u64> {
+        let mut seen = BTreeSet::new();
+        let all = self.saved.iter().rev().filter(|one| one.owner == of.owner);
+        all.filter_map(|one| Some(one.installation()?.id)).filter(|id| seen.insert(*id)).collect()
+    }
+
+    /// Whether an exact clone or an old image of the machine has lately added to the series of `member`.
+    pub fn is_forked(&self, member: &Saved) -> bool {
+        holds::fork(&self.of_machine(&member.machine), member).is_some()
+    }
+
+    /// The last that was recorded of each mount point of a machine.
+    pub fn mounts(&self, machine: &str) -> Vec<Mount> {
+        let all = self.of_machine(machine).into_iter().rev().flat_map(|one| &one.scope.mounts);
+        BTreeMap::from_iter(all.map(|mount| (&mount.path, mount))).into_values().cloned().collect()
+    }
+}

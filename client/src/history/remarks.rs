@@ -1,0 +1,233 @@
+//! Says where a restore of a machine differs from its last state, and what it leaves out.
+
+use super::holds::{Suspect, fork, suspect};
+use super::layer::{Cause, Layer, Role, View};
+use super::merge::node_at;
+use super::stack::{Choice, OpenGap, by_series, last_with_a_path};
+use super::{History, Saved, machine_of, source_of};
+use crate::format::{ChunkSource, Node};
+use crate::paths::overlap;
+use farshore_core::id::SnapshotId;
+use farshore_core::retention::BackupResult;
+use farshore_core::units::Bytes;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// What a [`Remark`] is about.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum RemarkKind {
+    /// The snapshot has collapsed, looks encrypted, is of a failed run, or may be another machine's.
+    Suspect,
+    /// No snapshot can supply the path.
+    Missing,
+    /// The newest snapshot cannot supply the path, so an older one does.
+    Older,
+    /// The file changed while it was read.
+    Torn,
+    /// A backup is not restored, because newer snapshots replace or exclude its paths.
+    Unused,
+}
+
+impl RemarkKind {
+    /// The lower-case name.
+    pub fn as_str(self) -> &'static str {
+        ["suspect", "missing", "older", "torn", "unused"][self as usize]
+    }
+}
+
+/// Something to know about the restore of a machine.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Remark {
+    /// What it is about.
+    pub kind: RemarkKind,
+    /// The absolute path that it concerns, with everything below it.
+    pub path: Vec<u8>,
+    /// The snapshot that it concerns.
+    pub snapshot: SnapshotId,
+    /// The cause, in one line.
+    pub text: String,
+    /// Whether the user has accepted that this path is unreadable or changing, or no longer asks for it.
+    pub is_accepted: bool,
+    /// Whether another restore may give a better result, so that backups of the path should wait.
+    pub(crate) is_unsettled: bool,
+}
+
+impl Remark {
+    pub(crate) fn new(kind: RemarkKind, path: &[u8], snapshot: SnapshotId, text: String) -> Self {
+        Remark { kind, path: path.into(), snapshot, text, is_accepted: false, is_unsettled: false }
+    }
+
+    pub(crate) fn unsettled(self) -> Self {
+        Remark { is_unsettled: true, ..self }
+    }
+
+    /// Whether it means that the result is not the last state, whole.
+    pub fn is_fault(&self) -> bool {
+        self.kind != RemarkKind::Unused && !self.is_accepted
+    }
+}
+
+impl fmt::Display for Remark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let accepted = if self.is_accepted { " (accepted)" } else { "" };
+        write!(f, "{}{accepted}: {}: {}", self.kind.as_str(), String::from_utf8_lossy(&self.path), self.text)
+    }
+}
+
+/// One remark for each of a snapshot's paths.
+fn about(kind: RemarkKind, saved: &Saved, text: &str) -> Vec<Remark> {
+    let text = format!("snapshot {} {text}", saved.snapshot.id.short());
+    let paths =
+        saved.info().paths.iter().map(|path| crate::format::path_list::summary_root(path).unwrap_or(path));
+    paths.map(|path| Remark::new(kind, path, saved.snapshot.id, text.clone())).collect()
+}
+
+pub(super) async fn of_gap(
+    gap: &OpenGap<'_>,
+    filler: Option<&Layer<'_>>,
+    layers: &[&Layer<'_>],
+    trees: &dyn ChunkSource,
+) -> Option<Remark> {
+    let OpenGap { layer, path, cause, why } = *gap;
+    let Choice { heads, witness, .. } = Choice::at(layers, path);
+    // Only in a directory can a newer snapshot have left something to this one.
+    if let Some(newer) = witness.filter(|one| one.age < layer.age)
+        && let Ok(node) = node_at(trees, newer.saved.info().root, path).await
+        && !matches!(node, Some(Node::Dir { .. }))
+    {
+        return None;
+    }
+    // A mistyped path, or one that was deleted and then dropped from its job.
+    let is_given_up = cause == Cause::Unread
+        && layer.age > 0
+        && (filler.is_none() || layer.role == Role::Retired)
+        && layer.sources.0.contains_key(path)
+        && !heads.iter().any(|head| head.role == Role::Job && head.view(path).is_asked())
+        && matches!(node_at(trees, layer.saved.info().root, path).await, Ok(None));
+    let lack = format!("a gap in snapshot {}: {why}", layer.id().short());
+    let remark = match filler {
+        Some(filler) => Remark::new(
+            RemarkKind::Older,
+            path,
+            filler.id(),
+            format!("from snapshot {}; {lack}", filler.id().short()),
+        ),
+        None => Remark::new(RemarkKind::Missing, path, layer.id(), lack),
+    };
+    let newest = layers.iter().find(|newer| matches!(newer.view(path), View::Gap(_))).unwrap_or(&layer);
+    Some(Remark {
+        is_accepted: is_given_up || cause <= Cause::Absent && newest.accepts(path),
+        is_unsettled: cause == Cause::Lost,
+        ..remark
+    })
+}
+
+/// The doubts about a snapshot that supplies something.
+pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
+    let saved = layer.saved;
+    let info = saved.info();
+    let mut remarks = Vec::new();
+    let has_listed_cause = info.stats.unreadable > 0 || info.stats.inconsistent > 0;
+    if info.result() == BackupResult::Failed || info.result() == BackupResult::Incomplete && !has_listed_cause
+    {
+        let text = format!(
+            "is marked {}; for the state before it, add --before {}",
+            info.result().as_str(),
+            layer.id().short()
+        );
+        remarks.extend(about(RemarkKind::Suspect, saved, &text));
+        remarks.retain(|remark| !matches!(layer.view(&remark.path), View::Gap(_)));
+    }
+    if let Some(fork) = fork(stack, saved) {
+        let text = format!(
+            "is of a clone or an old image of the machine; for the state before it, add --before {}",
+            fork.snapshot.id.short()
+        );
+        remarks.extend(about(RemarkKind::Suspect, fork, &text).into_iter().map(Remark::unsettled));
+    }
+    if let Some(Suspect { first, before }) = suspect(stack, saved) {
+        let size = |one: &Saved| Bytes(one.info().stats.total_bytes);
+        let what = match before.filter(|_| !first.info().looks_encrypted()) {
+            Some(before) => format!("has shrunk from {} to {}", size(before), size(first)),
+            None => "looks encrypted by ransomware".into(),
+        };
+        let text = format!("{what}; for the state before it, add --before {}", first.snapshot.id.short());
+        remarks.extend(about(RemarkKind::Suspect, first, &text).into_iter().map(Remark::unsettled));
+    }
+    remarks
+}
+
+/// Names the last snapshots of series and dropped paths that supply nothing.
+pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) -> Vec<Remark> {
+    let is_known =
+        |layer: &&&Layer| layer.sources.0.keys().all(|path| matches!(layer.view(path), View::Gap(_)));
+    let known = BTreeSet::from_iter(layers.iter().filter(is_known).chain(used).map(|layer| layer.id()));
+    let last = by_series(stack).into_iter().flat_map(last_with_a_path);
+    let remark = |(saved, path): (&Saved, &[u8])| {
+        let source = saved.job().map_or("a manual backup".into(), |_| source_of(saved.info()));
+        let text = format!("snapshot {} ({source}) is not mixed into newer ones", saved.snapshot.id.short());
+        Remark::new(RemarkKind::Unused, path, saved.snapshot.id, text)
+    };
+    last.filter(|(saved, _)| !known.contains(&saved.snapshot.id)).map(remark).collect()
+}
+
+/// Two installations with one name have run the same job, or the same file of jobs on the same paths.
+pub(super) fn of_namesakes(all: &[&Saved]) -> Vec<Remark> {
+    let heads = Vec::from_iter(
+        by_series(all).into_iter().map(|series| series[0]).filter(|head| head.job().is_some()),
+    );
+    let remarks = |head: &&Saved| {
+        let file = |one: &Saved| one.record.as_ref().map(|record| (record.user.clone(), record.file.clone()));
+        let is_rival = |other: &&&Saved| {
+            other.owner.is_some()
+                && other.owner != head.owner
+                && other.date_ms < head.date_ms
+                && file(other) == file(head)
+                && other
+                    .info()
+                    .paths
+                    .iter()
+                    .any(|path| head.info().paths.iter().any(|own| overlap(own, path)))
+        };
+        let older = heads.iter().find(is_rival)?;
+        let text = format!(
+            "is of another installation than snapshot {}; choose the newer with --host {}, or the older with --host {}",
+            older.snapshot.id.short(),
+            head.qualified_machine()?,
+            older.qualified_machine()?
+        );
+        Some(about(RemarkKind::Suspect, head, &text))
+    };
+    heads.iter().filter_map(remarks).flatten().map(Remark::unsettled).collect()
+}
+
+impl History {
+    /// The jobs that have no snapshot, and the newer snapshots that cannot be opened.
+    pub(super) fn of_absent(&self, all: &[&Saved]) -> Vec<Remark> {
+        let mut remarks = Vec::new();
+        if let Some((newest, record)) = all.iter().find_map(|one| Some((one, one.record.as_ref()?))) {
+            let repository = newest.recorded_job().and_then(|job| job.repository.as_ref());
+            for job in record.all.iter().filter(|job| job.repository.as_ref() == repository) {
+                let is_own = machine_of(job.host().unwrap_or(&record.host)) == newest.machine;
+                if is_own && !self.saved.iter().filter_map(Saved::job).any(|id| job.has_id(id)) {
+                    let text = format!("job {} has no snapshot", job.name);
+                    let path = job.paths.first().map_or(&b"/"[..], String::as_bytes);
+                    remarks.push(Remark::new(RemarkKind::Missing, path, newest.snapshot.id, text));
+                }
+            }
+        }
+        let newer =
+            self.unreadable.iter().filter(|bad| all.first().is_none_or(|one| one.date_ms < bad.committed_ms));
+        remarks.extend(newer.map(|bad| {
+            Remark::new(
+                RemarkKind::Suspect,
+                b"/",
+                bad.id,
+                format!("a newer snapshot cannot be opened: {}", bad.why),
+            )
+        }));
+        remarks
+    }
+}
