@@ -89,6 +89,9 @@ use output::stderr::StderrLine;
 use output::stdout;
 use std::process::ExitCode;
 
+/// How long the threads of the runtime get to end.
+const SHUTDOWN_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
     let cli = match args::parse() {
@@ -122,9 +125,9 @@ pub fn main() -> ExitCode {
     let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(signals::with_hangup(is_service, Box::pin(commands::run(cli))));
-            // Does not wait for blocked file operations, which could keep the process alive
-            // forever.
-            runtime.shutdown_background();
+            // Threads that end are joined, because glibc can crash if one is detached while it exits. A blocked
+            // file operation must not keep the process alive, so the wait is bounded.
+            runtime.shutdown_timeout(SHUTDOWN_WAIT);
             result
         }
         Err(e) => Err(Exit::failure(format!("cannot start: {e}"))),

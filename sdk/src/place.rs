@@ -47,8 +47,9 @@ impl Place {
 /// Gives up on a lookup that hangs, as on a file server that is down.
 pub(crate) fn with_deadline<T: Send + 'static>(look_up: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (send, receive) = std::sync::mpsc::channel();
-    std::thread::spawn(move || send.send(look_up()).is_ok());
-    receive.recv_timeout(DEADLINE).ok()
+    let thread = std::thread::spawn(move || send.send(look_up()).is_ok());
+    // glibc can crash if a thread is detached while it exits.
+    receive.recv_timeout(DEADLINE).ok().inspect(|_| drop(thread.join()))
 }
 
 #[cfg(test)]

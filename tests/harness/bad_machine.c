@@ -1,6 +1,9 @@
 // Preloaded into a node: a machine whose calendar is BAD_CLOCK_S seconds ahead.
 // If BAD_CLOCK_IF is set, the calendar jumps only once that file exists.
+// If BAD_DETACH is set, detaching a thread crashes, as it rarely does in glibc 2.36 when that thread is exiting.
 #define _GNU_SOURCE
+#include <dlfcn.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -16,4 +19,10 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     const char *trigger = getenv("BAD_CLOCK_IF");
     if (clock == CLOCK_REALTIME && (!trigger || access(trigger, F_OK) == 0)) now->tv_sec += setting("BAD_CLOCK_S");
     return code;
+}
+
+int pthread_detach(pthread_t thread) {
+    if (getenv("BAD_DETACH")) abort();
+    int (*real)(pthread_t) = dlsym(RTLD_NEXT, "pthread_detach");
+    return real(thread);
 }
