@@ -7,7 +7,8 @@ use farshore_sdk::ErrorKind;
 pub const OK: u8 = 0;
 /// Any failure without a code of its own, including wrong usage.
 pub const FAILURE: u8 = ErrorKind::Other.exit_code();
-/// The snapshot is saved, but some of the source could not be read.
+/// The snapshot is saved, but some of the source could not be read. Or a restored machine may differ from
+/// its last state.
 pub const SOURCE_UNREADABLE: u8 = 3;
 /// The repository does not exist.
 pub const NO_REPOSITORY: u8 = ErrorKind::RepositoryMissing.exit_code();

@@ -47,6 +47,8 @@ mod agent;
 mod sandbox;
 mod up;
 
+mod identity;
+
 mod provision;
 
 mod notify;

@@ -8,6 +8,7 @@ use crate::{home, local_cluster, on_demand};
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
 use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
@@ -23,7 +24,7 @@ pub struct Assessment {
     pub of_machine: Vec<Finding>,
     /// All jobs and last backups that the cluster has heard of, as far as this client may list them.
     pub listed: Result<(Vec<KnownJob>, Vec<LastBackup>)>,
-    /// When the repository's newest snapshot was saved.
+    /// When the repository's newest snapshot was saved that has not failed and can be read.
     pub last_backup_ms: Result<Option<u64>>,
 }
 
@@ -41,10 +42,16 @@ impl Assessment {
         let of_machine =
             local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
-        let last_backup_ms = match report.status().stale {
+        let last = match report.status().stale {
             true => Err(Error::unavailable("there is no quorum")),
-            false => last_backup_ms(client, repository).await,
+            false => last_backup(client, repository, report.status().unreadable > 0).await,
         };
+        if let Ok(Some((_, id))) = &last
+            && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
+        {
+            found.text += &format!("; the newest snapshot that can be read is {}", id.short());
+        }
+        let last_backup_ms = last.map(|last| last.map(|(date_ms, _)| date_ms));
         Ok(Assessment { report, of_cluster, of_machine, listed, last_backup_ms })
     }
 
@@ -78,9 +85,13 @@ fn inspect(dir: &Path, profile: Option<&Path>, report: &Report) -> Vec<Finding> 
     late.into_iter().chain(shared).collect()
 }
 
-async fn last_backup_ms(client: &Client, repository: Option<&str>) -> Result<Option<u64>> {
+async fn last_backup(
+    client: &Client,
+    repository: Option<&str>,
+    must_probe: bool,
+) -> Result<Option<(u64, SnapshotId)>> {
     let repo = client.find_repository(home::require_repository(repository)?).await?.id();
-    Ok(client.last_commit_ms(repo).await?)
+    Ok(client.last_good_backup(repo, must_probe).await?)
 }
 
 /// A client may have the right to list only the jobs of its repository.

@@ -18,6 +18,7 @@
 //! | restore from the stores while no cluster runs | [`Stores`] |
 //! | ask whether the data is safe | [`Connector::health`] |
 //! | save files or a stream, and get them back | [`Backup`], [`Restore`], [`SavedFile`] |
+//! | get back the last state of a whole machine | [`MachineRestore`] |
 //! | list, compare, check and forget snapshots | [`Repository`], and the rest of [`client`] |
 //!
 //! It needs a Tokio runtime with time and I/O enabled. It prints nothing; see [`process`].
@@ -90,6 +91,6 @@ pub use error::{Error, ErrorKind, Result};
 #[doc(no_inline)]
 pub use farshore_client as client;
 #[doc(inline)]
-pub use farshore_client::{Backup, Client, CreateOptions, Repository, Restore, SavedFile};
+pub use farshore_client::{Backup, Client, CreateOptions, MachineRestore, Repository, Restore, SavedFile};
 #[doc(inline)]
 pub use stores::Stores;

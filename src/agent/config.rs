@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::notify::{DEFAULT_HOLD, Target};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
-use farshore_core::id::hash_parts;
+use farshore_core::id::{SnapshotId, hash_parts};
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
 use farshore_sdk::files;
@@ -112,6 +112,12 @@ pub struct Job {
     /// including a stolen one.
     #[cfg_attr(test, schemars(with = "String"))]
     pub name: Name,
+    /// What its snapshots and the cluster know the job by, so that `name` can change. Default: the name.
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    pub(crate) id: Option<Name>,
+    /// The state directory of its file.
+    #[serde(skip)]
+    pub(crate) state: PathBuf,
     /// Whether the job belongs to this machine alone. The cluster then knows it as `CLIENT.HOST.NAME`, or as
     /// `CLIENT.NAME` if the client is named after its host. A `--host` among the `flags` replaces the host name.
     #[serde(default)]
@@ -165,7 +171,7 @@ pub struct Job {
     #[serde(default, deserialize_with = "some_duration")]
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub promised: Option<Duration>,
-    /// Flags for `farshore forget`, applied after each backup to this host's snapshots of the
+    /// Flags for `farshore forget`, applied after each backup to this machine's snapshots of the
     /// job. Without them every snapshot stays, unless the repository has a retention policy.
     /// Snapshots that the policy keeps stay in any case.
     #[serde(default)]
@@ -368,7 +374,18 @@ impl ConfigFile {
         let test =
             config.summary.clone().map(|schedule| Drill { schedule, flags: Vec::new(), is_small: true });
         let mut names = BTreeSet::new();
+        // A table that was copied with its id must not share the original's snapshots.
+        let mut ids = BTreeSet::from_iter(
+            config.jobs.iter().filter(|job| *job.id() == job.name).map(|job| job.name.clone()),
+        );
         for job in &mut config.jobs {
+            job.state.clone_from(&config.state);
+            if *job.id() != job.name && !ids.insert(job.id().clone()) {
+                job.id = None;
+                ids.insert(job.name.clone())
+                    .then_some(())
+                    .ok_or(format!("job {} needs an id of its own", job.name))?;
+            }
             job.drill = job.drill.take().or(test.clone());
             if !names.insert(job.name.clone()) {
                 return Err(format!("two jobs are named {}", job.name));
@@ -380,6 +397,10 @@ impl ConfigFile {
 }
 
 impl Job {
+    pub(crate) fn id(&self) -> &Name {
+        self.id.as_ref().unwrap_or(&self.name)
+    }
+
     fn validate(&self) -> Result<(), String> {
         let name = &self.name;
         if self.schedule.is_none() && self.watch.is_none() {
@@ -411,7 +432,7 @@ impl Job {
             return Err(format!("job {name} has --dry-run, so it would never save anything"));
         }
         if !self.keep.is_empty() {
-            validate(forget_args(self, &tag(name), "host", &[]))
+            validate(forget_args(self, SnapshotId([0; 32])))
                 .map_err(|e| format!("keep of job {name}: {e}"))?;
         }
         if let Some(drill) = &self.drill {
@@ -441,7 +462,7 @@ impl Job {
 
     /// What it waits for after a recovery, and the next step.
     pub(crate) fn hold(&self, state: &Path) -> Option<(&'static str, String)> {
-        Some(Hold::of(state, &self.name)?.describe(&self.name, self.has_files()))
+        Some(Hold::of(state, self.id())?.describe(&self.name, self.has_files()))
     }
 
     pub(crate) fn refuse_if_held(&self, state: &Path) -> Result<(), Exit> {
@@ -449,9 +470,9 @@ impl Job {
         self.hold(state).map_or(Ok(()), refusal)
     }
 
-    /// The flags with which it applies its retention to this host's snapshots.
-    pub(crate) fn forget(&self, cluster_name: &Name, host: &str) -> Option<ForgetArgs> {
-        parse_forget(forget_args(self, &tag(cluster_name), host, &[])).filter(|_| !self.keep.is_empty())
+    /// The flags with which it applies its retention after making this snapshot.
+    pub(crate) fn forget(&self, snapshot: SnapshotId) -> Option<ForgetArgs> {
+        parse_forget(forget_args(self, snapshot)).filter(|_| !self.keep.is_empty())
     }
 
     pub fn promised_ms(&self) -> Option<u64> {
@@ -509,12 +530,10 @@ pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
     args
 }
 
-/// The arguments that apply a job's retention. They select one host only: other hosts with the same job
-/// apply their own. The `groups` of its snapshots are one series.
-pub(super) fn forget_args(job: &Job, tags: &str, host: &str, groups: &[String]) -> Vec<OsString> {
-    let mut args = args(tags, "forget", &["--quiet", &format!("--host={host}")], &job.keep);
-    args.extend(groups.iter().map(|group| format!("--series={group}").into()));
-    args
+/// The arguments that apply a job's retention after it has made this snapshot.
+pub(super) fn forget_args(job: &Job, snapshot: SnapshotId) -> Vec<OsString> {
+    let ours = ["forget", "--quiet", &format!("--series-of={snapshot}")].map(OsString::from);
+    ours.into_iter().chain(job.keep.iter().map(OsString::from)).collect()
 }
 
 /// The arguments of a job's restore drill. `--name` makes a drill replace the previous one's files,

@@ -13,7 +13,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-pub(super) const DIR: &str = "runs";
+pub(crate) const DIR: &str = "runs";
 pub(super) const KILLED: &str = "it was killed, or the machine stopped";
 const RUNS_KEPT: usize = 200;
 /// Further output is left out of a log. The cause of a failure is still added.

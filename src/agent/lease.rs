@@ -1,17 +1,19 @@
 //! Tells the cluster about a job: its name there, its lease and its results.
 
-use super::config::Job;
+use super::config::{ConfigFile, Job};
 use crate::args::Global;
 use crate::context::profile::{connect, read_profile, repo_name};
 use crate::exit::Exit;
+use crate::identity::Identity;
+use farshore_client::__private::machine_of;
 use farshore_client::Client;
-use farshore_client::local::host_name;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::{RepoId, hash_parts, hex};
 use farshore_core::limits::NAME_BYTES_MAX;
 use farshore_core::topology::Name;
 use farshore_proto::tls::{Caller, identify_pem};
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -24,12 +26,12 @@ pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
     let profile = job.per_machine.then(|| read_profile(global).ok()).flatten();
     match profile.and_then(|profile| identify_pem(&profile.cert, profile.cluster).ok()) {
-        Some(Caller::Client(client)) => qualify(&client, &host(job), &job.name),
-        _ => job.name.clone(),
+        Some(Caller::Client(client)) => qualify(&client, &host(job), job.id()),
+        _ => job.id().clone(),
     }
 }
 
-/// A machine whose name changes with its network gives its jobs `--host`. The usual parser would also read
+/// The job's `--host`, or else the lasting name of this machine. The usual parser would also read
 /// `FARSHORE_HOST`, and the job's name would then depend on who asks.
 pub(crate) fn host(job: &Job) -> String {
     let flags = job.flags.iter().take_while(|flag| *flag != "--");
@@ -40,7 +42,13 @@ pub(crate) fn host(job: &Job) -> String {
                 flag => flag.strip_prefix("--host="),
             },
         );
-    given.last().filter(|host| !host.is_empty()).map_or_else(host_name, String::from)
+    given.last().filter(|host| !host.is_empty()).map_or_else(|| Identity::machine(&job.state), String::from)
+}
+
+/// The host that all jobs have, or else the lasting name of this machine.
+pub(crate) fn machine_name(config: &ConfigFile) -> String {
+    let mut hosts = BTreeSet::from_iter(config.jobs.iter().map(|job| machine_of(&host(job)).to_owned()));
+    hosts.pop_first().filter(|_| hosts.is_empty()).unwrap_or_else(|| Identity::machine(&config.state))
 }
 
 /// The client comes first, which makes the job its own. Machines may share a client, or a host name.
@@ -55,7 +63,7 @@ fn qualify(client: &str, host: &str, job: &Name) -> Name {
 }
 
 /// One run's dealings with the cluster. It connects when it first needs to.
-pub(super) struct Lease<'a> {
+pub(crate) struct Lease<'a> {
     global: &'a Global,
     pub name: Name,
     pub run: [u8; 16],

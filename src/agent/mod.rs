@@ -1,6 +1,7 @@
 //! The agent: runs scheduled backups, backups on change and restore drills from one configuration. It
 //! runs as a service, or for as long as something is due.
 
+pub(crate) mod origin;
 mod oversight;
 mod scheduler;
 
@@ -38,6 +39,7 @@ pub(crate) use shared::Scope;
 use crate::args::Global;
 use crate::context::signals::stop_signal;
 use crate::exit::Exit;
+use crate::identity::Identity;
 use crate::notify::{Notifier, STATE_FILE};
 use config::ConfigFile;
 use config_source::{Loaded, keep_copy};
@@ -77,6 +79,8 @@ pub(crate) async fn serve(path: &Path, scope: Scope, global: &Global) -> Result<
         report_state(&config, store.as_ref().err()).await;
     }
     let Some(store) = store? else { return Ok(Ended::Busy) };
+    // It notes this boot, after which a new host name is a rename. Each backup tries again.
+    let _ = Identity::update(&state, |_| {});
     let agent = Agent {
         scope,
         file: std::path::absolute(path).map_err(Exit::failure)?,

@@ -6,16 +6,15 @@ use super::gaps::Gaps;
 use super::history::{History, KILLED, Kind, Run};
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
+use farshore_client::__private::COLLAPSED_TAG;
 use farshore_core::retention::BackupResult;
 use farshore_core::units::DAY_MS;
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Later backups cannot tell that a source is still encrypted, so the finding stays this long.
-const ENCRYPTION_HOLD_MS: u64 = 3 * DAY_MS;
-/// The snapshots of earlier sets of paths leave the series, and so stay.
-const GROUPS_MAX: usize = 200;
+/// Later backups cannot tell that a source is still encrypted or collapsed, so the finding stays this long.
+const SUSPICION_HOLD_MS: u64 = 3 * DAY_MS;
 
 /// Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
@@ -32,8 +31,8 @@ pub(crate) struct Results {
     pub encrypted: Option<(u64, String)>,
     /// Since when the present run has made no progress, if that is long.
     pub stalled_ms: Option<u64>,
-    /// The groups of its snapshots, oldest first. Each set of paths has one.
-    pub groups: Vec<String>,
+    /// When the source last collapsed, and in which snapshot.
+    pub collapsed: Option<(u64, String)>,
     /// The snapshots that still need the tag of their run's result, with that tag.
     pub untagged: BTreeMap<String, String>,
     /// Whether its hooks were seen to attach or detach a store.
@@ -99,12 +98,6 @@ impl Results {
         self.stalled_ms = None;
     }
 
-    pub(super) fn add_group(&mut self, group: &str) {
-        self.groups.retain(|known| known != group);
-        self.groups.push(group.into());
-        self.groups.drain(..self.groups.len().saturating_sub(GROUPS_MAX));
-    }
-
     pub fn findings(&self, job: &Job, subject: &Subject, now_ms: u64) -> Vec<Finding> {
         let name = &job.name;
         let of_failure = |failure: &Failure, code, what: &str| {
@@ -120,7 +113,7 @@ impl Results {
             )
         });
         let encrypted =
-            self.encrypted.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < ENCRYPTION_HOLD_MS);
+            self.encrypted.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
         let encrypted = encrypted.map(|(_, snapshot)| {
             let what = format!("found that much of its source looks encrypted, since snapshot {snapshot}");
             subject.finding(
@@ -129,9 +122,17 @@ impl Results {
                 "check it for ransomware; see docs/runbooks/after-ransomware.md",
             )
         });
+        let collapsed =
+            self.collapsed.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
+        let collapsed = collapsed.map(|(_, snapshot)| {
+            let what = format!("found that its source has shrunk to less than half, in snapshot {snapshot}");
+            let next = format!("look for deleted files or a missing disk; if the change is yours: farshore tag --remove {COLLAPSED_TAG} {snapshot}");
+            subject.finding(Code::SourceCollapsed, &what, next)
+        });
         let drill = self.drill_failure.as_ref().filter(|_| job.drill.is_some());
         let all = [
             encrypted,
+            collapsed,
             self.failure.as_ref().map(|failure| of_failure(failure, Code::JobFailed, "failed")),
             stalled,
             self.late(job, subject, now_ms),
@@ -156,7 +157,7 @@ impl Results {
         if all.is_empty() && self.saved_ms.is_none() {
             all.push(subject.finding(
                 Code::JobNew,
-                "has no backup yet",
+                "has no backup yet from this installation",
                 format!("wait for its time, or run it now: farshore schedule run {name}"),
             ));
         }

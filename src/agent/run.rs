@@ -13,17 +13,19 @@ use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
 use crate::context::holds;
 use crate::exit::{self, Exit};
+use crate::identity::Identity;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
-use farshore_sdk::health::jobs::INCOMPLETE;
+use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
 use farshore_sdk::local_cluster;
 use serde::Deserialize;
 use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
 
+const COLLAPSED: &str = "its source has shrunk to less than half";
 const ELSEWHERE: &str = "another machine runs this job now, or a run was killed within the last five minutes";
 /// How long maintenance may delay a `finally` hook that is not known to detach a store. It may have to restart
 /// a service.
@@ -219,12 +221,14 @@ impl Backup<'_> {
 
     async fn save(&mut self, further: &[&str]) -> Result<SnapshotId, Exit> {
         let (runner, run, lease, job) = (self.runner, self.run, self.lease, self.runner.job);
+        Identity::question(&runner.config.state)
+            .inspect(|question| run.log.output(&format!("{}; {}", question.text, question.next)));
         run.log.note("backing up");
         // The other paths are still saved.
         let sources = self.unless_stopped(sources::check_before(job, &runner.agent.store)).await?;
         let (own_tag, mut flags) = (tag(&lease.name), further.to_vec());
         let failed_tag = BackupResult::Failed.tag().filter(|_| sources.is_err());
-        for tag in job.per_machine.then_some(&*own_tag).into_iter().chain(failed_tag) {
+        for tag in (lease.name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
             flags.extend(["--tag", tag]);
         }
         let (mut summary, mut last) = (None, None);
@@ -266,9 +270,14 @@ impl Backup<'_> {
             run.bytes_added = summary.data_added_packed;
             run.cause = (code == exit::UNDER_TARGET)
                 .then(|| "its snapshot was left for repair to make fully redundant".into());
+            if summary.collapsed {
+                run.cause = Some(COLLAPSED.into());
+            }
         });
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
-            summary.group.iter().for_each(|group| results.add_group(group));
+            if summary.collapsed {
+                results.collapsed = Some((SystemClock.now_ms(), id.short()));
+            }
             if summary.looks_encrypted {
                 results.encrypted = Some((SystemClock.now_ms(), id.short()));
             }
@@ -316,7 +325,7 @@ impl Backup<'_> {
 
     /// Applies retention. A failed run can forget only the snapshots of other failed runs.
     async fn keep(&self, result: BackupResult) -> Result<(), Exit> {
-        let Backup { runner, run, lease, .. } = *self;
+        let Backup { runner, run, .. } = *self;
         let results = runner.agent.store.results(&runner.job.name);
         // The user may have been changing the rules of a file that is now invalid, and a bad snapshot without its
         // tag would displace a good one.
@@ -328,8 +337,8 @@ impl Backup<'_> {
         };
         run.log.note("applying retention");
         let failed = result.tag().filter(|_| result == BackupResult::Failed);
-        let tags = Vec::from_iter([&*tag(&lease.name)].into_iter().chain(failed)).join(",");
-        let args = forget_args(runner.job, &tags, &snapshot.summary.hostname, &results.groups);
+        let mut args = forget_args(runner.job, snapshot.id);
+        args.extend(failed.map(|tag| format!("--tag={tag}").into()));
         let ended = runner.farshore(args, run, pending(), &mut drop).await?;
         let has_failed = ended.code != exit::OK && !ended.was_stopped;
         if has_failed { Err(ended.because("the backup is saved, but its retention failed")) } else { Ok(()) }
@@ -343,10 +352,13 @@ impl Backup<'_> {
             return outcome;
         }
         let gaps = runner.agent.store.results(&runner.job.name).gaps.describe();
+        // That is how the operator of a cluster hears of it.
+        let gaps =
+            gaps.or(self.snapshot.as_ref().filter(|own| own.summary.collapsed).map(|_| COLLAPSED.into()));
         // A hook may end with any code.
         let failure = outcome
             .error()
-            .map(|exit| if exit.code == INCOMPLETE { Exit::failure(exit.message) } else { exit });
+            .map(|exit| if is_failure(exit.code.into()) { exit } else { Exit::failure(exit.message) });
         let problem = failure.or(gaps.map(|gaps| Exit::code(INCOMPLETE, gaps)));
         local_cluster::note_cause(
             runner.global.profile(),

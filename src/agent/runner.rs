@@ -6,7 +6,7 @@ use super::process::{self, Ended};
 use super::requests::Request;
 use super::shared::{Agent, Scope};
 use super::turns::Turn;
-use super::{power, shell};
+use super::{lease, origin, power, shell};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use farshore_bucket::environment::Environment;
@@ -102,6 +102,10 @@ impl<'a> Runner<'a> {
     /// A `farshore` command with the job's global flags in its environment.
     fn command(&self, args: Vec<OsString>) -> Result<Command, Exit> {
         let mut command = self.enter(Command::new(&self.agent.program))?;
+        if args.first().is_some_and(|verb| verb == "backup") {
+            let origin = origin::of_job(self.config, self.job, &lease::cluster_name(self.job, &self.global));
+            command.env(origin::VARIABLE, serde_json::to_string(&origin).map_err(Exit::failure)?);
+        }
         command.args(args).env(JOBS_FILE_VARIABLE, &self.agent.file);
         for (name, value) in variables(&self.global) {
             match value {

@@ -171,7 +171,7 @@ impl Scheduler {
     /// Applies requests and conditions to what is `due`. The error is that of a broken condition.
     async fn decide(&self, runner: &Runner<'_>, due: Action) -> (Action, Result<(), Exit>) {
         let (state, name) = (&runner.config.state, &runner.job.name);
-        if Hold::of(state, name).is_some() {
+        if Hold::of(state, runner.job.id()).is_some() {
             Request::run(state, name).take();
             return (Action::Postpone, Ok(()));
         }

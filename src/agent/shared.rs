@@ -5,6 +5,7 @@ use super::state::Store;
 use super::turns::Turns;
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::identity::Identity;
 use crate::notify::Notifier;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::health::{Code, Finding, Subject};
@@ -95,6 +96,7 @@ impl Agent {
     pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
         let (config, now) = (self.config(), SystemClock.now_ms());
         let mut found = Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config));
+        found.extend(Identity::question(&config.state));
         // These stay as they are, whether they are open or not.
         let mut undecided = Vec::new();
         for job in &config.jobs {
@@ -123,7 +125,7 @@ impl Agent {
             }
         }
         self.notifier.observe(found, |old| {
-            (old.is_of_job() || old.subject == config_subject())
+            (old.is_of_job() || old.subject == config_subject() || old.code == Code::MachineUnconfirmed)
                 && !undecided.contains(&(old.code, old.subject.clone()))
         });
     }

@@ -25,8 +25,7 @@ const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or
 #[serde(default)]
 pub struct BackupSummary {
     pub snapshot_id: Option<String>,
-    pub hostname: String,
-    pub group: Option<String>,
+    pub collapsed: bool,
     pub(super) incomplete_paths: Vec<Gap>,
     pub result: String,
     pub files_inconsistent: u64,

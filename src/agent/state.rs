@@ -16,7 +16,9 @@ use std::sync::Mutex;
 /// Its mtime is when `agent run --once` last checked the cluster.
 pub(crate) const CHECKED_FILE: &str = "checked";
 /// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 9] = [
+pub const FILES: [&str; 11] = [
+    crate::identity::FILE,
+    "machine.new",
     "agent.json",
     "agent.new",
     "lock",
@@ -157,6 +159,14 @@ impl Store {
         if jobs != *known {
             save(&self.file, &jobs);
             *known = jobs;
+        }
+    }
+
+    pub(crate) fn rename(&self, old: &Name, new: &Name) {
+        let mut jobs = self.jobs.lock().expect("lock poisoned");
+        if let Some(record) = jobs.remove(old) {
+            jobs.insert(new.clone(), record);
+            save(&self.file, &jobs);
         }
     }
 

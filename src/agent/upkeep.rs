@@ -32,7 +32,7 @@ pub(super) fn watched(agent: &Agent) -> (Cluster, Jobs) {
     for job in &config.jobs {
         let global = config.global(&agent.global, job);
         if is_shared(job, &global) {
-            shared.entry(global.repo.unwrap_or_default()).or_default().insert(job.name.to_string());
+            shared.entry(global.repo.unwrap_or_default()).or_default().insert(job.id().to_string());
         }
     }
     (Cluster::of_profile(global(agent, &config)), Jobs::Own(shared))

@@ -15,9 +15,12 @@ pub struct ForgetArgs {
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,
     /// Treat the snapshots with these values of `group` in their JSON as one series, though their paths
-    /// differ. The last with a path that was dropped stays. Jobs use this; may be repeated
+    /// differ. The last with a path that was dropped stays; may be repeated
     #[arg(long, value_name = "ID", conflicts_with_all = ["snapshots", "set_policy", "show_policy", "unset_policy"])]
     pub series: Vec<String>,
+    /// Only the snapshots that the same job of the same machine has made, as one series. Jobs use this
+    #[arg(long, value_name = "SNAPSHOT", conflicts_with_all = ["snapshots", "set_policy", "show_policy", "unset_policy"])]
+    pub series_of: Option<String>,
     /// Print one line for each snapshot
     #[arg(short, long)]
     pub compact: bool,

@@ -24,12 +24,16 @@ pub struct RestoreArgs {
     /// Snapshot: `latest`, an id or an id prefix, optionally followed by `:PATH`
     #[arg(required_unless_present = "all")]
     pub snapshot: Option<String>,
-    /// Restore the newest good snapshot of each job and each other set of paths of one machine
+    /// Restore the last state of one machine, from all its jobs and manual backups
     ///
-    /// It lists them first, and restores the oldest first. With `--target /`, it resumes the jobs that
-    /// `setup --recover` has paused.
+    /// Each path comes from the newest readable snapshot that looked at it. What is older, torn, missing or
+    /// suspect is listed, and gives exit code 3. With `--target /`, it resumes the jobs that `setup --recover`
+    /// has paused.
     #[arg(long, conflicts_with_all = ["snapshot", "delete", "ignore_format"])]
     pub all: bool,
+    /// With --all, the state before this time or this snapshot
+    #[arg(long, value_name = "TIME|ID", conflicts_with = "snapshot")]
+    pub before: Option<String>,
     /// Directory, or bucket such as s3://bucket/prefix, to restore into; each entry is placed at its absolute path below it.
     /// A block device or an NBD address takes the image SNAPSHOT:PATH
     #[arg(short, long, value_name = "DIR")]

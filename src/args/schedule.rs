@@ -167,6 +167,24 @@ pub enum ScheduleCommand {
         #[arg(long)]
         no_timer: bool,
     },
+    /// Give a job another name. It keeps its snapshots and their retention
+    #[command(after_help = "Examples:\n  farshore schedule rename home laptop")]
+    Rename {
+        /// Name of the job
+        job: String,
+        /// Its new name
+        new_name: farshore_core::topology::Name,
+    },
+    /// Show which machine the jobs back up as, or answer whether it was renamed or cloned
+    #[command(after_help = "Examples:\n  farshore schedule identity --same-as desk")]
+    Identity {
+        /// This is the machine NAME, whose snapshots the jobs continue and apply their retention to
+        #[arg(long, value_name = "NAME")]
+        same_as: Option<String>,
+        /// This is another machine, which leaves the earlier snapshots alone
+        #[arg(long, conflicts_with = "same_as")]
+        new: bool,
+    },
     /// Remove a job. Its snapshots stay
     #[command(after_help = "Examples:\n  farshore schedule remove home")]
     Remove {

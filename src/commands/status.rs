@@ -85,7 +85,7 @@ struct Output {
     severity: &'static str,
     /// Whether the data is safe, in one sentence.
     verdict: String,
-    /// When the repository's newest snapshot was saved; null if there is none, or that is unknown.
+    /// When the newest snapshot was saved that has not failed and can be read; null if there is none, or that is unknown.
     last_backup: Option<Time>,
     /// What needs attention.
     problems: Vec<Problem>,

@@ -2,9 +2,9 @@
 
 use crate::args::Filter as FilterArgs;
 use crate::context::paths::in_snapshot;
-use crate::context::series::{is_within, source_of};
 use crate::exit::Exit;
 use crate::output::zone;
+use farshore_client::__private::{is_within, source_of};
 use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
 use farshore_client::{Error, Repository};
 use std::collections::BTreeSet;

@@ -13,6 +13,5 @@ pub mod profile;
 pub(crate) mod prompt;
 pub(crate) mod retention;
 pub mod secret;
-pub(crate) mod series;
 pub mod signals;
 pub(crate) mod ssh;

@@ -6,7 +6,9 @@ use crate::exit::{self, Exit};
 use crate::output::terminal::sanitize;
 use dialoguer::console::Term;
 use dialoguer::{Confirm, Input, Select};
+use farshore_client::local::host_name;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, IsTerminal, stderr, stdin};
 
 /// Whether somebody can see a question and answer it.
@@ -94,4 +96,20 @@ fn failed(dialoguer::Error::IO(error): dialoguer::Error) -> Exit {
 
 fn interrupted() -> Exit {
     Exit::code(exit::INTERRUPTED, "interrupted")
+}
+
+/// The only one of these machines, or the one that the user chooses. `None` if there is none.
+pub(crate) async fn choose_host(hosts: BTreeSet<&str>) -> Result<Option<String>, Exit> {
+    let mut hosts = Vec::from_iter(hosts.into_iter().map(String::from));
+    if hosts.len() < 2 {
+        return Ok(hosts.pop());
+    } else if !is_possible() {
+        return Err(Exit::failure(format!(
+            "several machines have backups here; choose one with --host: {}",
+            hosts.join(", ")
+        )));
+    }
+    let own = hosts.iter().position(|host| *host == host_name()).unwrap_or(0);
+    let chosen = select("Several machines have backups here. Which one?", hosts.clone(), own).await?;
+    Ok(Some(hosts.swap_remove(chosen)))
 }

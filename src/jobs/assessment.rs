@@ -96,7 +96,11 @@ fn merge(
     for job in own_jobs {
         let [theirs, ours] = [&job.cluster_name, &job.name].map(|name| Subject::job(name, &job.repository));
         let is_described = |found: &Finding| {
-            found.code == Code::JobNew || job.findings.iter().any(|own| own.code == found.code)
+            found.code == Code::JobNew
+                || job.findings.iter().any(|own| {
+                    own.code == found.code
+                        || (own.code, found.code) == (Code::SourceCollapsed, Code::JobIncomplete)
+                })
         };
         all.retain(|found| found.subject != theirs || !is_described(found));
         // Another machine may have run a job that it shares.

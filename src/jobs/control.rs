@@ -64,8 +64,8 @@ fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
 
 /// Lifts a hold. A job that has no other then backs up at the timer's next call.
 pub(crate) fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
-    if hold.is_on(&config.state, &job.name) {
-        hold.lift(&config.state, &job.name)?;
+    if hold.is_on(&config.state, job.id()) {
+        hold.lift(&config.state, job.id())?;
         make_due(config, job)?;
     }
     Ok(())
@@ -73,7 +73,7 @@ pub(crate) fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exi
 
 /// Has a job that is neither held nor paused back up at the timer's next call.
 pub(super) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
-    if job.paused || Hold::of(&config.state, &job.name).is_some() {
+    if job.paused || Hold::of(&config.state, job.id()).is_some() {
         return Ok(());
     }
     let Some(store) = agent::open_state(config)? else {
@@ -87,7 +87,7 @@ pub(super) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
 pub(crate) fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
     let (mut document, job) = (file.document()?, file.config.job(name)?);
     if !is_paused {
-        if Hold::Commands.is_on(&file.config.state, &job.name) {
+        if Hold::Commands.is_on(&file.config.state, job.id()) {
             job.refuse_if_held(&file.config.state)?;
         }
         lift(&file.config, job, Hold::Source)?;
@@ -143,7 +143,7 @@ pub(crate) fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Resul
 }
 
 /// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
-pub(crate) fn literal(path: &str) -> String {
+fn literal(path: &str) -> String {
     let escaped = path.chars().flat_map(|c| "*?[\\".contains(c).then_some('\\').into_iter().chain([c]));
     let escaped: String = escaped.collect();
     Vec::from_iter(escaped.split(char::REPLACEMENT_CHARACTER)).join("?*")
@@ -160,7 +160,7 @@ pub(crate) async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> 
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
-    Hold::ALL.into_iter().try_for_each(|hold| hold.lift(&file.config.state, &job.name))?;
+    Hold::ALL.into_iter().try_for_each(|hold| hold.lift(&file.config.state, job.id()))?;
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {

@@ -286,7 +286,7 @@ fn wanted(
 }
 
 pub(super) fn own_path(file: &JobsFile, job: &Job) -> Result<PathBuf, Exit> {
-    Ok(home::secrets_dir()?.join(format!("job{}.{}.env", suffix(&file.path), job.name)))
+    Ok(home::secrets_dir()?.join(format!("job{}.{}.env", suffix(&file.path), job.id())))
 }
 
 fn line(name: &str, value: &str) -> String {

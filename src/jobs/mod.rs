@@ -13,4 +13,5 @@ mod credentials;
 pub(crate) mod edit;
 pub(crate) mod environment;
 pub(crate) mod file;
+pub(crate) mod identity;
 mod timer;

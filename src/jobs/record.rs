@@ -6,7 +6,6 @@ use crate::agent::runner::JOBS_FILE_VARIABLE;
 use crate::agent::{lease, state};
 use crate::args::Global;
 use crate::context::profile;
-use crate::context::series::machine_of;
 use crate::exit::Exit;
 use crate::jobs::file::JobsFile;
 use crate::jobs::{edit, environment};
@@ -14,11 +13,11 @@ use crate::notify::Target;
 use crate::output::terminal::warn;
 use farshore_client::Repository;
 use farshore_client::attachment::Attachment;
-use farshore_client::local::{host_name, user_name};
+use farshore_client::local::user_name;
 use farshore_sdk::up::state::State;
 use farshore_sdk::{files, local_cluster};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Longest list of patterns or paths that a record takes.
@@ -54,7 +53,7 @@ impl Record {
         let variables = config.jobs.iter().filter(is_saved);
         let state = local_cluster::up(global.profile()).and_then(|dir| State::load(&dir).ok()?);
         Ok(Record {
-            host: machine_name(config),
+            host: lease::machine_name(config),
             user: user_name(),
             file: (!file.is_usual()).then(|| file.path.clone()),
             jobs: document.to_string(),
@@ -80,13 +79,6 @@ impl Record {
     }
 }
 
-/// A recovered machine stays the machine whose name all its jobs have kept.
-fn machine_name(config: &ConfigFile) -> String {
-    let mut hosts =
-        BTreeSet::from_iter(config.jobs.iter().map(|job| machine_of(&lease::host(job)).to_owned()));
-    hosts.pop_first().filter(|_| hosts.is_empty()).unwrap_or_else(host_name)
-}
-
 fn lists(config: &ConfigFile) -> BTreeMap<String, String> {
     let is_backed_up =
         |list: &PathBuf| config.jobs.iter().flat_map(|job| &job.paths).any(|path| list.starts_with(path));
@@ -104,7 +96,7 @@ pub(crate) fn for_backup(global: &Global) -> Option<Vec<u8>> {
 }
 
 /// Whether a job has made a backup on this machine.
-pub(super) fn has_saved(config: &ConfigFile, job: &Job) -> bool {
+pub(crate) fn has_saved(config: &ConfigFile, job: &Job) -> bool {
     let record = state::peek(&config.state).remove(&job.name);
     record.is_some_and(|record| record.results(&config.state, &job.name, 0).saved_ms.is_some())
 }

@@ -40,6 +40,11 @@ pub(crate) async fn save(
     let old = file.config.job(name.as_str()).ok().cloned();
     let (mut document, mut notes) = (file.document()?, Notes::default());
     let table = edit::apply(&mut document, name.as_str(), &args)?;
+    let id = old.as_ref().map_or_else(
+        || unused(name.as_str(), |id| file.config.jobs.iter().any(|job| job.id().as_str() == id)),
+        |old| old.id().to_string(),
+    );
+    edit::set(table, "id", Some(id.into()));
     // The cluster of `setup` is this user's own, and every other user's jobs have their client in their name.
     if old.is_none() && !(global.is_default_profile && local_cluster::up(global.profile()).is_some()) {
         edit::set_switch(table, "per_machine", true);
@@ -152,15 +157,13 @@ fn path_notes(config: &ConfigFile, old: &Job, new: &Job) -> Vec<String> {
     let results = state::peek(&config.state)
         .remove(&old.name)
         .map(|record| record.results(&config.state, &old.name, 0));
-    let Some(results) = results.filter(|results| results.saved_ms.is_some() && old.paths != new.paths) else {
+    if results.is_none_or(|results| results.saved_ms.is_none()) || old.paths == new.paths {
         return Vec::new();
-    };
+    }
     if !GROUP_BY.values(&new.keep).is_empty() {
         return vec![
             "Its --group-by may let retention forget the last snapshots of its earlier paths.".into(),
         ];
-    } else if results.groups.is_empty() {
-        return vec!["The snapshots of its earlier paths stay until you forget them.".into()];
     }
     let dropped = old.paths.iter().filter(|path| !new.paths.iter().any(|new| path.starts_with(new)));
     let note = |path: &PathBuf| {
@@ -236,8 +239,12 @@ pub(crate) fn new_name(config: &ConfigFile, paths: &[PathBuf]) -> Result<Name, E
     let words = lasts.iter().flat_map(|last| last.split(|c: char| !c.is_ascii_alphanumeric()));
     let stem = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-").to_lowercase();
     let stem = if stem.is_empty() { "files" } else { &stem[..stem.len().min(DERIVED_NAME_BYTES_MAX)] };
+    unused(stem, |name| config.job(name).is_ok()).parse().map_err(Exit::failure)
+}
+
+fn unused(stem: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let mut names = std::iter::once(stem.to_owned()).chain((2..).map(|number| format!("{stem}-{number}")));
-    names.find(|name| config.job(name).is_err()).unwrap_or_default().parse().map_err(Exit::failure)
+    names.find(|name| !is_taken(name)).unwrap_or_default()
 }
 
 /// A new job runs daily. Its promise follows its schedule, unless the user has chosen one.

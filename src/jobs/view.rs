@@ -12,6 +12,7 @@ use crate::agent::shared::{is_shared, subject};
 use crate::agent::state::{self, Record};
 use crate::args::Global;
 use crate::context::profile::read_profile;
+use crate::identity::Identity;
 use crate::notify::{STATE_FILE, Target, undelivered};
 use crate::output::json::Time;
 use crate::output::table::{Table, left};
@@ -210,7 +211,12 @@ pub(crate) fn findings(file: &JobsFile, jobs: &[JobView]) -> Vec<Finding> {
     let mut refused = undelivered(&state.join(STATE_FILE), &test);
     let targets = Target::recipients(file.config.notify.clone());
     refused.retain(|found| targets.iter().any(|target| found.subject == Subject::Local(target.to_string())));
-    jobs.iter().flat_map(|job| job.findings.clone()).chain(timer).chain(refused).collect()
+    jobs.iter()
+        .flat_map(|job| job.findings.clone())
+        .chain(Identity::question(state))
+        .chain(timer)
+        .chain(refused)
+        .collect()
 }
 
 /// When the timer last called, in Unix milliseconds.

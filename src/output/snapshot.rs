@@ -2,6 +2,7 @@
 
 use crate::output::json::{Id, Time};
 use crate::output::terminal::{display_path, display_paths};
+use farshore_client::__private::overlap;
 use farshore_client::format::SnapshotStats;
 use farshore_client::list::Snapshot;
 use farshore_core::catalogue::Lock;
@@ -9,6 +10,18 @@ use farshore_core::id::hex;
 use farshore_core::retention::BackupResult;
 use schemars::JsonSchema;
 use serde::Serialize;
+
+/// A line for each gap of a snapshot at, above or below a path.
+pub(crate) fn describe_gaps(info: &farshore_client::SnapshotInfo, path: &[u8]) -> Vec<String> {
+    let listed = info.unreadable.iter().filter(|gap| overlap(&gap.path, path));
+    let listed =
+        listed.map(|gap| format!("{} could not be read: {}", String::from_utf8_lossy(&gap.path), gap.why));
+    let unlisted =
+        info.has_unlisted_gaps().then(|| "more paths could not be read than this snapshot lists".into());
+    let failed = (info.result() == BackupResult::Failed)
+        .then(|| "its run failed, so a source may be empty or incomplete".into());
+    failed.into_iter().chain(unlisted).chain(listed).collect()
+}
 
 /// The results of a backup, for a schema.
 pub(crate) fn results() -> [&'static str; 3] {

@@ -6,7 +6,7 @@ use crate::args::Global;
 use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::jobs::control::Notes;
-use farshore_client::list::{Filter, LATEST, pick};
+use farshore_client::list::{LATEST, pick};
 use farshore_client::{Client, Repository, Secret, Snapshot};
 use std::sync::Arc;
 use tokio::sync::{OnceCell, watch};
@@ -25,6 +25,8 @@ pub struct Console {
     repository: OnceCell<Repository>,
     /// The last listing, oldest first. Browsing within a snapshot needs no new one.
     listing: watch::Sender<Arc<[Snapshot]>>,
+    /// The newest snapshot of each series in it.
+    pub heads: watch::Sender<Vec<Snapshot>>,
 }
 
 impl Console {
@@ -41,6 +43,7 @@ impl Console {
             client: OnceCell::new(),
             repository: OnceCell::new(),
             listing: watch::Sender::default(),
+            heads: watch::Sender::default(),
         })
     }
 
@@ -79,8 +82,9 @@ impl Console {
 
     /// Lists the snapshots, oldest first.
     pub async fn snapshots(&self) -> Result<Arc<[Snapshot]>> {
-        let listing: Arc<[Snapshot]> =
-            self.repository().await?.list(&Filter::default()).await?.snapshots.into();
+        let history = self.repository().await?.history().await?;
+        let listing: Arc<[Snapshot]> = history.snapshots().into();
+        self.heads.send_replace(history.heads().iter().map(|head| head.snapshot.clone()).collect());
         self.listing.send_replace(listing.clone());
         Ok(listing)
     }

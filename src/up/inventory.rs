@@ -2,10 +2,11 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::identity::Identity;
 use farshore_client::Client;
 use farshore_client::local::host_name;
 use farshore_sdk::health::report::Report;
-use farshore_sdk::local_cluster;
+use farshore_sdk::{home, local_cluster};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TITLE: &str = "Repositories, with their machines and jobs:\n";
@@ -14,6 +15,11 @@ const TITLE: &str = "Repositories, with their machines and jobs:\n";
 pub(super) fn in_sheet(sheet: &str) -> String {
     let found = sheet.split("\n\n").find(|paragraph| paragraph.starts_with(TITLE));
     found.map(|paragraph| format!("{paragraph}\n\n")).unwrap_or_default()
+}
+
+/// The name under which this user's jobs back up.
+fn own_name() -> String {
+    home::state_dir().map_or_else(|_| host_name(), |dir| Identity::machine(&dir.join("agent")))
 }
 
 pub(super) async fn describe(client: &Client, global: &Global) -> Result<String, Exit> {
@@ -26,7 +32,7 @@ pub(super) async fn describe(client: &Client, global: &Global) -> Result<String,
         {
             // The jobs of the machine that has the cluster do not name it.
             let (machine, job) =
-                name.rsplit_once('.').map_or((host_name(), name), |(machine, job)| (machine.into(), job));
+                name.rsplit_once('.').map_or((own_name(), name), |(machine, job)| (machine.into(), job));
             machines.entry(machine).or_default().push(job);
         }
         text += &format!("  {}\n", repository.name);

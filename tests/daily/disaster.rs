@@ -148,7 +148,19 @@ fn a_restored_file_of_jobs_works_again_once_its_hooks_are_agreed_to() {
 }
 
 #[test]
-fn all_restores_the_newest_good_snapshot_of_each_series_of_one_machine() {
+fn a_job_whose_hook_would_replace_the_restored_dump_stays_paused() {
+    let (home, _disks, stores) = set_up();
+    home.ok(&["schedule", "copy", "--before=cp source/file copy", "--finally=rm copy"]);
+    home.ok(&["schedule", "run"]);
+    destroy(&home);
+    home.run_setup(&["--recover", "--yes", &stores[0], &stores[1], &stores[2]]);
+    assert!(home.ok(&["restore", "--all", "--target=/"]).contains("load it first"));
+    failed(home.run(&["schedule", "run"]), 1, "resume");
+    assert_eq!(fs::read_to_string(home.path("copy")).unwrap(), "first");
+}
+
+#[test]
+fn all_restores_the_newest_snapshot_of_each_series_of_one_machine() {
     let home = Home::set_up(&STORES);
     home.write("other/file", "other");
     for (job, text) in [("one", "first dump"), ("two", "second dump")] {
@@ -172,14 +184,11 @@ fn all_restores_the_newest_good_snapshot_of_each_series_of_one_machine() {
     failed(stranger.run(&all), 1, "choose one with --host");
     let host = format!("--host={}", farshore_client::local::host_name());
     let said = stranger.text(&[&all[..], &[&host]].concat());
-    assert!(
-        said.contains("4 snapshots of") && said.contains("newer snapshot that is marked incomplete"),
-        "{said}"
-    );
+    assert!(said.contains("4 snapshots of") && said.contains("is marked incomplete"), "{said}");
     let back = |name: &str| {
         fs::read_to_string(stranger.path(&format!("back{}", home.path(name).display()))).unwrap()
     };
-    assert_eq!([back("source/file"), back("other/file")], ["first", "other"]);
+    assert_eq!([back("source/file"), back("other/file")], ["half", "other"]);
     let dumps = succeed(stranger.enter(Command::new("sh")).args(["-c", "cat back/*/stdin back/stdin"]));
     assert_eq!(dumps, "first dumpsecond dump");
 }

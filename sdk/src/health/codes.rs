@@ -99,6 +99,10 @@ pub enum Code {
     StoresShared,
     /// A certificate has expired.
     CertificateExpired,
+    /// A source has lost most of its data.
+    SourceCollapsed,
+    /// This machine was renamed or cloned.
+    MachineUnconfirmed,
 }
 
 /// The fixed description of a code.
@@ -142,8 +146,8 @@ impl Severity {
 impl Code {
     /// Every code, in the order of the documentation.
     #[doc(hidden)]
-    pub const ALL: [Code; 43] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 43], 0);
+    pub const ALL: [Code; 45] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 45], 0);
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");

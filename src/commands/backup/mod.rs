@@ -1,19 +1,22 @@
 //! `farshore backup`: saves a snapshot of the given paths, of a stream or of a machine's disks.
 
-use crate::jobs::record;
 mod disks;
 mod path_lists;
 mod summary;
 
+use crate::agent::origin;
 use crate::args::{BackupArgs, Global};
 use crate::context::backup_options::options;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
 use crate::context::{patterns, profile, secret};
 use crate::exit::{self, Exit};
+use crate::jobs::file::JobsFile;
+use crate::jobs::record;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
+use farshore_client::__private::Origin;
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup::{Gaps, Options, Parent};
 use farshore_client::bucket::ObjectUrl;
@@ -68,6 +71,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let backup = backup
         .force(args.force)
         .accept(accepted)
+        .origin(origin(&args))
         .attach(record::for_backup(global))
         .expect_absent(local_cluster::expected_absent(global.profile()))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
@@ -77,6 +81,21 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         disks::clean_up(disks, global).await;
     }
     Ok(report(saved?, (&client, policy), began_ms, &meter, args.dry_run, global).await)
+}
+
+fn origin(args: &BackupArgs) -> Origin {
+    let own = || Some(origin::of_machine(&JobsFile::read(None).ok()?.config));
+    let mut origin = origin::inherited().or_else(own).unwrap_or_default();
+    // `--host` names the machine, which may be another, or one of several that share a job.
+    if args.host.as_ref().is_some_and(|host| !host.is_empty()) {
+        origin.installation = None;
+        origin.sequence = 0;
+    }
+    let input = &args.input;
+    origin.is_listed = [&input.files_from, &input.files_from_verbatim, &input.files_from_raw]
+        .iter()
+        .any(|lists| !lists.is_empty());
+    origin
 }
 
 /// Applies the flags for files, buckets or a stream.
@@ -136,7 +155,11 @@ async fn report(
     } else if !global.quiet {
         print!("{}", outcome.text());
     }
-    outcome.encryption_warning().iter().for_each(|warning| terminal::warn(global, warning));
+    outcome
+        .encryption_warning()
+        .iter()
+        .chain(&outcome.collapse_warning())
+        .for_each(|warning| terminal::warn(global, warning));
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
         let next = match (&down[..], &now) {
             ([_, ..], _) => format!("not working: {}; see farshore status", down.join(", ")),

@@ -4,6 +4,7 @@ use super::disks::DiskJson;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
+use farshore_client::__private::COLLAPSED_TAG;
 use farshore_client::api::ClusterStatus;
 use farshore_client::vm::DiskReport;
 use farshore_client::{IncompletePath, backup};
@@ -60,6 +61,8 @@ pub struct Summary {
     sources_missing: u64,
     /// Whether much of the source was replaced by files that look encrypted.
     looks_encrypted: bool,
+    /// Whether the source has shrunk to less than half since its last backup.
+    collapsed: bool,
     /// The disks of a machine or an NBD export; empty for other sources.
     disks: Vec<DiskJson>,
     /// Why the guest agent did not freeze or thaw the guest; null if it did, or was not asked.
@@ -121,6 +124,7 @@ impl Outcome<'_> {
             dry_run: self.dry_run,
             sources_missing,
             looks_encrypted: info.looks_encrypted(),
+            collapsed: info.has_collapsed(),
             disks: self.disks.iter().map(DiskJson::from).collect(),
             freeze_error: self.freeze_error.map(Into::into),
             kind: info.kind.as_str(),
@@ -144,6 +148,16 @@ impl Outcome<'_> {
             "a large share of this source has changed and no longer compresses; ransomware may have encrypted \
              it. Retention keeps the snapshot before {id} for 30 days. See docs/runbooks/after-ransomware.md, \
              or if the change is yours: farshore tag --remove {ENCRYPTED_TAG} {id}"
+        ))
+    }
+
+    /// The warning for a snapshot that has far less data than the one before it.
+    pub fn collapse_warning(&self) -> Option<String> {
+        let id = self.summary.snapshot.filter(|_| self.summary.info.has_collapsed())?.short();
+        Some(format!(
+            "this source has shrunk to {}, less than half of its last backup, which retention keeps for 30 days. \
+             If the change is yours: farshore tag --remove {COLLAPSED_TAG} {id}",
+            Bytes(self.summary.info.stats.total_bytes)
         ))
     }
 

@@ -1,7 +1,6 @@
 //! `farshore forget`: removes snapshots by id or by a retention policy. Output and JSON fields
 //! follow restic.
 
-use crate::context::retention::{parse_rules, parse_series};
 mod report;
 mod table;
 
@@ -9,14 +8,19 @@ use crate::admin::garbage;
 use crate::args::{ForgetArgs, Global};
 use crate::context::filter::{filter_with_default_host, parse_filter};
 use crate::context::profile;
+use crate::context::retention::{parse_rules, parse_series};
 use crate::exit::{self, Exit};
+use crate::identity::Identity;
+use crate::jobs::file::JobsFile;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
+use farshore_client::__private::{History, Saved, Selection};
 use farshore_client::Repository;
-use farshore_client::list::Filter;
+use farshore_client::list::{Filter, pick};
 use farshore_client::retention::{ForgetPlan, Keep};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::Reason;
+use farshore_sdk::files::shell_word;
 use report::{Group, StoredPolicy};
 
 /// Runs `farshore forget`.
@@ -40,26 +44,25 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
             Exit::failure("the repository has no policy; store one with forget --keep-… --set-policy")
         })?;
     }
-    let filter = filter_with_default_host(args.filter.clone().into(), &args.snapshots)?;
+    let filter = filter_with_default_host(
+        args.filter.clone().into(),
+        &[&args.snapshots, args.series_of.as_slice()].concat(),
+    )?;
     if !args.snapshots.is_empty() {
         return forget_by_id(&repository, &args, &filter, global).await;
     }
     // Removing everything needs an explicit filter, so `FARSHORE_HOST` does not count here.
     let explicit = parse_filter(args.filter.clone().into())?;
     let remove_all = remove_all(&args, &keep, &explicit)?;
-    let mut plan = repository.plan_forget_series(&keep, &filter, &parse_series(&args.series)?).await?;
+    let mut plan = plan(&repository, &keep, &filter, &args, global).await?;
     if remove_all {
         drop_all(&mut plan);
-    } else if let Some(group) = plan.groups.iter().find(|group| group.emptied)
-        && !args.unsafe_allow_remove_all
-    {
-        return Err(Exit::failure(format!(
-            "refusing to delete the last snapshot of the group {}; nothing was removed; add --unsafe-allow-remove-all to confirm",
-            group.key
-        )));
+    } else if !args.unsafe_allow_remove_all {
+        plan.check()
+            .map_err(|why| Exit::failure(format!("{why}; add --unsafe-allow-remove-all to confirm")))?;
     }
     let mut unlisted = Vec::new();
-    if remove_all && args.purge {
+    if remove_all && args.purge && args.series_of.is_none() {
         // A purge of everything includes the trash and the checkpoints of interrupted backups.
         for more in [repository.trash(&filter).await?, repository.checkpoints(&filter).await?] {
             unlisted.extend(more.snapshots);
@@ -80,6 +83,46 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     let mut removed = plan.removed();
     removed.extend(unlisted.iter().map(|snapshot| snapshot.id));
     remove(&repository, &removed, &args, global).await
+}
+
+async fn plan(
+    repository: &Repository,
+    keep: &Keep,
+    filter: &Filter,
+    args: &ForgetArgs,
+    global: &Global,
+) -> Result<ForgetPlan, Exit> {
+    let history = repository.history().await?;
+    let mut selection = Selection::default();
+    selection.filter = filter.clone();
+    selection.groups = parse_series(&args.series)?;
+    selection.recovered_ms = JobsFile::read(None)
+        .ok()
+        .and_then(|file| Identity::read(&file.config.state))
+        .map_or(0, |own| own.recovered_ms);
+    if let Some(name) = &args.series_of {
+        let id = *selection.series_of.insert(pick(&history.snapshots(), name)?.id);
+        history
+            .get(id)
+            .and_then(|member| doubt(&history, member))
+            .inspect(|text| terminal::warn(global, text));
+    }
+    Ok(repository.plan_retention(&history, keep, &selection).await?)
+}
+
+/// Why a job's retention keeps snapshots that look like its own.
+fn doubt(history: &History, member: &Saved) -> Option<String> {
+    if history.is_forked(member) {
+        return Some("a clone or an old image of this machine has run this job too, so the snapshots of both stay for 30 \
+                     days; on a clone, run: farshore schedule identity --new".into());
+    }
+    let others = history.namesakes(member).count() as u64;
+    (others > 0).then(|| format!(
+        "another installation has made {} under the same names, which this job leaves alone; if that was this \
+         machine: farshore schedule identity --same-as {}",
+        text::count(others, "snapshot"),
+        shell_word(&member.machine)
+    ))
 }
 
 /// Whether to remove every matching snapshot. An empty policy is an error unless that is explicitly

@@ -8,12 +8,14 @@ use crate::context::paths::{absolute, in_snapshot};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::entry::{EntryJson, entry_text, file_name, size};
-use crate::output::snapshot::SnapshotJson;
+use crate::output::snapshot::{SnapshotJson, describe_gaps};
+use crate::output::terminal::warn;
 use crate::output::{json, stdout};
 use farshore_client::list::ListedEntry;
 use ncdu::Ncdu;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
@@ -47,6 +49,10 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
         None => _ = stdout::write(entry_text(entry, &args.format) + "\n"),
     };
     let (is_sorted, mut buffered) = (args.sort != SortBy::Name || args.reverse, Vec::new());
+    let gaps = BTreeSet::from_iter(
+        roots.iter().flat_map(|root| describe_gaps(&snapshot.info, &[base, &root[..]].concat())),
+    );
+    let show_gaps = || gaps.iter().for_each(|gap| warn(global, &format!("a gap in this snapshot: {gap}")));
     for root in roots {
         let mut each = |mut entry: ListedEntry| {
             let below = entry.path.strip_prefix(base).filter(|below| !below.is_empty()).map(<[u8]>::to_vec);
@@ -55,12 +61,14 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
         };
         if let Err(error) = repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await
         {
+            show_gaps();
             return Err(name_other_snapshot(&repository, &filter, error).await);
         }
     }
     sort(&mut buffered, args.sort, args.reverse);
     buffered.iter().for_each(print);
     ncdu.into_iter().for_each(Ncdu::end);
+    show_gaps();
     Ok(exit::OK)
 }
 

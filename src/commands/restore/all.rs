@@ -1,149 +1,195 @@
-//! `farshore restore --all`: restores the newest good snapshot of each series of one machine.
+//! `farshore restore --all`: restores the last state of one machine, as the library plans it.
 
-use super::{Request, restore};
+use super::{Request, report_foreign, restore};
+use crate::agent::config::Job;
+use crate::agent::lease;
 use crate::args::Global;
-use crate::context::series::{self, Series, job_of, machine_of, source_of};
+use crate::context::prompt;
+use crate::context::signals::interruptible;
 use crate::exit::{self, Exit};
-use crate::jobs::control::literal;
 use crate::jobs::file::JobsFile;
+use crate::jobs::record::has_saved;
 use crate::jobs::recovery::source;
 use crate::output::table::{Table, left, right};
-use crate::output::terminal::{display_path, print_info, warn};
+use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
-use farshore_client::Snapshot;
-use farshore_client::format::Node;
-use farshore_client::list::Filter;
-use farshore_client::pattern::{Case, Pattern};
-use farshore_client::restore::{Options, Overwrite, Select};
-use farshore_core::retention::BackupResult;
+use farshore_client::__private::{
+    History, LastState, MachinePlan, Part, RestoreStep, Role, Wanted, job_of, source_of,
+};
+use farshore_client::list::pick;
+use farshore_client::pattern::Pattern;
+use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::units::Bytes;
 use rustix::fs::{Access, access};
-use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+
+/// Remarks of one kind that are shown without `--verbose` or `--json`.
+const REMARKS_SHOWN_MAX: usize = 50;
 
 /// A snapshot that fails does not stop the others. Returns whether any entry was selected.
 pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
-    let &Request { repository, filter, args, global, .. } = request;
-    let mut snapshots = repository.snapshots(&Filter { hosts: Vec::new(), ..filter.clone() }).await?;
-    let is_asked = |host: &str| filter.hosts.iter().any(|asked| asked == host || asked == machine_of(host));
-    snapshots.retain(|snapshot| filter.hosts.is_empty() || is_asked(&snapshot.info.host));
-    let host =
-        series::choose_host(snapshots.iter().map(|snapshot| machine_of(&snapshot.info.host)).collect())
-            .await?;
-    let host = host.ok_or_else(|| Exit::failure("no snapshot matches, so there is nothing to restore"))?;
-    snapshots.retain(|snapshot| machine_of(&snapshot.info.host) == host);
-    let mut all = series::split(&snapshots);
-    list(&host, &all, global);
-    // Where paths overlap, the newest snapshot must win.
-    if request.options.overwrite == Overwrite::Never {
-        all.reverse();
-    }
+    let &Request { repository, args, global, .. } = request;
+    let history = repository.history().await?;
+    let wanted = wanted(request, &history).await?;
     let is_in_place = args.target.canonicalize().is_ok_and(|target| target == Path::new("/"));
     let file = JobsFile::read(None).ok().filter(|_| is_in_place);
-    let (mut restored, mut failures, mut has_entries) = (Vec::new(), Vec::new(), false);
-    for snapshot in all.iter().map(Series::best) {
-        let (options, mut target) = match &file {
-            Some(file) => in_place(request, file, snapshot).await?,
-            None => (request.options.clone(), args.target.clone()),
-        };
-        if shares_dump_name(request, snapshot, &all).await {
-            target.push(snapshot.id.short());
-            let (source, dir) = (source_of(&snapshot.info), target.display());
-            warn(global, &format!("{source} has the file name of another backup, so it goes to {dir}"));
-        }
-        match restore(request, snapshot, &options, &target).await {
+    let forgotten = forgotten_jobs(request, &history, &wanted);
+    let mut plan =
+        interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
+    list(&plan.state, global);
+    let mut failure = None;
+    let mut has_entries = false;
+    while let Some(step) = interruptible(plan.next()).await? {
+        match restore_part(request, &step, file.as_ref()).await {
+            Ok(any) => has_entries |= any,
             Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),
             Err(exit) => {
-                warn(global, &format!("{}: {}", source_of(&snapshot.info), exit.message));
-                failures.push((exit.code, source_of(&snapshot.info)));
-            }
-            Ok(any) => {
-                has_entries |= any;
-                restored.extend((target == Path::new("/")).then_some(snapshot));
+                warn(global, &format!("{}: {}", source_of(&step.part.snapshot.info), exit.message));
+                failure = failure.or(Some(exit.code));
             }
         }
     }
+    report_foreign(request, plan.foreign(&args.target)).await?;
+    print_remarks(&plan.state.remarks, global);
+    forgotten.iter().for_each(|job| {
+        warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
+    });
     if let Some(file) = file.filter(|_| !args.dry_run && request.options.select == Select::default()) {
-        let notes = source::release_restored(&file.config, repository, &restored, global)?;
+        let is_last = args.before.is_none()
+            && !matches!(request.options.overwrite, Overwrite::Never | Overwrite::IfNewer);
+        let notes =
+            source::release_restored(&file.config, repository, is_last.then_some(&plan.state), global)?;
         notes.iter().for_each(|note| print_info(global, note));
     }
-    let Some((code, _)) = failures.first() else { return Ok(has_entries) };
-    let sources = Vec::from_iter(failures.iter().map(|(_, source)| source.as_str())).join(", ");
-    Err(Exit::code(*code, format!("not restored whole: {sources}")))
-}
-
-/// Whether a snapshot has a source that is one file, and that of a newer series too. Dumps and disks that are all
-/// named `/stdin` or `/drive0` must not overwrite each other.
-async fn shares_dump_name(request: &Request<'_>, snapshot: &Snapshot, all: &[Series<'_>]) -> bool {
-    let is_newer = |other: &&Snapshot| (other.committed_ms, other.id) > (snapshot.committed_ms, snapshot.id);
-    let newer = all.iter().map(Series::best).filter(is_newer);
-    let paths = BTreeSet::from_iter(newer.flat_map(|other| &other.info.paths));
-    let Some(path) = snapshot.info.paths.iter().find(|path| paths.contains(path)) else { return false };
-    let entry = request.repository.entry(snapshot, path).await;
-    entry.ok().flatten().is_some_and(|entry| matches!(entry.node, Node::File { .. }))
-}
-
-fn list(host: &str, all: &[Series], global: &Global) {
-    let mut table = Table::new([left("  SNAPSHOT"), left("TIME"), left("SOURCE"), right("SIZE")]);
-    for Snapshot { id, info, .. } in all.iter().map(Series::best) {
-        let size = Bytes(info.stats.total_bytes).to_string();
-        table.row([format!("  {}", id.short()), zone::time(info.time_ms), source_of(info), size]);
+    let has_fault = !forgotten.is_empty() || plan.state.remarks.iter().any(Remark::is_fault);
+    let code = if plan.state.parts.is_empty() { exit::FAILURE } else { exit::SOURCE_UNREADABLE };
+    match failure.or(has_fault.then_some(code)) {
+        Some(code) => Err(Exit::code(
+            code,
+            format!(
+                "not restored whole: this may differ from the last state of {}, as listed above",
+                plan.state.machine
+            ),
+        )),
+        None => Ok(has_entries),
     }
-    print_info(global, &format!("{} of {host}:\n{table}\n", count(all.len() as u64, "snapshot")));
-    all.iter().flat_map(doubts).for_each(|doubt| warn(global, &doubt));
 }
 
-/// What a user may want to restore in place of a series' best snapshot, or beside it.
-fn doubts(series: &Series) -> impl Iterator<Item = String> {
-    let (best, source) = (&series.best().info, source_of(&series.best().info));
-    let named =
-        |snapshot: &Snapshot| format!("{} of {}", snapshot.id.short(), zone::time(snapshot.info.time_ms));
-    let all = [
-        series.newer().map(|newer| {
-            let result = newer.info.result().as_str();
-            format!(
-                "{source} has a newer snapshot that is marked {result}, and is not restored: {}",
-                named(newer)
-            )
-        }),
-        (best.result() != BackupResult::Good)
-            .then(|| format!("{source} has no good snapshot; this one is marked {}", best.result().as_str())),
-        best.looks_encrypted().then(|| {
-            format!("{source} looked encrypted by ransomware; see docs/runbooks/after-ransomware.md")
-        }),
-        series.dropped().map(|(path, last)| {
-            format!(
-                "{source} once had {}, which is not restored; snapshot {} has it",
-                display_path(path),
-                named(last)
-            )
-        }),
-    ];
-    all.into_iter().flatten()
+async fn wanted(Request { filter, args, .. }: &Request<'_>, history: &History) -> Result<Wanted, Exit> {
+    let mut wanted = Wanted::default();
+    wanted.filter = (*filter).clone();
+    let machines = history.machines(filter);
+    if machines.len() > 1 {
+        wanted.filter.hosts = Vec::from_iter(prompt::choose_host(machines).await?);
+    } else if machines.is_empty() && !filter.hosts.is_empty() {
+        let known = Vec::from_iter(history.machines(&Default::default())).join(", ");
+        return Err(Exit::failure(format!(
+            "no snapshot matches, so there is nothing to restore; the machines are: {known}"
+        )));
+    }
+    wanted.before_ms = match &args.before {
+        Some(id) if id == "latest" || id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            history.get(pick(&history.snapshots(), id)?.id).map(|one| one.began_ms())
+        }
+        time => time
+            .as_deref()
+            .map(zone::parse_time)
+            .transpose()
+            .map_err(|why| Exit::failure(format!("--before: {why}")))?,
+    };
+    Ok(wanted)
 }
 
-/// The options and the target for a restore to `/`. It leaves this machine's own settings alone. A dump has no
-/// place of its own, so it goes to the current directory if this user cannot write to `/`.
-async fn in_place(
+/// This machine's jobs that have lost all snapshots, and so may be in no record of the repository.
+fn forgotten_jobs(request: &Request<'_>, history: &History, wanted: &Wanted) -> Vec<String> {
+    let Request { repository, filter, global, .. } = *request;
+    let is_all =
+        filter.tags.is_empty() && filter.paths.is_empty() && request.options.select.include.is_empty();
+    let Some(JobsFile { config, .. }) = JobsFile::read(None).ok().filter(|_| is_all) else {
+        return Vec::new();
+    };
+    let is_forgotten = |job: &&Job| {
+        let own = config.global(global, job);
+        (own.profile(), own.repo.as_deref()) == (global.profile(), Some(repository.name().as_str()))
+            && has_saved(&config, job)
+            && history.machines(&wanted.filter).contains(lease::host(job).as_str())
+            && history.saved.iter().all(|one| one.job() != Some(job.id().as_str()))
+    };
+    config.jobs.iter().filter(is_forgotten).map(|job| job.name.to_string()).collect()
+}
+
+async fn restore_part(
     request: &Request<'_>,
-    file: &JobsFile,
-    snapshot: &Snapshot,
-) -> Result<(Options, PathBuf), Exit> {
-    let mut options = request.options.clone();
+    step: &RestoreStep,
+    file: Option<&JobsFile>,
+) -> Result<bool, Exit> {
+    let snapshot = &step.part.snapshot;
+    let mut options = Options { select: step.select.clone(), ..request.options.clone() };
+    let target = step.target(&match file {
+        Some(file) => in_place(step, file, &mut options.select, request.global).await,
+        None => request.args.target.clone(),
+    });
+    if step.part.is_diverted {
+        let source = source_of(&snapshot.info);
+        warn(
+            request.global,
+            &format!("{source} has the file name of another backup, so it goes to {}", target.display()),
+        );
+    }
+    restore(request, snapshot, Some(step), &options, &target)
+        .await
+        .inspect_err(|exit| step.fail(&exit.message))?
+}
+
+fn list(state: &LastState, global: &Global) {
+    let mut table = Table::new([left("  SNAPSHOT"), left("TIME"), left("SOURCE"), right("SIZE")]);
+    for Part { snapshot, role, is_entire, .. } in &state.parts {
+        let info = &snapshot.info;
+        let size = if *is_entire { Bytes(info.stats.total_bytes).to_string() } else { "a part".into() };
+        let retired = if *role == Role::Retired { " (no longer backed up)" } else { "" };
+        table.row([
+            format!("  {}", snapshot.id.short()),
+            zone::time(info.time_ms),
+            source_of(info) + retired,
+            size,
+        ]);
+    }
+    print_info(
+        global,
+        &format!("{} of {}:\n{table}\n", count(state.parts.len() as u64, "snapshot"), state.machine),
+    );
+}
+
+fn print_remarks(remarks: &[Remark], global: &Global) {
+    let shown = if global.json || global.verbose > 0 { usize::MAX } else { REMARKS_SHOWN_MAX };
+    for same in remarks.chunk_by(|a, b| a.kind == b.kind) {
+        same.iter().take(shown).for_each(|remark| warn(global, &remark.to_string()));
+        if same.len() > shown {
+            warn(
+                global,
+                &format!("{}: {} more; --verbose lists all", same[0].kind.as_str(), same.len() - shown),
+            );
+        }
+    }
+}
+
+/// The target for a restore to `/`, which leaves this machine's own settings alone. A dump has no place of its
+/// own, so it goes to the current directory if this user cannot write to `/`.
+async fn in_place(step: &RestoreStep, file: &JobsFile, select: &mut Select, global: &Global) -> PathBuf {
+    let snapshot = &step.part.snapshot;
     for path in source::settings_files(file) {
-        let text = path.to_string_lossy();
-        if request.repository.entry(snapshot, text.as_bytes()).await.is_ok() {
-            print_info(request.global, &format!("Keeping this machine's {text}"));
-            let pattern = Pattern::parse(literal(&text).as_bytes(), Case::Kept);
-            options.select.exclude.push(pattern.map_err(Exit::failure)?);
+        if step.repository.entry(snapshot, path.as_os_str().as_bytes()).await.is_ok() {
+            print_info(global, &format!("Keeping this machine's {}", path.display()));
+            select.exclude.push(Pattern::exactly(path.as_os_str().as_bytes()));
         }
     }
     let job = job_of(&snapshot.info).and_then(|name| file.config.job(name).ok());
-    if job.is_none_or(|job| job.has_files()) || access("/", Access::WRITE_OK).is_ok() {
-        return Ok((options, "/".into()));
+    if !step.part.is_dump && job.is_none_or(|job| job.has_files()) || access("/", Access::WRITE_OK).is_ok() {
+        return "/".into();
     }
     let source = source_of(&snapshot.info);
-    warn(request.global, &format!("{source} backs up no files of this machine, so it goes to ./restored"));
-    Ok((options, "restored".into()))
+    warn(global, &format!("{source} backs up no files of this machine, so it goes to ./restored"));
+    "restored".into()
 }

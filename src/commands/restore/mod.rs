@@ -1,29 +1,30 @@
 //! `farshore restore`: restores a snapshot, or part of one, into a directory or a bucket, or onto a disk.
 
-use crate::context::series::{job_of, source_of};
-use crate::output::terminal::warn;
-use farshore_client::bucket::ObjectUrl;
-use std::collections::BTreeSet;
-use std::path::Path;
 mod all;
 mod image;
 mod summary;
 
 use crate::args::{Global, OverwriteMode, PathSelection, RestoreArgs};
 use crate::context::filter::{filter_with_default_host, name_other_snapshot};
-use crate::context::signals::run_with_progress;
+use crate::context::signals::{interruptible, run_with_progress};
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
 use crate::output::entry::size;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
+use crate::output::terminal::warn;
 use crate::output::text::count;
-use farshore_client::files::{TargetOptions, WriteMode};
+use farshore_client::__private::{RestoreStep, Saved, job_of, source_of};
+use farshore_client::bucket::ObjectUrl;
+use farshore_client::files::{RelPath, TargetOptions, WriteMode};
 use farshore_client::image::BlockTarget;
-use farshore_client::list::{Filter, LATEST, ListedEntry, Snapshot, Spec, pick};
+use farshore_client::list::{Filter, LATEST, ListedEntry, Snapshot, Spec};
 use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Verified};
-use farshore_client::{Repository, Restore, RestorePlan};
+use farshore_client::{Error, Repository, Restore, RestorePlan};
+use farshore_core::retention::BackupResult;
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use summary::Outcome;
@@ -67,21 +68,28 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let filter = &filter_with_default_host(args.filter.clone(), args.snapshot.as_slice())?;
     let options =
         Options { select, overwrite, delete: args.delete, dry_run: args.dry_run, ..Options::default() };
-    let request = Request { repository, filter, options, target_options, args: &args, global };
+    let had_entries = std::fs::read_dir(&args.target).is_ok_and(|mut entries| entries.next().is_some());
+    let request = Request { had_entries, repository, filter, options, target_options, args: &args, global };
     let has_entries = match &args.snapshot {
         None => Box::pin(all::run(&request)).await?,
         Some(name) => {
             let snapshot = find(&request, name).await?;
             let root = spec.path.map(|path| ObjectUrl::stored_path(&path).unwrap_or(path));
-            restore(&request, &snapshot, &Options { root, ..request.options.clone() }, &args.target).await?
+            restore(&request, &snapshot, None, &Options { root, ..request.options.clone() }, &args.target)
+                .await??
         }
     };
     // Reporting success here could lead the user to delete the original.
     if !has_entries && !request.options.select.include.is_empty() {
-        return Err(Exit::failure(
+        let others = if args.all {
+            ""
+        } else {
+            ". Another snapshot may have them: give --all in place of this one, or see `farshore find`"
+        };
+        return Err(Exit::failure(format!(
             "nothing in the snapshot matches the include patterns: * ? [ and \\ are special characters, and with \
-             SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path",
-        ));
+             SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path{others}",
+        )));
     }
     Ok(exit::OK)
 }
@@ -92,6 +100,8 @@ struct Request<'a> {
     filter: &'a Filter,
     options: Options,
     target_options: TargetOptions,
+    /// Whether the target was a directory with something in it.
+    had_entries: bool,
     args: &'a RestoreArgs,
     global: &'a Global,
 }
@@ -104,13 +114,24 @@ async fn find(
     if spec != LATEST {
         return Ok(repository.resolve(spec.as_bytes(), filter).await?.0);
     }
-    let snapshots = repository.snapshots(filter).await?;
-    let latest = pick(&snapshots, LATEST)?;
-    let jobs = snapshots
-        .iter()
-        .filter(|other| other.info.host == latest.info.host)
-        .filter_map(|other| job_of(&other.info));
-    let others = BTreeSet::from_iter(jobs.filter(|job| Some(*job) != job_of(&latest.info)));
+    let history = repository.history().await?;
+    let is_admitted = |one: &&Saved| filter.admits(&one.snapshot.info);
+    let newest = history.saved.iter().rfind(is_admitted).ok_or(Error::SnapshotMissing(LATEST.into()))?;
+    let latest = &newest.snapshot;
+    let others = history
+        .heads()
+        .into_iter()
+        .filter(is_admitted)
+        .filter(|one| one.machine == newest.machine && one.job() != newest.job());
+    let others = BTreeSet::from_iter(others.filter_map(|one| job_of(&one.snapshot.info)));
+    let doubts = [
+        (latest.info.looks_encrypted(), "looks encrypted by ransomware"),
+        (latest.info.has_collapsed(), "has shrunk to less than half of the one before it"),
+        (latest.info.result() == BackupResult::Failed, "is of a failed run"),
+    ];
+    for (_, doubt) in doubts.iter().filter(|(applies, _)| *applies) {
+        warn(global, &format!("the latest snapshot {doubt}; `farshore snapshots` lists earlier ones"));
+    }
     if !others.is_empty() && !global.quiet {
         let (source, others) = (source_of(&latest.info), Vec::from_iter(others).join(", "));
         warn(
@@ -121,27 +142,63 @@ async fn find(
     Ok(latest.clone())
 }
 
-/// Restores one snapshot and prints the outcome. Returns whether any entry was selected.
+/// Says what the target has beyond the restored state.
+async fn report_foreign(
+    request: &Request<'_>,
+    search: impl Future<Output = farshore_client::Result<(u64, Vec<RelPath>)>>,
+) -> Result<(), Exit> {
+    let &Request { args, global, had_entries, .. } = request;
+    if !had_entries || args.delete || args.dry_run {
+        return Ok(());
+    }
+    match interruptible(search).await {
+        Ok((0, _)) => {}
+        Ok((all, named)) => {
+            let more = if all > named.len() as u64 { ", and more" } else { "" };
+            let named = Vec::from_iter(
+                named.iter().map(|path| args.target.join(path.to_string()).display().to_string()),
+            )
+            .join(", ");
+            warn(
+                global,
+                &format!(
+                    "left in the target, but not in the snapshot: {} ({named}{more})",
+                    count(all, "entry")
+                ),
+            );
+        }
+        Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),
+        Err(exit) => warn(global, &format!("cannot look for other entries in the target: {}", exit.message)),
+    }
+    Ok(())
+}
+
+/// Restores one snapshot, or the part of it that is a `step`, and prints the outcome. Returns whether any entry
+/// was selected. The outer error is that of a restore that has ended early.
 async fn restore(
     request: &Request<'_>,
     snapshot: &Snapshot,
+    step: Option<&RestoreStep>,
     options: &Options,
     target: &Path,
-) -> Result<bool, Exit> {
+) -> Result<Result<bool, Exit>, Exit> {
     let (&Request { repository, args, global, .. }, dry_run) = (request, options.dry_run);
     let mode =
         WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     let meter = Arc::new(Meter::new(global, Work::Restore));
-    let restore = Restore::new(repository, snapshot, target)
+    let restore = Restore::new(step.map_or(repository, |step| &step.repository), snapshot, target)
         .options(|all, how| (*all, *how) = (options.clone(), mode))
         .target_options(request.target_options.clone())
         .share_threads()
-        .progress(meter.clone());
+        .progress(step.map_or(meter.clone(), |step| step.watch(meter.clone())));
     let restore = match restore.open().await.inspect_err(|_| meter.finish()) {
         Ok(restore) => restore,
         Err(error) => return Err(name_other_snapshot(repository, request.filter, error).await),
     };
-    if options.root.is_none() && options.select == Select::default() {
+    if options.root.is_none()
+        && options.select == Select::default()
+        && step.is_none_or(|step| step.part.is_entire)
+    {
         meter.set_snapshot_totals(&snapshot.info.stats);
     }
     let work = async {
@@ -168,7 +225,10 @@ async fn restore(
     } else if !global.quiet {
         print!("{}", outcome.text());
     }
-    match verified {
+    if step.is_none() {
+        report_foreign(request, restore.foreign()).await?;
+    }
+    Ok(match verified {
         Some(Verified { wrong: wrong @ 1.., .. }) => Err(Exit::code(
             exit::CHECK_FAILED,
             format!("{wrong} restored paths differ from the snapshot; they are listed above"),
@@ -181,8 +241,17 @@ async fn restore(
             let packs = count(summary.unreadable_packs, "pack");
             Err(Exit::failure(format!("{packs} cannot be read right now: their data would not be restored")))
         }
+        _ if args.all
+            && summary.bytes_kept > 0
+            && matches!(options.overwrite, Overwrite::Never | Overwrite::IfNewer) =>
+        {
+            Err(Exit::code(
+                exit::SOURCE_UNREADABLE,
+                "--overwrite has kept existing files without comparing them",
+            ))
+        }
         _ => Ok(summary.files + summary.dirs + summary.others + summary.kept + summary.removed > 0),
-    }
+    })
 }
 
 /// Counts the totals of a subtree, which the snapshot does not record. It runs beside the restore

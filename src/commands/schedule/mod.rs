@@ -7,10 +7,11 @@ use crate::agent::history::{History, Run};
 use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
 use crate::health::text::problem_lines;
+use crate::identity::Identity;
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::{self, JobView};
-use crate::jobs::{recovery, save};
+use crate::jobs::{identity, recovery, save};
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::print_info;
 use crate::output::text::period;
@@ -65,6 +66,13 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
                 json::print(&Jobs(JobView::all(&file, global)));
             }
         }
+        (Some(ScheduleCommand::Rename { job, new_name }), _) => {
+            identity::rename(&mut file, &job, &new_name, global).await?;
+            print_info(global, &format!("Job {job} is now {new_name}."));
+        }
+        (Some(ScheduleCommand::Identity { same_as, new }), _) => {
+            identify(&file, same_as, new, global).await?
+        }
         (Some(ScheduleCommand::Remove { job }), _) => {
             let notes = control::remove(&mut file, &job, global).await?;
             print_info(
@@ -75,6 +83,24 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     Ok(exit::OK)
+}
+
+async fn identify(
+    file: &JobsFile,
+    same_as: Option<String>,
+    is_new: bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    let state = &file.config.state;
+    if let Some(machine) = same_as {
+        identity::adopt(file, &machine, global).await?;
+    } else if is_new {
+        Identity::update(state, Identity::start_afresh)?;
+    }
+    print_info(global, &format!("From their next run on, the jobs back up as {}.", Identity::machine(state)));
+    Identity::question(state)
+        .inspect(|question| print_info(global, &problem_lines("", &question.text, &question.next)));
+    Ok(())
 }
 
 fn choose(file: &JobsFile, name: Option<String>) -> Result<&Job, Exit> {
@@ -142,7 +168,12 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
         json::print(&Jobs(vec![view]));
     }
     notes.print(global);
-    print_info(global, &format!("Try it now: farshore schedule run {name}"));
+    let hold = file
+        .config
+        .job(name.as_str())?
+        .hold(&file.config.state)
+        .map(|(what, next)| format!("It {what}; {next}"));
+    print_info(global, &hold.unwrap_or(format!("Try it now: farshore schedule run {name}")));
     Ok(())
 }
 

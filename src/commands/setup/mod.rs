@@ -117,13 +117,16 @@ async fn recover_jobs(flags: &MachinesArgs, has_stores: bool, global: &Global) -
         warnings: vec![format!("to bring back this machine's jobs, run `farshore schedule recover`{why}")],
         ..Notes::default()
     };
-    if !has_stores || !secret::is_given(global) && !prompt::is_possible() {
+    if !has_stores {
         return Ok(later(""));
     }
     let recovered = async {
         let mut file = JobsFile::read(None)?;
+        let notes = recovery::note(&file.config, global).await?;
         if recovery::is_intact(&file.config) {
-            return Ok(Notes::default());
+            return Ok(notes);
+        } else if !secret::is_given(global) && !prompt::is_possible() {
+            return Ok(later(""));
         }
         recovery::run(&mut file, &Choices { enables_commands: flags.yes, ..Choices::default() }, global).await
     };

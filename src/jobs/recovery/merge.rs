@@ -4,6 +4,7 @@ use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease;
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::exit::Exit;
+use crate::identity::Identity;
 use crate::jobs::file::{self, JobsFile, path_text};
 use crate::jobs::record::Record;
 use crate::jobs::{edit, environment};
@@ -43,7 +44,7 @@ impl<'a> Recorded<'a> {
         let (mut added, default) =
             (Vec::new(), document.get("repository").and_then(Item::as_str).map(String::from));
         for (job, table) in self.config.jobs.iter().zip(tables.unwrap_or_default()) {
-            if file.config.job(job.name.as_str()).is_ok() {
+            if file.config.jobs.iter().any(|own| own.name == job.name || own.id() == job.id()) {
                 continue;
             }
             let mut table = unplaced(table);
@@ -67,9 +68,10 @@ impl<'a> Recorded<'a> {
         Ok(added)
     }
 
-    /// Under its old host name, a job continues its snapshots and their retention.
+    /// On a machine that has a history of its own, a recovered job goes on under its old host name.
     pub fn keep_host(&self, document: &mut DocumentMut, job: &Job) -> Result<(), Exit> {
-        if lease::host(job) == host_name() && self.record.host != host_name() {
+        let own = Identity::machine(&job.state);
+        if lease::host(job) == own && self.record.host != own {
             let disks = job.backup().and_then(|args| args.disk_source().ok()?);
             let host = disks.map_or_else(host_name, |disks| disks.host_name());
             let backup = BackupFlags::only("host", vec![host.replacen(&host_name(), &self.record.host, 1)]);

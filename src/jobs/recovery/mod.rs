@@ -2,7 +2,10 @@
 //! source is back and the user has agreed to its commands.
 
 use super::record::{self, Record, has_saved};
+use crate::identity::Identity;
 use farshore_client::local::user_name;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
 use std::collections::BTreeSet;
 mod merge;
 pub(crate) mod source;
@@ -15,7 +18,7 @@ use crate::agent::config::{ConfigFile, Hook, Job};
 use crate::agent::hold::Hold;
 use crate::agent::lease::send_report;
 use crate::args::Global;
-use crate::context::{profile, prompt, secret, series};
+use crate::context::{profile, prompt, secret};
 use crate::exit::{self, Exit};
 use crate::output::terminal::{print_info, sanitize};
 use crate::up::sheet;
@@ -49,7 +52,8 @@ fn restored_jobs(config: &ConfigFile) -> Vec<Name> {
 pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Result<Notes, Exit> {
     let (mut notes, restored) = (Notes::default(), restored_jobs(&file.config));
     let (repository, global) = &unlock(global).await?;
-    let record = choose(repository, file, choices, &mut notes).await?;
+    let (record, snapshot) = choose(repository, file, choices, &mut notes).await?.unzip();
+    source::hold_outdated(&file.config, global).await?;
     let recorded = record.as_ref().map(Recorded::parse).transpose()?;
 
     let (mut document, mut added, mut missing) = (file.document()?, Vec::new(), Vec::new());
@@ -68,17 +72,20 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
         added.contains(&job.name) || !has_saved(&config, job) && missing_secret(&config, job).is_some()
     };
     for job in jobs.iter().filter(is_foreign).filter(|job| !commands(job, file).is_empty()) {
-        Hold::Commands.place(&config.state, &job.name)?;
+        Hold::Commands.place(&config.state, job.id())?;
     }
     if let Some(first) = jobs.first() {
         notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
+    }
+    if let Some(snapshot) = snapshot.filter(|_| !jobs.is_empty()) {
+        take_over(&config, repository, snapshot, record.as_ref()).await?;
     }
     for job in &jobs {
         recorded.iter().try_for_each(|recorded| recorded.keep_host(&mut document, job))?;
         missing.extend(save_variables(&mut document, file, (&config, job), record.as_ref(), global)?);
         // The holds come first, so that a job is never without them.
         if !has_saved(&config, job) {
-            Hold::Source.place(&config.state, &job.name)?;
+            Hold::Source.place(&config.state, job.id())?;
         }
     }
     if config.jobs.is_empty() {
@@ -87,13 +94,40 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
     }
     file.write(&document)?;
     announce(&file.config)?;
-    for job in file.config.jobs.iter().filter(|job| Hold::of(&file.config.state, &job.name).is_some()) {
+    for job in file.config.jobs.iter().filter(|job| Hold::of(&file.config.state, job.id()).is_some()) {
         print_info(global, &describe(job, file));
         ask_for_commands(job, file, choices, global).await?;
     }
     prompt::interruptible(start(file, repository, choices, &mut notes, global)).await?;
     notes.warnings.extend(missing.into_iter().map(|secret| format!("give again {secret}")));
     Ok(notes)
+}
+
+/// Notes that this machine's cluster was recovered, and holds the jobs that an old image has brought back.
+pub(crate) async fn note(config: &ConfigFile, global: &Global) -> Result<Notes, Exit> {
+    Identity::update(&config.state, |own| own.recovered_ms = SystemClock.now_ms())?;
+    source::hold_outdated(config, global).await?;
+    Ok(Notes { info: source::describe_holds(config), ..Notes::default() })
+}
+
+/// Makes this machine the one that has made `snapshot`, unless it has a history under another name.
+async fn take_over(
+    config: &ConfigFile,
+    repository: &Repository,
+    snapshot: SnapshotId,
+    record: Option<&Record>,
+) -> Result<(), Exit> {
+    let history = repository.history().await?;
+    let Some((saved, Record { host, .. })) = history.get(snapshot).zip(record) else { return Ok(()) };
+    // The clock of a new machine may be wrong.
+    let last_ms = history.of_machine(&saved.machine).first().map_or(0, |last| last.date_ms.saturating_add(1));
+    let change = |own: &mut Identity| {
+        own.recovered_ms = SystemClock.now_ms().max(last_ms);
+        if own.installation.machine == *host || !config.jobs.iter().any(|job| has_saved(config, job)) {
+            own.adopt(host, history.installations(saved), last_ms);
+        }
+    };
+    Identity::update(&config.state, change).map(drop)
 }
 
 /// Opens the repository. A passphrase is asked for until it is right, and returned for the jobs.
@@ -120,8 +154,13 @@ async fn choose(
     file: &JobsFile,
     choices: &Choices,
     notes: &mut Notes,
-) -> Result<Option<Record>, Exit> {
+) -> Result<Option<(Record, SnapshotId)>, Exit> {
     let mut all = record::load(repository).await?;
+    let history = repository.history().await?;
+    for (record, attachment) in &mut all {
+        let saved = history.get(attachment.snapshot()).filter(|saved| saved.installation().is_some());
+        saved.inspect(|saved| record.host.clone_from(&saved.machine));
+    }
     let hosts = BTreeSet::from_iter(all.iter().map(|(record, _)| record.host.as_str()));
     let host = match &choices.host {
         Some(host) if !hosts.contains(host.as_str()) => {
@@ -129,11 +168,12 @@ async fn choose(
             return Err(Exit::failure(format!("no jobs of {host} are recorded, only those of: {hosts}")));
         }
         Some(host) => Some(host.clone()),
-        None => series::choose_host(hosts).await?,
+        None => prompt::choose_host(hosts).await?,
     };
     all.retain(|(record, _)| Some(&record.host) == host.as_ref());
     let (user, path) = (user_name(), (!file.is_usual()).then_some(&file.path));
     all.sort_by_key(|(record, _)| (record.file.as_ref() != path, record.user != user));
+    let snapshot = all.first().map(|(_, attachment)| attachment.snapshot());
     let mut records = all.into_iter().map(|(record, _)| record);
     let chosen = records.next();
     if let Some(other) =
@@ -144,7 +184,7 @@ async fn choose(
             .info
             .push(format!("The user {} had other jobs there: farshore schedule recover{config}", other.user));
     }
-    Ok(chosen)
+    Ok(chosen.zip(snapshot))
 }
 
 /// Writes the variables of a job again. Returns the secrets that must be given again.
@@ -208,7 +248,7 @@ async fn ask_for_commands(
     choices: &Choices,
     global: &Global,
 ) -> Result<(), Exit> {
-    if !Hold::Commands.is_on(&file.config.state, &job.name) {
+    if !Hold::Commands.is_on(&file.config.state, job.id()) {
         return Ok(());
     }
     let asks = !choices.enables_commands && prompt::is_possible();
@@ -236,7 +276,7 @@ async fn start(
     notes: &mut Notes,
     global: &Global,
 ) -> Result<(), Exit> {
-    source::release_present(&file.config, repository, global).await?;
+    source::release_present(file, repository, global).await?;
     for job in &file.config.jobs {
         // Its first run registers it too.
         let planned = JobReport::Planned { promised_ms: job.promised_ms() };

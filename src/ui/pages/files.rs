@@ -2,6 +2,7 @@
 
 use super::location::{Location, link_to};
 use crate::output::entry::{file_name, kind};
+use crate::output::snapshot::describe_gaps;
 use crate::output::text::permissions;
 use crate::output::zone;
 use crate::ui::console::Console;
@@ -16,6 +17,8 @@ use farshore_client::Snapshot;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
 use maud::{Markup, html};
+
+const GAPS_SHOWN_MAX: usize = 10;
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     if !query.has("snapshot") && console.snapshots().await?.is_empty() {
@@ -70,8 +73,18 @@ fn versions_link(snapshot: &Snapshot, path: &[u8]) -> Link {
 
 async fn directory(at: &Location<'_>, pager: Pager) -> Result<Markup> {
     let page = at.repository.page(&at.snapshot, at.path(), pager.skip(), PAGE_ROWS).await?;
+    let gaps = describe_gaps(&at.snapshot.info, at.path());
     Ok(html! {
-        @if page.total == 0 {
+        @if !gaps.is_empty() {
+            div.notice.warn {
+                "This snapshot has gaps here. " a href=(versions_link(&at.snapshot, at.path())) { "Earlier versions" } " may have the files."
+                @for gap in gaps.iter().take(GAPS_SHOWN_MAX) { div { (name(gap)) } }
+                @if gaps.len() > GAPS_SHOWN_MAX { "and " (gaps.len() - GAPS_SHOWN_MAX) " more" }
+            }
+        }
+        @if page.total == 0 && !gaps.is_empty() {
+            (empty(Icon::Folder, "Nothing was saved of this folder", html! {}))
+        } @else if page.total == 0 {
             (empty(Icon::Folder, "This folder is empty", html! {}))
         } @else {
             (table(page.entries.iter().map(|entry| (&at.snapshot, entry, file_name(&entry.path)))))

@@ -1,20 +1,20 @@
 //! Works out why each snapshot is kept: by the repository's policy, or else by the rules of its job.
 
 use crate::agent::lease;
-use crate::agent::state;
 use crate::args::Global;
 use crate::context::filter::parse_filter;
-use crate::context::retention::{parse_rules, parse_series};
-use crate::context::series::{job_of, machine_of};
+use crate::context::retention::parse_rules;
+use crate::identity::Identity;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::ui::failure::Result;
+use farshore_client::__private::{Saved, Selection, machine_of};
 use farshore_client::retention::{self, ForgetPlan, Keep};
-use farshore_client::{Repository, Snapshot, list::Filter};
+use farshore_client::{Repository, list::Filter};
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{Reason, Verdict};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Kept {
@@ -25,12 +25,7 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    pub async fn load(
-        repository: &Repository,
-        all: &[Snapshot],
-        settings: &RepoSettings,
-        global: &Global,
-    ) -> Result<Self> {
+    pub async fn load(repository: &Repository, settings: &RepoSettings, global: &Global) -> Result<Self> {
         // No job forgets what the policy keeps, and the cluster forgets the rest.
         if let Some(policy) = retention::stored(settings)? {
             let plan =
@@ -39,6 +34,8 @@ impl Kept {
         }
         let mut kept = Kept::default();
         let Ok(file) = JobsFile::read(None) else { return Ok(kept) };
+        let history = repository.history().await?;
+        let own = Identity::read(&file.config.state).map_or(Vec::new(), |own| own.line());
         let views = JobView::of_cluster(&file, global);
         for (job, _) in file
             .config
@@ -47,22 +44,25 @@ impl Kept {
             .zip(&views)
             .filter(|(_, view)| view.repository == repository.name().as_str())
         {
-            let (name, machine) =
-                (lease::cluster_name(job, &file.config.global(global, job)), lease::host(job));
-            let is_own = |s: &&Snapshot| {
-                job_of(&s.info) == Some(job.name.as_str()) && machine_of(&s.info.host) == machine_of(&machine)
+            let is_own = |one: &&Saved| {
+                one.job() == Some(job.id().as_str())
+                    && one.installation().is_none_or(|made| own.contains(&made.id))
             };
-            let record = state::peek(&file.config.state).remove(&job.name).unwrap_or_default();
-            let series = parse_series(&record.results(&file.config.state, &job.name, 0).groups)?;
-            if job.keep.is_empty() {
+            let Some(newest) = history.of_machine(machine_of(&lease::host(job))).into_iter().find(is_own)
+            else {
+                continue;
+            };
+            let Some(args) = job.forget(newest.snapshot.id) else {
                 let reason = || vec![format!("job {} keeps every snapshot", job.name)];
-                kept.reasons.extend(all.iter().filter(is_own).map(|snapshot| (snapshot.id, reason())));
-            }
-            let hosts = BTreeSet::from_iter(all.iter().filter(is_own).map(|snapshot| &snapshot.info.host));
-            for args in hosts.into_iter().filter_map(|host| job.forget(&name, host)) {
-                let (keep, filter) = (parse_rules(&args)?, parse_filter(args.filter.into())?);
-                kept.reasons.extend(reasons(&repository.plan_forget_series(&keep, &filter, &series).await?));
-            }
+                kept.reasons.extend(history.series_of(newest).map(|one| (one.snapshot.id, reason())));
+                continue;
+            };
+            let mut selection = Selection::default();
+            selection.series_of = Some(newest.snapshot.id);
+            selection.filter = parse_filter(args.filter.clone().into())?;
+            kept.reasons.extend(reasons(
+                &repository.plan_retention(&history, &parse_rules(&args)?, &selection).await?,
+            ));
         }
         Ok(kept)
     }

@@ -1,11 +1,11 @@
 //! A path in a snapshot, and the page header that shows it.
 
-use crate::context::series::{self, Series, is_within, source_of};
 use crate::output::zone;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
 use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{name, visible};
+use farshore_client::__private::{is_within, source_of};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
 use farshore_client::{Error, Repository, Snapshot};
@@ -60,9 +60,9 @@ impl<'a> Location<'a> {
         is_within(&common_prefix(&self.snapshot.info.paths), self.path()) || self.entry.is_none()
     }
 
-    /// A link to the newest good snapshot of each job and set of paths, if there are several.
-    fn sources(&self, all: &[Snapshot]) -> Markup {
-        let mut newest = Vec::from_iter(series::split(all).iter().rev().take(SOURCES_MAX).map(Series::best));
+    /// A link to the newest snapshot of each job and set of paths, if there are several.
+    fn sources(&self, heads: &[Snapshot]) -> Markup {
+        let mut newest = Vec::from_iter(heads.iter().take(SOURCES_MAX));
         let own = &self.snapshot.info;
         newest.sort_by_cached_key(|other| (other.info.host.clone(), source_of(&other.info)));
         html! {
@@ -89,7 +89,7 @@ impl<'a> Location<'a> {
         };
         html! {
             div.heading { h1 { (title) } (Link::to(route).with("path", path).with("picked", "1").form("get", "row inline", menu)) }
-            (self.sources(&console.last_listing()))
+            (self.sources(&console.heads.borrow()))
             nav.crumbs aria-label="Path" {
                 a href=(link_to("files", &self.snapshot, b"/")) { (name(&self.snapshot.info.host)) }
                 @for end in ends {

@@ -3,7 +3,6 @@
 use super::kept::Kept;
 use super::location::link_to;
 use super::timeline;
-use crate::context::series::job_of;
 use crate::output::text::span;
 use crate::output::zone;
 use crate::ui::console::Console;
@@ -13,6 +12,7 @@ use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{
     Icon, Pager, counted, deferred, empty, icon, name, no_snapshots, number, sentence, size,
 };
+use farshore_client::__private::job_of;
 use farshore_client::Snapshot;
 use farshore_client::list::Filter;
 use farshore_client::retention::lock_of;
@@ -34,7 +34,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let (repository, all) = (console.repository().await?, Filter::default());
     let (listing, trash, (settings, now_ms)) =
         tokio::try_join!(repository.list(&all), repository.trash(&all), repository.settings())?;
-    let kept = Kept::load(repository, &listing.snapshots, &settings, &console.global).await?;
+    let kept = Kept::load(repository, &settings, &console.global).await?;
     let retention = Retention { settings, now_ms, kept };
     let body = html! {
         h1 { "Snapshots" }

@@ -9,7 +9,7 @@ pub(super) struct Entry {
     pub advice: &'static str,
 }
 
-pub(super) const TABLE: [Entry; 43] = [
+pub(super) const TABLE: [Entry; 45] = [
     Entry {
         code: Code::NoQuorum,
         headline: "the cluster has lost its quorum",
@@ -623,5 +623,31 @@ pub(super) const TABLE: [Entry; 43] = [
             command: "farshore cluster renew",
         },
         advice: "Renew it where the CA key is. That needs no running cluster.",
+    },
+    Entry {
+        code: Code::SourceCollapsed,
+        headline: "a source has lost most of its data",
+        about: About {
+            name: "SOURCE_COLLAPSED",
+            severity: Severity::Warn,
+            meaning: "Within the last three days, a job saved less than half as much as in its run before. \
+                Retention keeps that earlier snapshot for 30 days.",
+            metrics: &[],
+            command: "farshore snapshots --tag farshore:collapsed",
+        },
+        advice: "Look for deleted files, a missing disk or a dump that ended early.",
+    },
+    Entry {
+        code: Code::MachineUnconfirmed,
+        headline: "this machine was renamed or cloned",
+        about: About {
+            name: "MACHINE_UNCONFIRMED",
+            severity: Severity::Warn,
+            meaning: "The jobs were set up under another host name or on another disk. They go on in a new \
+                history, and the earlier snapshots are kept.",
+            metrics: &[],
+            command: "farshore schedule identity",
+        },
+        advice: "Say whether it is the same machine or a new one.",
     },
 ];
