@@ -32,6 +32,11 @@ impl Console {
         self.send(request, headers, "")
     }
 
+    /// Returns the body of a page.
+    pub fn get(&self, page: &str) -> String {
+        String::from_utf8(self.ask(&format!("GET /TOKEN/{page}"), "Host: ADDR").1).unwrap()
+    }
+
     /// Submits a form, and returns the head of the response.
     pub fn post(&self, page: &str, form: &str) -> String {
         self.send(

@@ -5,6 +5,7 @@ mod disaster;
 mod guide;
 mod job_context;
 mod job_results;
+mod last_state;
 mod maintenance;
 mod next_steps;
 mod on_demand;

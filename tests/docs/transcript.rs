@@ -17,6 +17,11 @@ mkdir /home/me && cp -r documents /home/me/ && cp -r bin /mnt/ && cd /home/me
 export HOME=/home/me PATH=/mnt/bin:$PATH FARSHORE_PASSWORD='a long passphrase' TZ=UTC
 exec unshare --map-user=1000 --map-group=1000 sh -c \"$0\"";
 
+/// The machine is lost together with one store.
+const DISASTER: &str = r#"cluster=.local/share/farshore/cluster
+kill $(grep -m1 '"pid"' $cluster/cluster.json | tr -dc 0-9) || true
+flock $cluster/lock rm -r /mnt/usb/backup * .config .local .cache"#;
+
 /// The page with fresh output, or `None` where user namespaces are not allowed. The commands in
 /// `before` run first, and their output is dropped.
 fn regenerate(page: &str, before: &str) -> Option<String> {
@@ -34,7 +39,7 @@ fn regenerate(page: &str, before: &str) -> Option<String> {
     };
     run("true").ok().filter(|output| output.status.success())?;
 
-    let mut script = format!("(set -e\n{before}) >&2 || exit\n");
+    let mut script = format!("(set -e\n{before}) >&2\n[ $? = 0 ] || exit\n");
     let (mut command, mut is_in_block) = (String::new(), false);
     for line in page.lines() {
         let is_command = is_in_block && (line.starts_with("$ ") || !command.is_empty());
@@ -92,9 +97,49 @@ fn the_runbook_for_a_lost_machine_shows_real_output() {
     let before = r#"farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup disk/office=/mnt/office/backup
 mkdir notes && echo milk >notes/list
 farshore schedule documents --keep-daily 7 && farshore schedule run documents
-farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run notes
-cluster=.local/share/farshore/cluster
-kill $(grep -m1 '"pid"' $cluster/cluster.json | tr -dc 0-9)
-flock $cluster/lock rm -r /mnt/usb/backup documents notes .config .local .cache"#;
-    check("docs/runbooks/lost-machine.md", before);
+farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run notes"#;
+    check("docs/runbooks/lost-machine.md", &format!("{before}\n{DISASTER}"));
+}
+
+#[test]
+fn the_page_on_restoring_a_machine_shows_real_output() {
+    let before = "farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup
+mv documents/0 documents/private && farshore backup documents
+farshore schedule documents && farshore schedule run documents
+chmod 0 documents/private && farshore schedule run documents";
+    check("docs/how-to/restore-machine.md", before);
+}
+
+/// The manual backup has a loose ref and a write-ahead log, which are gone when the job runs.
+#[test]
+fn the_quick_start_and_the_readmes_recovery_give_back_the_same_tree() {
+    if ["git", "sqlite3"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+        return skip("git or sqlite3 is missing");
+    }
+    let page = include_str!("../../docs/tutorials/quick-start.md").replace("\\\n", "");
+    let steps = Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("$ ")));
+    let mut blocks = include_str!("../../README.md").split("```sh\n");
+    let recovery = blocks.find(|block| block.starts_with("farshore setup --recover")).unwrap();
+    let script = format!(
+        "commit() {{ git -C documents add 0 && git -C documents -c user.name=me -c user.email=me@example.org commit -m $1; }}
+git init documents && commit first
+sqlite3 documents/db '.dbconfig no_ckpt_on_close on' 'pragma journal_mode=wal; create table t as select 1'
+test -s documents/db-wal
+{}
+rm documents/0/0.pdf && commit second && git -C documents gc
+sqlite3 documents/db 'insert into t select value from generate_series(2, 5000)'
+{}
+cp -a documents /mnt/truth
+{DISASTER}
+{}
+diff -r /mnt/truth documents
+git -C documents fsck
+test $(git -C documents rev-list --count HEAD),$(sqlite3 documents/db 'select count(*) from t') = 2,5000",
+        steps[..2].join("\n"),
+        steps[2..].join("\n"),
+        recovery.split("```").next().unwrap()
+    );
+    if regenerate("", &script).is_none() {
+        skip("no user namespaces");
+    }
 }
