@@ -38,6 +38,8 @@ class Visitor:
 
     def look(self, name):
         """Checks that the page fits a phone, and takes its screenshots."""
+        # A page has its text before its style sheet.
+        self.page.wait_for_load_state("load")
         expect(self.page.locator("[data-load] .loading")).to_have_count(0)
         for scheme, width, suffix in [("light", 375, "-phone"), ("dark", 1200, "-dark"), ("light", 1200, "")]:
             self.page.emulate_media(color_scheme=scheme)
