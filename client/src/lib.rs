@@ -206,6 +206,7 @@ pub use crate::aliases::repository::root::*;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::builders::{MachinePlan, RestoreStep};
+    pub use crate::client::last_good::GoodBackups;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
     pub use crate::history::{History, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of};

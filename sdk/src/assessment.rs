@@ -5,10 +5,11 @@ use crate::health::report::Report;
 use crate::health::{Code, Finding, Health, Severity, Verdict, jobs};
 use crate::text::span;
 use crate::{home, local_cluster, on_demand};
+use farshore_client::__private::GoodBackups;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
+use farshore_core::catalogue::JobSaved;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::id::SnapshotId;
 use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
@@ -31,7 +32,7 @@ pub struct Assessment {
 impl Assessment {
     pub async fn load(client: &Client, profile: Option<&Path>, repository: Option<&str>) -> Result<Self> {
         let report = local_cluster::report(client, profile).await?;
-        let listed = match report.status().stale {
+        let mut listed = match report.status().stale {
             true => Err(Error::failure("jobs cannot be listed without a quorum")),
             false => list_jobs(client, repository).await,
         };
@@ -44,14 +45,14 @@ impl Assessment {
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
         let last = match report.status().stale {
             true => Err(Error::unavailable("there is no quorum")),
-            false => last_backup(client, repository, report.status().unreadable > 0).await,
+            false => last_backup(client, repository, &report, listed.as_mut().ok()).await,
         };
-        if let Ok(Some((_, id))) = &last
+        if let Ok(Some(saved)) = &last
             && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
         {
-            found.text += &format!("; the newest snapshot that can be read is {}", id.short());
+            found.text += &format!("; the newest snapshot that can be read is {}", saved.snapshot.short());
         }
-        let last_backup_ms = last.map(|last| last.map(|(date_ms, _)| date_ms));
+        let last_backup_ms = last.map(|last| last.map(|saved| saved.at_ms));
         Ok(Assessment { report, of_cluster, of_machine, listed, last_backup_ms })
     }
 
@@ -85,13 +86,46 @@ fn inspect(dir: &Path, profile: Option<&Path>, report: &Report) -> Vec<Finding> 
     late.into_iter().chain(shared).collect()
 }
 
+/// The repository's last good backup. While the catalogue's figures lag, it also corrects those that are `listed`.
 async fn last_backup(
     client: &Client,
     repository: Option<&str>,
-    must_probe: bool,
-) -> Result<Option<(u64, SnapshotId)>> {
-    let repo = client.find_repository(home::require_repository(repository)?).await?.id();
-    Ok(client.last_good_backup(repo, must_probe).await?)
+    report: &Report,
+    listed: Option<&mut (Vec<KnownJob>, Vec<LastBackup>)>,
+) -> Result<Option<JobSaved>> {
+    let name = home::require_repository(repository)?;
+    let all = GoodBackups::load(client, client.find_repository(name).await?.id()).await?;
+    if all.newest().is_none() || report.status().unreadable == 0 && !may_hide_damage(report) {
+        return Ok(all.newest());
+    }
+    if let Some((jobs, backups)) = listed.filter(|_| may_hide_damage(report)) {
+        for KnownJob { repo_name, job, .. } in jobs {
+            if repo_name == name {
+                let last = all.newest_readable(Some(job)).await?;
+                job.saved = last.map(|(saved, _)| saved);
+                correct(backups, name, job.name.as_str(), last);
+            }
+        }
+        if backups.iter().any(|row| row.repo == name && row.job.is_empty()) {
+            correct(backups, name, "", all.newest_readable(None).await?);
+        }
+    }
+    let last = all.newest_readable(None).await?;
+    Ok(Some(last.ok_or_else(|| Error::failure("no recent snapshot can be read in full"))?.0))
+}
+
+/// Whether a node is still rechecking bad shards, or a large catalogue has not been scanned since a loss.
+fn may_hide_damage(report: &Report) -> bool {
+    let status = report.status();
+    report.has(Code::ShardsMissing)
+        || status.promised_fatal.is_none() && (status.under_target > 0 || report.has_store_down())
+}
+
+fn correct(backups: &mut [LastBackup], repository: &str, job: &str, last: Option<(JobSaved, u64)>) {
+    if let Some(row) = backups.iter_mut().find(|row| row.repo == repository && row.job == job) {
+        row.at_ms = last.map(|(saved, _)| saved.at_ms);
+        row.bytes = last.map(|(_, bytes)| bytes);
+    }
 }
 
 /// A client may have the right to list only the jobs of its repository.

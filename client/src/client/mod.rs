@@ -8,6 +8,7 @@ mod create;
 mod history;
 mod keyless;
 mod keys;
+pub(crate) mod last_good;
 mod put_only;
 mod repository;
 
@@ -32,12 +33,11 @@ use crate::progress::{Progress, Silent};
 use crate::transport::failover::FailoverConnection;
 pub use crate::transport::grpc::Freshness;
 use crate::transport::{Operator, ScrubResult, export, scrub};
-use farshore_core::__private::has_failed;
 use farshore_core::catalogue::{RepoRecord, Upkeep};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
-use farshore_core::id::{NodeId, RepoId, SnapshotId};
+use farshore_core::id::{NodeId, RepoId};
 use farshore_core::peer::ShardIo;
 use farshore_core::policy::{Policy, compile_at};
 use farshore_core::topology::{Name, NodeRecord, Region};
@@ -343,36 +343,6 @@ impl Client {
         let dates = self.0.api.dates(repo).await?;
         let complete = listed.iter().filter(|(record, _)| !record.label.partial);
         Ok(complete.map(|(record, _)| dates.of(record.id, record.committed_ms)).max())
-    }
-
-    /// The date and the id of the newest snapshot that is not of a failed run. With `must_probe`, the nodes
-    /// must also find that it can be read. It needs no key.
-    #[doc(hidden)]
-    pub async fn last_good_backup(
-        &self,
-        repo: RepoId,
-        must_probe: bool,
-    ) -> Result<Option<(u64, SnapshotId)>> {
-        const PROBED_MAX: usize = 100;
-        let mut listed = crate::list::records(self.0.api.as_ref(), repo, false).await?;
-        let dates = self.0.api.dates(repo).await?;
-        listed.retain(|(record, _)| !record.label.partial && !has_failed(&record.label.tags));
-        let mut all = Vec::from_iter(
-            listed.iter().map(|(record, _)| (dates.of(record.id, record.committed_ms), record.id)),
-        );
-        all.sort_unstable();
-        for (date_ms, id) in all.into_iter().rev().take(PROBED_MAX) {
-            if !must_probe
-                || self.0.api.probe_snapshot(repo, id).await?.is_none_or(|probe| probe.unreadable == 0)
-            {
-                return Ok(Some((date_ms, id)));
-            }
-        }
-        if listed.is_empty() {
-            Ok(None)
-        } else {
-            Err(Error::Invalid("no recent snapshot can be read in full".into()))
-        }
     }
 
     /// Unlocks a repository with a passphrase.

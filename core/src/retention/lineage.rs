@@ -46,6 +46,11 @@ impl Lineage {
         Self::truncate(u64::from_be_bytes(sum_parts(&[name.as_bytes()])))
     }
 
+    /// Whether the job with this name in the cluster made it. `None` if it records no job.
+    pub fn is_of_job(&self, name: &str) -> Option<bool> {
+        self.job.map(|key| key == Self::job_key(name))
+    }
+
     /// Encodes it, the most important tags first. Times are rounded up to seconds.
     pub fn tags(&self) -> impl Iterator<Item = TagHash> {
         let seconds = |ms: u64| (ms > 0).then(|| ms.div_ceil(1_000));

@@ -98,10 +98,10 @@ impl View {
             None => self.get::<Trash>(&(repo, snapshot))?,
             listed => listed,
         };
-        let key = Lineage::job_key(job.name.as_str());
         let group = reported.map(|row| row.group);
-        let is_own =
-            |row: &Candidate| Lineage::of(&row.tags).job.map_or(Some(row.group) == group, |job| job == key);
+        let is_own = |row: &Candidate| {
+            Lineage::of(&row.tags).is_of_job(job.name.as_str()).unwrap_or(Some(row.group) == group)
+        };
         let saved = self.last_good(repo, readable, is_own)?;
         let code = if readable.is_some() { BACKUPS_UNREADABLE } else { BACKUPS_GONE };
         Ok(JobRecord {

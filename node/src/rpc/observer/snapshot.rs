@@ -102,11 +102,15 @@ pub(super) async fn missing_here(
     shards: &[ShardId],
     is_sampled: bool,
 ) -> Result<Vec<ShardId>, ApiError> {
-    let missing = Tracker::new(true)
+    let mut missing = Tracker::new(true)
         .follow(ctx.store.find_absent(shards, is_sampled))
         .await
         .map_err(|why| ApiError::Unreachable(why.to_string()))?;
     missing.iter().for_each(|shard| reports.suspect(*shard));
+    // A corrupt shard is present, but has failed a check.
+    let failed = ctx.store.findings().unreported();
+    missing.retain(|shard| !failed.contains(shard));
+    missing.extend(shards.iter().filter(|shard| failed.contains(shard)));
     Ok(missing)
 }
 

@@ -1,0 +1,65 @@
+//! Finds the last good backup without a key. Unlike the catalogue, it can ask the stores for the shards.
+
+use super::Client;
+use crate::error::Result;
+use crate::list::records;
+use farshore_core::__private::{Lineage, has_failed};
+use farshore_core::catalogue::{JobRecord, JobSaved, SnapshotRecord};
+use farshore_core::id::RepoId;
+use farshore_core::retention::TagHash;
+use std::cmp::Reverse;
+
+/// How many snapshots are probed before the search gives up.
+const PROBED_MAX: usize = 100;
+
+/// The snapshots of a repository that are not of failed runs.
+#[non_exhaustive]
+pub struct GoodBackups<'a> {
+    client: &'a Client,
+    newest_first: Vec<(JobSaved, SnapshotRecord)>,
+}
+
+impl<'a> GoodBackups<'a> {
+    /// Lists them.
+    pub async fn load(client: &'a Client, repo: RepoId) -> Result<Self> {
+        let mut listed = records(&*client.0.api, repo, false).await?;
+        let dates = client.0.api.dates(repo).await?;
+        listed.retain(|(row, _)| !row.label.partial && !has_failed(&row.label.tags));
+        let saved =
+            |row: &SnapshotRecord| JobSaved { at_ms: dates.of(row.id, row.committed_ms), snapshot: row.id };
+        let mut newest_first = Vec::from_iter(listed.into_iter().map(|(row, _)| (saved(&row), row)));
+        newest_first.sort_by_key(|(saved, _)| Reverse(saved.at_ms));
+        Ok(GoodBackups { client, newest_first })
+    }
+
+    /// The newest, whether it can be read or not.
+    pub fn newest(&self) -> Option<JobSaved> {
+        self.newest_first.first().map(|(saved, _)| *saved)
+    }
+
+    /// The newest that the stores can supply now, with its size in bytes. That of a `job` is no newer than
+    /// the one that the catalogue names.
+    pub async fn newest_readable(&self, job: Option<&JobRecord>) -> Result<Option<(JobSaved, u64)>> {
+        let named = job.and_then(|job| job.saved).map(|saved| saved.snapshot);
+        let all = self.newest_first.iter().skip_while(|(_, row)| job.is_some() && Some(row.id) != named);
+        let group = all.clone().next().map(|(_, row)| row.group);
+        let is_own = |row: &SnapshotRecord| {
+            let lineage = Lineage::of(&Vec::from_iter(row.label.tags.iter().copied().map(TagHash)));
+            job.is_none_or(|job| lineage.is_of_job(job.name.as_str()).unwrap_or(Some(row.group) == group))
+        };
+        let own = Vec::from_iter(all.filter(|(_, row)| is_own(row)).take(PROBED_MAX));
+        for (saved, row) in own {
+            if self
+                .client
+                .0
+                .api
+                .probe_snapshot(row.repo, row.id)
+                .await?
+                .is_none_or(|probe| probe.unreadable == 0)
+            {
+                return Ok(Some((*saved, row.label.bytes)));
+            }
+        }
+        Ok(None)
+    }
+}
