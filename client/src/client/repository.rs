@@ -200,13 +200,15 @@ impl Repository {
         Ok(history)
     }
 
-    /// The scope of a listed snapshot.
+    /// The scope of a snapshot, which may have gone to the trash since it was listed.
     pub(crate) async fn scope_of(&self, snapshot: &Snapshot) -> Result<Scope> {
-        let listed = list::records(self.catalogue(), self.id(), false).await?;
-        let Some((record, _)) = listed.iter().find(|(record, _)| record.id == snapshot.id) else {
-            return Ok(Scope::default());
-        };
-        Ok(SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?.2)
+        for is_trash in [false, true] {
+            let listed = list::records(self.catalogue(), self.id(), is_trash).await?;
+            if let Some((record, _)) = listed.iter().find(|(record, _)| record.id == snapshot.id) {
+                return Ok(SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?.2);
+            }
+        }
+        Err(Error::SnapshotMissing(snapshot.id.short()))
     }
 
     /// Returns the dates by which the snapshots that were listed before are ordered and retained.

@@ -202,6 +202,10 @@ impl SnapshotInfo {
         seal(attachment, scope)
             .or_else(|_| seal(attachment, &short()))
             .or_else(|_| seal(None, &short()))
+            // Without its origin, a clone's snapshot would count as the original's.
+            .or_else(|_| {
+                seal(None, &Scope { origin: scope.origin.clone(), kind: scope.kind, ..Scope::default() })
+            })
             .or_else(|_| self.seal(keys, id, entropy))
     }
 
