@@ -9,6 +9,7 @@ use crate::args::Global;
 use crate::context::profile;
 use crate::exit::Exit;
 use crate::identity::Identity;
+use crate::output::terminal::warn;
 use crate::up::sheet;
 use farshore_client::__private::Saved;
 use farshore_core::catalogue::JobReport;
@@ -30,7 +31,12 @@ pub(crate) async fn rename(file: &mut JobsFile, old: &str, new: &Name, global: &
     if let Some(store) = store {
         store.rename(&job.name, new);
         let runs = file.config.state.join(history::DIR);
-        let _ = std::fs::rename(runs.join(old), runs.join(new.as_str()));
+        let logs = runs.join(old);
+        if logs.exists()
+            && let Err(why) = std::fs::rename(&logs, runs.join(new.as_str()))
+        {
+            warn(global, &format!("the job's earlier logs stay in {}: {why}", logs.display()));
+        }
     }
     announce(&file.config)?;
     record::update(file, &file.config.global(global, &job)).await;

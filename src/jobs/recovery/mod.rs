@@ -1,17 +1,12 @@
 //! Brings the jobs of a lost machine back from the record in its snapshots. A recovered job is held until its
 //! source is back and the user has agreed to its commands.
 
-use super::record::{self, Record, has_saved};
-use crate::identity::Identity;
-use farshore_client::local::user_name;
-use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::id::SnapshotId;
-use std::collections::BTreeSet;
 mod merge;
 pub(crate) mod source;
 
 use super::control::{self, Notes, announce};
 use super::file::{self, JobsFile};
+use super::record::{self, Record, has_saved};
 use super::view::{describe_source, missing_secret};
 use super::{credentials, edit, environment, save, timer};
 use crate::agent::config::{ConfigFile, Hook, Job};
@@ -20,13 +15,19 @@ use crate::agent::lease::send_report;
 use crate::args::Global;
 use crate::context::{profile, prompt, secret};
 use crate::exit::{self, Exit};
+use crate::identity::Identity;
 use crate::output::terminal::{print_info, sanitize};
 use crate::up::sheet;
+use farshore_client::__private::History;
 use farshore_client::Repository;
+use farshore_client::local::user_name;
 use farshore_core::catalogue::JobReport;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
 use farshore_core::topology::Name;
 use farshore_sdk::files::shell_word;
 use merge::Recorded;
+use std::collections::BTreeSet;
 use toml_edit::DocumentMut;
 
 /// The answers that flags give.
@@ -52,7 +53,8 @@ fn restored_jobs(config: &ConfigFile) -> Vec<Name> {
 pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Result<Notes, Exit> {
     let (mut notes, restored) = (Notes::default(), restored_jobs(&file.config));
     let (repository, global) = &unlock(global).await?;
-    let (record, snapshot) = choose(repository, file, choices, &mut notes).await?.unzip();
+    let history = &repository.history().await?;
+    let (record, snapshot) = choose(repository, history, file, choices, &mut notes).await?.unzip();
     source::hold_outdated(&file.config, global).await?;
     let recorded = record.as_ref().map(Recorded::parse).transpose()?;
 
@@ -78,7 +80,7 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
         notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
     }
     if let Some(snapshot) = snapshot.filter(|_| !jobs.is_empty()) {
-        take_over(&config, repository, snapshot, record.as_ref()).await?;
+        take_over(&config, history, snapshot, record.as_ref())?;
     }
     for job in &jobs {
         recorded.iter().try_for_each(|recorded| recorded.keep_host(&mut document, job))?;
@@ -98,7 +100,7 @@ pub(crate) async fn run(file: &mut JobsFile, choices: &Choices, global: &Global)
         print_info(global, &describe(job, file));
         ask_for_commands(job, file, choices, global).await?;
     }
-    prompt::interruptible(start(file, repository, choices, &mut notes, global)).await?;
+    prompt::interruptible(start(file, repository, history, choices, &mut notes, global)).await?;
     notes.warnings.extend(missing.into_iter().map(|secret| format!("give again {secret}")));
     Ok(notes)
 }
@@ -111,13 +113,12 @@ pub(crate) async fn note(config: &ConfigFile, global: &Global) -> Result<Notes, 
 }
 
 /// Makes this machine the one that has made `snapshot`, unless it has a history under another name.
-async fn take_over(
+fn take_over(
     config: &ConfigFile,
-    repository: &Repository,
+    history: &History,
     snapshot: SnapshotId,
     record: Option<&Record>,
 ) -> Result<(), Exit> {
-    let history = repository.history().await?;
     let Some((saved, Record { host, .. })) = history.get(snapshot).zip(record) else { return Ok(()) };
     // The clock of a new machine may be wrong.
     let last_ms = history.of_machine(&saved.machine).first().map_or(0, |last| last.date_ms.saturating_add(1));
@@ -151,12 +152,12 @@ async fn unlock(global: &Global) -> Result<(Repository, Global), Exit> {
 /// The newest record of one machine's file of jobs. Notes any other file that it had.
 async fn choose(
     repository: &Repository,
+    history: &History,
     file: &JobsFile,
     choices: &Choices,
     notes: &mut Notes,
 ) -> Result<Option<(Record, SnapshotId)>, Exit> {
     let mut all = record::load(repository).await?;
-    let history = repository.history().await?;
     for (record, attachment) in &mut all {
         let saved = history.get(attachment.snapshot()).filter(|saved| saved.installation().is_some());
         saved.inspect(|saved| record.host.clone_from(&saved.machine));
@@ -272,11 +273,12 @@ async fn ask_for_commands(
 async fn start(
     file: &JobsFile,
     repository: &Repository,
+    history: &History,
     choices: &Choices,
     notes: &mut Notes,
     global: &Global,
 ) -> Result<(), Exit> {
-    source::release_present(file, repository, global).await?;
+    source::release_present(file, repository, history, global).await?;
     for job in &file.config.jobs {
         // Its first run registers it too.
         let planned = JobReport::Planned { promised_ms: job.promised_ms() };

@@ -67,9 +67,9 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
 pub(super) async fn release_present(
     file: &JobsFile,
     repository: &Repository,
+    history: &farshore_client::__private::History,
     global: &Global,
 ) -> Result<(), Exit> {
-    let history = repository.history().await?;
     for job in held(&file.config, repository, global) {
         let mut wanted = Wanted::default();
         wanted.filter.hosts = vec![machine_of(&lease::host(job)).into()];
