@@ -151,10 +151,8 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        if let Some(hold) = self.held.get(&verdict.id).filter(|_| verdict.kept()) {
-            return vec![hold.describe()];
-        }
         let describe = |reason: &Reason| match reason {
+            _ if let Some(hold) = self.hold_of(verdict, reason) => hold.describe(),
             Reason::Suspect { .. } if verdict.suspicion.is_none() => "around a suspected encryption".into(),
             reason => reason.describe(&self.policy, &|tag| self.tag(tag)),
         };
@@ -162,7 +160,11 @@ impl ForgetPlan {
     }
     /// Describes until when one of a verdict's reasons applies.
     pub fn until(&self, verdict: &Verdict, reason: &Reason) -> String {
-        self.held.get(&verdict.id).map_or_else(|| reason.until(), Hold::until)
+        self.hold_of(verdict, reason).map_or_else(|| reason.until(), Hold::until)
+    }
+    /// A hold is the last reason of its verdict.
+    fn hold_of(&self, verdict: &Verdict, reason: &Reason) -> Option<&Hold> {
+        self.held.get(&verdict.id).filter(|_| verdict.reasons.last() == Some(reason))
     }
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
@@ -170,7 +172,7 @@ impl ForgetPlan {
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
     fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {
         for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {
-            if let Some(hold) = holds.remove(&verdict.id).filter(|_| !verdict.kept()) {
+            if let Some(hold) = holds.remove(&verdict.id).filter(|_| !self.held.contains_key(&verdict.id)) {
                 let end = End { ends: true, by_newer: hold.end_ms().is_none(), not_before_ms: hold.end_ms() };
                 verdict.reasons.push(Reason::OwnPolicy { end });
                 self.held.insert(verdict.id, hold);

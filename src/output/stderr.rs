@@ -1,6 +1,7 @@
 //! The JSON lines that commands write to standard error.
 
 use crate::output::json;
+use farshore_client::restore::Remark;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -19,6 +20,9 @@ pub enum StderrLine<'a> {
     Warning {
         /// The text of the warning.
         message: &'a str,
+        /// Present if `restore --all` warns of a path.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        remark: Option<PathRemark>,
     },
     /// A path that a backup, a restore or a copy failed on.
     #[serde(rename = "error")]
@@ -46,6 +50,30 @@ pub enum StderrLine<'a> {
 pub struct ErrorDetail<'a> {
     /// The cause.
     pub message: &'a str,
+}
+
+/// How a restored path differs from the machine's last state.
+#[derive(Serialize, JsonSchema)]
+pub struct PathRemark {
+    /// `suspect`, `missing`, `older`, `torn` or `unused`. Later releases may add kinds.
+    kind: &'static str,
+    /// The path, with everything below it.
+    path: String,
+    /// The snapshot that it concerns.
+    snapshot_id: json::Id,
+    /// Whether it makes the exit code non-zero.
+    is_fault: bool,
+}
+
+impl From<&Remark> for PathRemark {
+    fn from(remark: &Remark) -> Self {
+        PathRemark {
+            kind: remark.kind.as_str(),
+            path: String::from_utf8_lossy(&remark.path).into(),
+            snapshot_id: json::Id::new(remark.snapshot),
+            is_fault: remark.is_fault(),
+        }
+    }
 }
 
 impl StderrLine<'_> {

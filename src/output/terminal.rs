@@ -7,7 +7,11 @@ use std::io::IsTerminal;
 
 /// Prints a warning to standard error, as JSON with `--json`.
 pub fn warn(global: &Global, message: &str) {
-    if global.json { StderrLine::Warning { message }.print() } else { eprintln!("farshore: {message}") }
+    if global.json {
+        StderrLine::Warning { message, remark: None }.print()
+    } else {
+        eprintln!("farshore: {message}")
+    }
 }
 
 /// Prints a line of text, except with `--json` or `--quiet`.

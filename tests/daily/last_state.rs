@@ -78,6 +78,10 @@ fn what_exists_only_while_its_job_runs_comes_back() {
     assert!(!home.run(&["schedule", "run", "db"]).status.success());
     failed(restore_all(&home, &[]), 3, "older: /stdin");
     assert_eq!(fs::read_to_string(home.path("back/stdin")).unwrap(), "rows");
+    failed(restore_all(&home, &["--json"]), 3, r#""remark":{"is_fault":true,"kind":"older","path":"/stdin""#);
+    failed(restore_all(&home, &["--include=*.typo"]), 1, "nothing in the snapshot matches");
+    passed(restore_all(&home, &["--include=cop*"]));
+    assert!(home.text(&["forget", "--keep-last=9", "--dry-run"]).contains("last to hold /stdin"));
 }
 
 #[test]
@@ -151,6 +155,23 @@ fn a_file_whose_data_is_lost_comes_from_an_older_snapshot() {
         ["source/file", "source/new"].map(|name| fs::read_to_string(back(&home, name)).unwrap()),
         ["first", "new"]
     );
+}
+
+#[test]
+fn a_backup_is_no_longer_the_last_good_one_once_its_shards_are_found_missing() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source"]);
+    home.ok(&["schedule", "run"]);
+    let first = home.json(&["status"]);
+    home.write("source/file", noise("file", 4 << 20));
+    home.ok(&["schedule", "run"]);
+    succeed(home.enter(Command::new("find")).args(["a", "b", "-type", "f", "-size", "+400k", "-delete"]));
+    let dry_run = restore_all(&home, &["--dry-run"]);
+    assert!(!home.run(&["check"]).status.success());
+    let status = home.json(&["status"]);
+    assert_eq!(status["last_backup"], first["last_backup"]);
+    assert_eq!(status["machines"][0]["bytes"], first["machines"][0]["bytes"]);
+    assert!(!dry_run.status.success(), "{dry_run:?}");
 }
 
 #[test]

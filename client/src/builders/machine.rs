@@ -5,8 +5,9 @@ use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::files::source::join;
-use crate::format::ChunkSource;
+use crate::format::{ChunkSource, Node};
 use crate::history::{History, LastState, Part, Remark, RemarkKind, Wanted};
+use crate::paths::PathMap;
 use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
@@ -211,11 +212,41 @@ impl MachinePlan {
             Box::pin(self.history.last_state(&mut self.wanted, &self.uncached, self.repository.keys_of()))
                 .await?;
         let select = self.select.compile();
-        self.state.remarks.retain(|remark| match RelPath::from_path(&remark.path) {
-            Ok(path) if remark.kind == RemarkKind::Torn => select.admits(&path),
-            Ok(path) => select.may_contain(&path),
-            Err(_) => true,
-        });
+        for remark in std::mem::take(&mut self.state.remarks) {
+            let is_selected = match RelPath::from_path(&remark.path) {
+                Ok(path) => {
+                    select.admits(&path) || select.may_contain(&path) && !self.is_file(&remark.path).await
+                }
+                Err(_) => true,
+            };
+            self.state.remarks.extend(is_selected.then_some(remark));
+        }
+        Ok(())
+    }
+
+    async fn is_file(&self, path: &[u8]) -> bool {
+        let repository = self.repository();
+        for part in &self.state.parts {
+            if let Ok(Some(entry)) = repository.entry(&part.snapshot, path).await {
+                return !matches!(entry.node, Node::Dir { .. });
+            }
+        }
+        false
+    }
+
+    /// Asks the stores for the shards of each snapshot, which a dry run does not read.
+    pub async fn probe(&mut self) -> Result<()> {
+        for Part { snapshot, .. } in &self.state.parts {
+            let probe = self.repository.catalogue().probe_snapshot(self.repository.id(), snapshot.id).await?;
+            if probe.is_some_and(|probe| probe.unreadable > 0) {
+                let text = format!(
+                    "the stores cannot supply all of snapshot {}; `farshore check` lists the files",
+                    snapshot.id.short()
+                );
+                let path = snapshot.info.paths.first().map_or(&b"/"[..], Vec::as_slice);
+                self.failed.push(Remark::new(RemarkKind::Suspect, path, snapshot.id, text));
+            }
+        }
         Ok(())
     }
 
@@ -236,6 +267,11 @@ impl MachinePlan {
             self.fall_back().await?;
         }
         if self.steps.is_empty() {
+            let unwritten = self.failed.iter().filter(|remark| remark.kind == RemarkKind::Missing);
+            let unwritten = PathMap::of(unwritten.map(|remark| &remark.path));
+            self.state.remarks.retain(|remark| {
+                remark.kind != RemarkKind::Older || unwritten.holder(&remark.path).is_none()
+            });
             self.state.remarks.splice(0..0, self.failed.drain(..));
         }
         Ok(self.steps.pop_front())

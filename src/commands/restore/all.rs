@@ -10,6 +10,7 @@ use crate::exit::{self, Exit};
 use crate::jobs::file::JobsFile;
 use crate::jobs::record::has_saved;
 use crate::jobs::recovery::source;
+use crate::output::stderr::StderrLine;
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
@@ -39,6 +40,9 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let mut plan =
         interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
     list(&plan.state, global);
+    if args.dry_run && request.options.select == Select::default() {
+        interruptible(plan.probe()).await?;
+    }
     let mut failure = None;
     let mut has_entries = false;
     while let Some(step) = interruptible(plan.next()).await? {
@@ -62,6 +66,9 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
         let notes =
             source::release_restored(&file.config, repository, is_last.then_some(&plan.state), global)?;
         notes.iter().for_each(|note| print_info(global, note));
+    }
+    if failure.is_none() && !has_entries && !request.options.select.include.is_empty() {
+        return Ok(false);
     }
     let has_fault = !forgotten.is_empty() || plan.state.remarks.iter().any(Remark::is_fault);
     let code = if plan.state.parts.is_empty() { exit::FAILURE } else { exit::SOURCE_UNREADABLE };
@@ -163,7 +170,13 @@ fn list(state: &LastState, global: &Global) {
 }
 
 fn print_remarks(remarks: &[Remark], global: &Global) {
-    let shown = if global.json || global.verbose > 0 { usize::MAX } else { REMARKS_SHOWN_MAX };
+    if global.json {
+        for remark in remarks {
+            StderrLine::Warning { message: &remark.to_string(), remark: Some(remark.into()) }.print();
+        }
+        return;
+    }
+    let shown = if global.verbose > 0 { usize::MAX } else { REMARKS_SHOWN_MAX };
     for same in remarks.chunk_by(|a, b| a.kind == b.kind) {
         same.iter().take(shown).for_each(|remark| warn(global, &remark.to_string()));
         if same.len() > shown {

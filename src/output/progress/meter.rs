@@ -370,7 +370,7 @@ impl Progress for Meter {
             Event::ScanDone => self.on_scan_done(),
             Event::Notice { text } => match (self.quiet, self.json) {
                 (true, _) => {}
-                (false, true) => StderrLine::Warning { message: text }.print(),
+                (false, true) => StderrLine::Warning { message: text, remark: None }.print(),
                 (false, false) => self.bar.suspend(|| eprintln!("{text}")),
             },
             _ => {}
