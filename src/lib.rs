@@ -1,7 +1,7 @@
 //! The `farshore` command: parses the arguments, runs a command and returns its exit code.
 //!
-//! To add a command, declare its flags in `args/`, add it to `args::Command` with an example, and
-//! implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --lib` then regenerates the command
+//! To add a command, declare its flags in `cli/args/`, add it to `args::Command` with an example, and
+//! implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --workspace --lib` then regenerates the command
 //! reference and the JSON schemas.
 
 #![expect(
@@ -9,27 +9,8 @@
     reason = "the command reads local files itself, and passes the real host to the libraries"
 )]
 
-/// Shadows the standard macro, which panics on a write error. A full log disk must not end a
-/// backup.
-macro_rules! eprintln {
-    () => { eprintln!("") };
-    ($($arg:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), "{}", $crate::output::terminal::sanitize_for_stderr(format_args!($($arg)*)));
-    }};
-}
-
-/// Shadows the standard macro, which panics on a full disk and passes control characters to a
-/// terminal.
-macro_rules! println {
-    () => { println!("") };
-    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($arg)*))) };
-}
-
-/// Like `println!`, without the newline.
-macro_rules! print {
-    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($arg)*)) };
-}
+#[macro_use]
+extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
 #[doc(hidden)]
@@ -37,37 +18,18 @@ pub mod readers;
 
 mod commands;
 
-mod ui;
-
-mod jobs;
-mod machines;
-
-mod admin;
-mod agent;
-mod sandbox;
-mod up;
-
-mod identity;
-
-mod provision;
-
-mod notify;
-
-mod http;
-
-mod context;
+mod garbage;
+mod rewriting;
 
 #[doc(hidden)]
-pub mod cost;
+pub use install::cost;
 
-mod health;
-
-mod output;
-
-mod args;
-mod trace;
-
-mod exit;
+use farshore_cli::__private::{args, exit, input, output, trace, version};
+use farshore_console::__private as console;
+use farshore_install::__private as install;
+use farshore_jobs::__private as jobs;
+use farshore_monitor::__private as monitor;
+use farshore_operator::__private as operator;
 
 /// For tests that choose ports beside `farshore dev`.
 #[doc(hidden)]
@@ -83,10 +45,10 @@ pub fn reserve_port(port: u16) -> bool {
 
 use args::Command;
 use clap::error::ErrorKind;
-use context::signals;
 use exit::Exit;
 use farshore_sdk::process::{self, Workload};
 use farshore_sdk::provision::directory;
+use input::signals;
 use output::stderr::StderrLine;
 use output::stdout;
 use std::process::ExitCode;
@@ -96,6 +58,7 @@ const SHUTDOWN_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
+    version::set(env!("VERSION_WITH_COMMIT"));
     let cli = match args::parse() {
         Ok(cli) => cli,
         Err(help) if matches!(help.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {

@@ -1,25 +1,23 @@
 //! The parsers of untrusted input, for `farshore-fuzz`. Those that have moved to `farshore-sdk` keep their
 //! released names and forms here.
 
-pub use crate::agent::config::Config as AgentConfig;
-pub use crate::agent::due::{Due, Plan};
-pub use crate::agent::state::Memory;
-pub use crate::commands::cluster::budget::link_of;
 pub use crate::commands::import::format::{open_blob, parse_index, parse_key, parse_snapshots, parse_tree};
-pub use crate::commands::plan::site::Site;
-pub use crate::context::ssh::is_valid_machine;
+pub use crate::console::query::Query;
+pub use crate::install::node::addresses::parse_node;
+pub use crate::install::ssh::is_valid_machine;
+pub use crate::jobs::agent::config::Config as AgentConfig;
+pub use crate::jobs::agent::due::{Due, Plan};
+pub use crate::jobs::agent::state::Memory;
+pub use crate::monitor::report::rendered::{Rendered, detailed_report, report};
+pub use crate::operator::cluster::budget::link_of;
+pub use crate::operator::plan::site::Site;
 pub use crate::output::zone::parse_time;
-pub use crate::provision::addresses::parse_node;
-pub use crate::ui::query::Query;
 
 use crate::args::SetupArgs;
 use crate::exit::Exit;
-use crate::health::{json, text};
-use crate::notify::Target;
+use crate::monitor::notify::Target;
 use farshore_bucket::environment::Environment;
-use farshore_client::api::{ClusterStatus, StatusDetails};
 use farshore_core::topology::Region;
-use farshore_sdk::health::report::{self, Report};
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::state::{Member, Node, Recovery, State};
 use serde::{Deserialize, Serialize};
@@ -36,36 +34,6 @@ pub fn is_record_of_jobs(bytes: &[u8]) -> bool {
 
 pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, String> {
     Environment::parse(text).map(|env| env.0)
-}
-
-pub fn report(status: ClusterStatus) -> Rendered {
-    Rendered(report::report(status))
-}
-
-pub fn detailed_report(detailed: (ClusterStatus, StatusDetails)) -> Rendered {
-    Rendered(report::detailed_report(detailed))
-}
-
-/// A report, and its forms in the command's output.
-pub struct Rendered(Report);
-
-impl Rendered {
-    pub fn text(&self) -> String {
-        text::status(&self.0)
-    }
-    pub fn node_table(&self) -> String {
-        text::node_table(&self.0)
-    }
-    pub fn json(&self) -> serde_json::Value {
-        json::status(&self.0)
-    }
-}
-
-impl std::ops::Deref for Rendered {
-    type Target = Report;
-    fn deref(&self) -> &Report {
-        &self.0
-    }
 }
 
 /// The contents of `up.toml`.
@@ -131,7 +99,7 @@ impl UpState {
         self.stores.iter_mut().flat_map(|member| &mut member.nodes).chain(&mut self.witness)
     }
     pub fn configure(&mut self, args: &SetupArgs) -> Result<(), Exit> {
-        self.edit(|state| crate::up::flags::configure(state, args))
+        self.edit(|state| crate::install::local::flags::configure(state, args))
     }
     pub fn merge(
         &mut self,

@@ -1,4 +1,4 @@
-# Generated from the health codes by FARSHORE_BLESS=1 cargo test --lib
+# Generated from the health codes by FARSHORE_BLESS=1 cargo test --workspace --lib
 groups:
   - name: farshore
     rules:

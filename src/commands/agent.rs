@@ -1,13 +1,13 @@
 //! `farshore agent`: runs the agent, lists the jobs of all agents, or forgets one.
 
-use crate::admin::grants::scope;
-use crate::agent::config::ConfigFile;
-use crate::agent::config_source::Loaded;
-use crate::agent::{self, Ended, Scope};
 use crate::args::{AgentCommand, Global};
-use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
-use crate::http::json::Drill;
+use crate::input::profile::{connect, repo_name};
+use crate::install::membership::grants::scope;
+use crate::jobs::agent::config::ConfigFile;
+use crate::jobs::agent::config_source::Loaded;
+use crate::jobs::agent::{self, Ended, Scope};
+use crate::monitor::http::json::Drill;
 use crate::output::json;
 use crate::output::table::{Table, left};
 use crate::output::terminal::warn;

@@ -1,8 +1,8 @@
 //! `farshore cache`: lists the local caches and removes old ones. The flags follow restic.
 
 use crate::args::{CacheArgs, Global};
-use crate::context::cache::{is_old, selected};
 use crate::exit::{self, Exit};
+use crate::input::cache::{is_old, selected};
 use crate::output::json;
 use crate::output::table::{Table, left, right};
 use crate::output::text::{ago, count};

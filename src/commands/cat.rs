@@ -1,8 +1,8 @@
 //! `farshore cat`: prints an object of the repository.
 
 use crate::args::{CatArgs, CatObject, Global};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::entry::EntryJson;
 use crate::output::json::{self, Id};
 use crate::output::snapshot::SnapshotJson;

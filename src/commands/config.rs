@@ -1,8 +1,8 @@
 //! `farshore config`: shows how the repository divides its data, and turns bundles on.
 
 use crate::args::{ConfigArgs, Global};
-use crate::context::{layout, profile};
 use crate::exit::{self, Exit};
+use crate::input::{layout, profile};
 use crate::output::json;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -1,10 +1,10 @@
 //! `farshore copy`: copies snapshots from another repository.
 
 use crate::args::{CopyArgs, Global};
-use crate::context::filter::select_snapshots;
-use crate::context::profile;
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::filter::select_snapshots;
+use crate::input::profile;
+use crate::input::signals::run_with_progress;
 use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::warn;

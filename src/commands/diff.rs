@@ -1,8 +1,8 @@
 //! `farshore diff`: compares two snapshots. Output and JSON fields follow restic.
 
 use crate::args::{DiffArgs, Global};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::json::{self, Id};
 use crate::output::stdout;
 use crate::output::terminal::display_path;

@@ -2,10 +2,10 @@
 //! connectivity, and gives advice for each problem.
 
 use crate::args::{DoctorArgs, Global};
-use crate::context::profile::{connect, read_profile};
 use crate::exit::{self, Exit};
-use crate::health::json::{Status, severities};
+use crate::input::profile::{connect, read_profile};
 use crate::jobs::assessment::Assessment;
+use crate::monitor::report::json::{Status, severities};
 use crate::output::json;
 use crate::output::text::period;
 use farshore_bucket::environment::Environment;

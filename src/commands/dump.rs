@@ -1,9 +1,9 @@
 //! `farshore dump`: writes a file, or a directory as an archive, to standard output or to a file.
 
 use crate::args::{ArchiveKind, DumpArgs, Global};
-use crate::context::filter::{filter_with_default_host, name_other_snapshot};
-use crate::context::{paths, profile, signals};
 use crate::exit::{self, Exit};
+use crate::input::filter::{filter_with_default_host, name_other_snapshot};
+use crate::input::{paths, profile, signals};
 use crate::output::progress::Notices;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::dump::{Archive, Dump};

@@ -1,9 +1,9 @@
 //! `farshore find`: searches snapshots for paths. Output and JSON fields follow restic.
 
 use crate::args::{FindArgs, Global};
-use crate::context::filter::filter_with_default_host;
-use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
+use crate::input::filter::filter_with_default_host;
+use crate::input::{patterns, profile};
 use crate::output::entry::EntryJson;
 use crate::output::entry::entry_text;
 use crate::output::json::{self, Id};

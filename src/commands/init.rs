@@ -1,8 +1,8 @@
 //! `farshore init`: creates a repository and reports its durability and storage overhead.
 
 use crate::args::{Global, InitArgs};
-use crate::context::{layout, profile, secret};
 use crate::exit::{self, Exit};
+use crate::input::{layout, profile, secret};
 use crate::output::json::{self, Id};
 use farshore_client::CreateOptions;
 use farshore_core::policy::{self, Policy};

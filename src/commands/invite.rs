@@ -1,15 +1,15 @@
 //! `farshore invite`: admits a machine, and gives it a repository and a key of its own.
 
-use crate::admin::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
 use crate::args::{Global, InviteMachineArgs};
-use crate::context::signals::stop_signal;
-use crate::context::ssh::Login;
-use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
-use crate::http::is_loopback;
-use crate::machines::clients::{self, Newcomer};
+use crate::input::signals::stop_signal;
+use crate::input::{profile, secret};
+use crate::install::local::sheet;
+use crate::install::machines::clients::{self, Newcomer};
+use crate::install::membership::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
+use crate::install::ssh::Login;
+use crate::monitor::http::is_loopback;
 use crate::output::json;
-use crate::up::sheet;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
 use farshore_client::{Client, CreateOptions, Error, Repository, Secret};

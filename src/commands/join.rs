@@ -1,11 +1,11 @@
 //! `farshore join`: redeems a code of `farshore invite`, and makes that cluster the default.
 
-use crate::admin::invitation::Welcome;
-use crate::admin::joining;
 use crate::args::{Global, JoinMachineArgs};
 use crate::exit::{self, Exit};
+use crate::install::membership::invitation::Welcome;
+use crate::install::membership::joining;
+use crate::install::node::enrol::{profile_of, read_code, redeem};
 use crate::output::terminal::print_info;
-use crate::provision::enrol::{profile_of, read_code, redeem};
 
 /// Runs `farshore join`.
 pub async fn run(args: &JoinMachineArgs, global: &Global) -> Result<u8, Exit> {

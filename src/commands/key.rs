@@ -2,10 +2,11 @@
 //! restic.
 
 use crate::args::{Global, KeyCommand, NewKeyArgs};
-use crate::context::secret::{self, KEY_SAVED, SHOWN_ONCE};
-use crate::context::{passphrase, profile};
 use crate::exit::{self, Exit};
-use crate::jobs::{file::JobsFile, view::JobView};
+use crate::input::secret::{self, KEY_SAVED, SHOWN_ONCE};
+use crate::input::{passphrase, profile};
+use crate::jobs::file::JobsFile;
+use crate::jobs::view::JobView;
 use crate::output::table::{Table, left};
 use crate::output::terminal::warn;
 use crate::output::{json, zone};

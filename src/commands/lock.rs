@@ -1,8 +1,8 @@
 //! `farshore lock`: sets and lists retention locks, which the cluster enforces.
 
 use crate::args::{Global, LockArgs, LockModeArg};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::json::{self, Id};
 use crate::output::snapshot::LockJson;
 use crate::output::{terminal, zone};

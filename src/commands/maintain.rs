@@ -1,8 +1,8 @@
 //! `farshore maintain`: does all due maintenance on this machine's cluster.
 
 use crate::args::Global;
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};

@@ -1,19 +1,16 @@
 //! One module for each command. A command never imports another; shared code is in the lower
 //! modules.
 
-use crate::context::offline::as_of_ms;
+use crate::input::offline::as_of_ms;
+use crate::operator::{bench, cluster, demo, dev, node, plan};
 mod agent;
 mod backup;
-mod bench;
 mod cache;
 mod cat;
 mod check;
-pub mod cluster;
 mod completion;
 mod config;
 mod copy;
-mod demo;
-mod dev;
 mod diff;
 mod doctor;
 mod drill;
@@ -30,9 +27,7 @@ mod ls;
 mod maintain;
 mod mount;
 mod nbd;
-mod node;
 mod notify;
-pub mod plan;
 mod policy;
 mod prune;
 mod repair;
@@ -53,8 +48,8 @@ mod version;
 mod versions;
 
 use crate::args::{Cli, ClusterCommand, Command, NodeCommand};
-use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
+use crate::input::{profile, signals};
 use crate::output::terminal::warn;
 use farshore_sdk::home::Defaults;
 use farshore_sdk::local_cluster;
@@ -157,7 +152,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Bench(args) => bench::run(args, &global).await,
         Command::Completion(args) => completion::run(args),
         Command::Version => Ok(version::run(&global)),
-        Command::Remote => crate::machines::remote::serve(&global).await,
+        Command::Remote => crate::install::machines::remote::serve(&global).await,
         Command::Unlock => Ok(exit::OK),
         Command::Sim { args } => sim::run(args),
     };

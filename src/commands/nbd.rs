@@ -1,9 +1,9 @@
 //! `farshore nbd`: serves an image of a snapshot until it is stopped.
 
 use crate::args::{Global, NbdArgs};
-use crate::context::filter::select_image;
-use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
+use crate::input::filter::select_image;
+use crate::input::{profile, signals};
 use crate::output::terminal::{display_path, print_info, warn};
 use crate::output::zone;
 use farshore_client::image::Image;

@@ -1,13 +1,13 @@
 //! `farshore notify test`: sends a test message to each target.
 
-use crate::agent::config::ConfigFile;
 use crate::args::{Global, NotifyCommand, NotifyTestArgs};
 use crate::exit::{self, Exit};
+use crate::install::node::roster;
+use crate::jobs::agent::config::ConfigFile;
 use crate::jobs::file::JobsFile;
-use crate::notify::{Message, Target, send, targets_in};
+use crate::monitor::notify::{Message, Target, send, targets_in};
 use crate::output::json;
 use crate::output::text::count;
-use crate::provision::roster;
 use farshore_sdk::provision::directory::UP_FILE;
 use futures_util::future::join_all;
 use schemars::JsonSchema;

@@ -2,8 +2,8 @@
 //! re-encoding.
 
 use crate::args::{Global, PolicyArgs};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::json;
 use farshore_client::api::GarbageReport;
 use farshore_client::{Client, Error};

@@ -1,11 +1,11 @@
 //! `farshore repair snapshots`: saves what can still be read of damaged snapshots.
 
-use crate::admin::rewriting;
 use crate::args::{Global, RepairCommand};
-use crate::context::profile;
-use crate::context::signals::interruptible;
 use crate::exit::{self, Exit};
+use crate::input::profile;
+use crate::input::signals::interruptible;
 use crate::output::terminal::print_info;
+use crate::rewriting;
 use farshore_client::check::{self, Report, Subset};
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;

@@ -1,11 +1,11 @@
 //! `farshore rewrite`: takes files out of snapshots, or changes their host or time.
 
-use crate::admin::rewriting;
 use crate::args::{Global, RewriteArgs};
-use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
+use crate::input::{patterns, profile};
 use crate::output::terminal::print_info;
 use crate::output::zone;
+use crate::rewriting;
 use farshore_client::backup::rules::Exclude;
 use farshore_client::{Repository, Snapshot};
 use farshore_core::units::Bytes;

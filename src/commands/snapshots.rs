@@ -1,9 +1,9 @@
 //! `farshore snapshots`: lists snapshots. Flags and JSON fields follow restic.
 
 use crate::args::{Global, SnapshotsArgs};
-use crate::context::filter::filter_with_default_host;
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::filter::filter_with_default_host;
+use crate::input::profile;
 use crate::output::snapshot::SnapshotJson;
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::{self, display_paths};

@@ -1,10 +1,10 @@
 //! `farshore stats`: counts files and bytes.
 
 use crate::args::{Filter as FilterArgs, Global, StatsArgs, StatsMode};
-use crate::context::filter::select_snapshots;
-use crate::context::profile;
-use crate::context::signals::interruptible;
 use crate::exit::{self, Exit};
+use crate::input::filter::select_snapshots;
+use crate::input::profile;
+use crate::input::signals::interruptible;
 use crate::output::json;
 use farshore_client::stats::Mode;
 use farshore_core::units::Bytes;

@@ -1,13 +1,13 @@
 //! `farshore status`: whether the data is safe, and when it was last backed up. It needs no passphrase.
 
 use crate::args::Global;
-use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::health::json::severities;
-use crate::health::text::{problem_lines, store_table};
+use crate::input::profile;
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::MachineBackup;
 use crate::jobs::view::{self, JobView};
+use crate::monitor::report::json::severities;
+use crate::monitor::report::text::{problem_lines, store_table};
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left, right};
 use crate::output::text::ago;

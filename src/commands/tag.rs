@@ -1,9 +1,9 @@
 //! `farshore tag`: changes the tags of snapshots.
 
 use crate::args::{Global, TagArgs};
-use crate::context::filter::select_snapshots;
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::filter::select_snapshots;
+use crate::input::profile;
 use crate::output::json::{self, Id};
 use crate::output::text::count;
 use farshore_client::tag::TagChange;

@@ -1,8 +1,8 @@
 //! `farshore timeline`: lists the times at which snapshots disappeared from versioned buckets.
 
 use crate::args::Global;
-use crate::context::offline;
 use crate::exit::{self, Exit};
+use crate::input::offline;
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left};
 use crate::output::terminal::warn;

@@ -1,10 +1,10 @@
 //! `farshore ui`: serves the web console until it is stopped.
 
 use crate::args::{Global, UiArgs};
-use crate::context::signals;
+use crate::console::server::Server;
 use crate::exit::{self, Exit};
+use crate::input::signals;
 use crate::output::json;
-use crate::ui::Server;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
 //! `farshore undelete`: lists the trash, and recovers snapshots from it.
 
 use crate::args::{Global, UndeleteArgs};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::profile;
 use crate::output::json::{self, Time};
 use crate::output::snapshot::SnapshotJson;
 use crate::output::table::{Table, left};

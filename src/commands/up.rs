@@ -2,9 +2,9 @@
 
 use crate::args::{Global, UpArgs};
 use crate::exit::{self, Exit};
+use crate::install::local::run::{self, Mode};
+use crate::install::local::unit;
 use crate::output::terminal::print_info;
-use crate::up::run::{self, Mode};
-use crate::up::unit;
 use farshore_sdk::local_cluster;
 use std::path::Path;
 

@@ -1,10 +1,10 @@
 //! `farshore versions`: lists the distinct contents of a path across snapshots.
 
 use crate::args::{Global, VersionsArgs};
-use crate::context::filter::filter_with_default_host;
-use crate::context::paths::in_snapshot;
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::filter::filter_with_default_host;
+use crate::input::paths::in_snapshot;
+use crate::input::profile;
 use crate::output::entry::{EntryJson, kind};
 use crate::output::json::{self, Id, Time};
 use crate::output::table::{Table, left, right};

@@ -7,23 +7,33 @@ use std::path::{Path, PathBuf};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// A crate's folder and the workspace crates it may use.
-const DEPENDENCIES: [(&str, &[&str]); 9] = [
-    ("core", &[]),
-    ("proto", &["core"]),
-    ("bucket", &["core", "proto"]),
-    ("node", &["core", "proto", "bucket"]),
-    ("client", &["core", "proto", "bucket"]),
-    ("sdk", &["core", "proto", "bucket", "node", "client"]),
-    ("sim", &["core", "proto", "node", "client", "sdk"]),
-    ("fuzz", &["core", "proto", "bucket", "node", "client", "sim"]),
-    ("src", &["core", "proto", "bucket", "node", "client", "sdk"]),
+/// A crate's source folder and the workspace crates it may use.
+const DEPENDENCIES: [(&str, &str); 15] = [
+    ("core/src", ""),
+    ("proto/src", "core"),
+    ("bucket/src", "core proto"),
+    ("node/src", "core proto bucket"),
+    ("client/src", "core proto bucket"),
+    ("sdk/src", "core proto bucket node client"),
+    ("sim/src", "core proto node client sdk"),
+    ("fuzz/src", "core proto bucket node client sim"),
+    ("src/cli", "core proto bucket node client sdk"),
+    ("monitor/src", "core proto bucket node client sdk cli"),
+    ("install/src", "core proto bucket node client sdk cli monitor"),
+    ("jobs/src", "core proto bucket client sdk cli monitor install"),
+    ("console/src", "core proto client sdk cli monitor install jobs"),
+    ("src/operator", "core proto bucket node client sdk cli monitor install"),
+    ("src", "core proto bucket node client sdk cli monitor install jobs console operator"),
 ];
+
+fn crate_of(file: &str) -> (&'static str, &'static str) {
+    DEPENDENCIES.into_iter().find(|(folder, _)| Path::new(file).starts_with(folder)).unwrap()
+}
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
 const HOMES: [(&str, &[&str]); 37] = [
-    ("lettre", &["src/notify/mail.rs"]),
-    ("toml_edit", &["src/jobs/", "src/provision/node_config.rs"]),
+    ("lettre", &["monitor/src/notify/mail.rs"]),
+    ("toml_edit", &["jobs/src/", "install/src/node/node_config.rs"]),
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("lsm_tree", &["node/src/kv/"]),
@@ -33,14 +43,14 @@ const HOMES: [(&str, &[&str]); 37] = [
     (
         "reqwest",
         &[
-            "src/notify/",
-            "src/provision/ready.rs",
+            "monitor/src/notify/",
+            "install/src/node/ready.rs",
             "bucket/src/rclone/",
             "bucket/src/transport/",
             "bucket/src/address.rs",
         ],
     ),
-    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/trace.rs", "fuzz/src/node.rs"]),
+    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/cli/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
         "rustls",
@@ -62,7 +72,7 @@ const HOMES: [(&str, &[&str]); 37] = [
             "node/src/rpc/",
             "node/src/raft/",
             "client/src/transport/",
-            "src/http/",
+            "monitor/src/http/",
             "sim/src/unauthorised.rs",
             "fuzz/src/wire.rs",
             "fuzz/src/cluster/proxy.rs",
@@ -79,16 +89,16 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/commands/mount/"]),
     ("hyper", &["proto/src/", "bucket/src/transport/"]),
-    ("maud", &["src/ui/"]),
-    ("axum", &["src/http/", "src/ui/", "fuzz/src/cluster/proxy.rs"]),
+    ("maud", &["console/src/"]),
+    ("axum", &["monitor/src/http/", "console/src/", "fuzz/src/cluster/proxy.rs"]),
     ("prost_reflect", &["fuzz/src/cluster/proxy.rs"]),
     ("x509_parser", &["proto/src/"]),
-    ("notify", &["src/agent/"]),
-    ("opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
-    ("tracing_opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
+    ("notify", &["jobs/src/agent/"]),
+    ("opentelemetry", &["proto/src/trace.rs", "src/cli/trace.rs"]),
+    ("tracing_opentelemetry", &["proto/src/trace.rs", "src/cli/trace.rs"]),
     ("tonic_health", &["proto/src/", "node/src/rpc/health.rs"]),
     ("tonic_reflection", &["proto/src/"]),
-    ("clap", &["src/", "sim/src/"]),
+    ("clap", &["src/", "jobs/src/", "sim/src/"]),
     ("indicatif", &["src/"]),
 ];
 
@@ -109,24 +119,12 @@ pub fn files(folders: &[&str], extension: &str) -> Vec<(String, String)> {
     }
     assert!(!found.is_empty(), "no .{extension} file below {folders:?}");
     found.sort();
+    found.dedup();
     found
 }
 
 pub fn sources() -> Vec<(String, String)> {
-    files(
-        &[
-            "core/src",
-            "proto/src",
-            "bucket/src",
-            "node/src",
-            "client/src",
-            "sdk/src",
-            "sim/src",
-            "fuzz/src",
-            "src",
-        ],
-        "rs",
-    )
+    files(&DEPENDENCIES.map(|(folder, _)| folder), "rs")
 }
 
 /// Test code is not shipped, so it may import any module.
@@ -182,13 +180,12 @@ fn files_stay_short() {
 fn crates_know_only_what_lies_below() {
     let mut faults = Vec::new();
     for (name, text) in sources() {
-        let folder = name.split('/').next().unwrap();
-        let allowed = DEPENDENCIES.iter().find(|(f, _)| *f == folder).unwrap().1;
-        for (other, _) in DEPENDENCIES {
+        let (folder, allowed) = crate_of(&name);
+        for (other, _) in DEPENDENCIES.into_iter().filter(|(other, _)| *other != folder) {
+            let other = other.trim_start_matches("src/").trim_end_matches("/src");
             let word = format!("farshore_{other}");
-            if other == folder
-                || other == "src"
-                || allowed.contains(&other)
+            if !text.contains(&word)
+                || allowed.split(' ').any(|allowed| allowed == other)
                 || (other == "sim" && is_test(&name))
             {
                 continue;
@@ -224,13 +221,11 @@ fn modules_use_only_those_below() {
     let mut faults = Vec::new();
     let sources = sources();
     for (folder, _) in DEPENDENCIES {
-        let root = if folder == "src" { "src/".into() } else { format!("{folder}/src/") };
+        let root = format!("{folder}/");
         let lib = &sources.iter().find(|(name, _)| *name == format!("{root}lib.rs")).unwrap().1;
         let order: BTreeMap<&str, usize> = lib
             .lines()
-            .filter_map(|line| {
-                line.trim().trim_start_matches("pub ").strip_prefix("mod ")?.split([';', ' ']).next()
-            })
+            .filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.split([';', ' ']).next())
             .filter(|module| *module != "aliases")
             .enumerate()
             .map(|(rank, module)| (module, rank))
@@ -263,7 +258,7 @@ const INHERENT_CYCLES: [(&str, &str); 1] = [(
 
 /// The module path of a source file, starting with its crate's source folder.
 fn module_of(name: &str) -> Vec<String> {
-    let (folder, rest) = name.split_at(name.find("src/").unwrap() + 3);
+    let (folder, rest) = name.split_at(crate_of(name).0.len());
     let steps = rest.trim_end_matches(".rs").split('/').filter(|step| !["", "mod", "lib"].contains(step));
     std::iter::once(folder).chain(steps).map(String::from).collect()
 }

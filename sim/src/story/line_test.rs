@@ -143,7 +143,7 @@ async fn a_restore_of_small_files_downloads_each_pack_once() {
     }
 }
 
-/// `src/cost/mod.rs` holds the estimate to the same range.
+/// `install/src/cost/mod.rs` holds the estimate to the same range.
 #[tokio::test(start_paused = true)]
 async fn a_night_on_demand_takes_the_estimated_requests() {
     let (home, line) = behind(50, 60).await;

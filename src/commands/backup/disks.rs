@@ -1,8 +1,8 @@
 //! The part of `farshore backup` that concerns a machine's disks or an NBD export.
 
 use crate::args::{BackupArgs, Global};
-use crate::context::signals::interruptible;
 use crate::exit::Exit;
+use crate::input::signals::interruptible;
 use crate::output::terminal::warn;
 use farshore_client::BackupReport;
 use farshore_client::vm::{DiskReport, DiskSource};

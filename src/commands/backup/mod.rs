@@ -4,13 +4,13 @@ mod disks;
 mod path_lists;
 mod summary;
 
-use crate::agent::origin;
 use crate::args::{BackupArgs, Global};
-use crate::context::backup_options::options;
-use crate::context::paths::absolute;
-use crate::context::signals::run_with_progress;
-use crate::context::{patterns, profile, secret};
 use crate::exit::{self, Exit};
+use crate::input::backup_options::options;
+use crate::input::paths::absolute;
+use crate::input::signals::run_with_progress;
+use crate::input::{patterns, profile, secret};
+use crate::jobs::agent::origin;
 use crate::jobs::file::JobsFile;
 use crate::jobs::record;
 use crate::output::progress::{Meter, Work};

@@ -1,7 +1,7 @@
 //! The lists of `backup --files-from`, `--files-from-verbatim` and `--files-from-raw`.
 
-use crate::context::paths::{entries, list_bytes, list_text};
 use crate::exit::Exit;
+use crate::input::paths::{entries, list_bytes, list_text};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
 use farshore_client::local::split_home;

@@ -1,8 +1,8 @@
 //! `farshore check --against`: compares a local path with its newest backup.
 
-use crate::context::paths::absolute;
-use crate::context::signals::run_with_progress;
 use crate::exit::Exit;
+use crate::input::paths::absolute;
+use crate::input::signals::run_with_progress;
 use crate::output::json::Id;
 use crate::output::progress::Meter;
 use crate::output::text::count;

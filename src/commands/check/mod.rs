@@ -4,9 +4,9 @@ mod compare;
 mod summary;
 
 use crate::args::{CheckArgs, Global};
-use crate::context::profile;
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::profile;
+use crate::input::signals::run_with_progress;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::display_path;

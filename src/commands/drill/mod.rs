@@ -4,12 +4,12 @@
 mod page;
 mod summary;
 
-use crate::admin::drill::{Loss, Request, SAMPLE_DEFAULT};
 use crate::args::{DrillArgs, Global, Gone};
-use crate::context::filter::parse_filter;
-use crate::context::profile::{self, connect};
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::filter::parse_filter;
+use crate::input::profile::{self, connect};
+use crate::input::signals::run_with_progress;
+use crate::monitor::drill::{Loss, Request, SAMPLE_DEFAULT};
 use crate::output::progress::{Meter, Work};
 use crate::output::{json, terminal};
 use farshore_client::drill::Options;

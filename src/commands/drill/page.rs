@@ -1,6 +1,6 @@
 //! Renders the report of a drill as a self-contained HTML page.
 
-use crate::admin::drill::Drill;
+use crate::monitor::drill::Drill;
 use farshore_core::units::{Bytes, rfc3339};
 use std::fmt::Write as _;
 

@@ -1,6 +1,6 @@
 //! The JSON result of a drill.
 
-use crate::admin::drill::Drill;
+use crate::monitor::drill::Drill;
 use crate::output::json::{Id, Time};
 use crate::output::text::price;
 use farshore_client::RestoreSource;

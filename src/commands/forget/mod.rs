@@ -4,13 +4,13 @@
 mod report;
 mod table;
 
-use crate::admin::garbage;
 use crate::args::{ForgetArgs, Global};
-use crate::context::filter::{filter_with_default_host, parse_filter};
-use crate::context::profile;
-use crate::context::retention::{parse_rules, parse_series};
 use crate::exit::{self, Exit};
-use crate::identity::Identity;
+use crate::garbage;
+use crate::input::filter::{filter_with_default_host, parse_filter};
+use crate::input::profile;
+use crate::input::retention::{parse_rules, parse_series};
+use crate::install::identity::Identity;
 use crate::jobs::file::JobsFile;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};

@@ -23,9 +23,9 @@ mod page_file;
 mod relay;
 
 use crate::args::{Global, ImportCommand};
-use crate::context::profile;
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::profile;
+use crate::input::signals::run_with_progress;
 use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::{display_path, print_info, warn};

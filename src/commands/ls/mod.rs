@@ -3,10 +3,10 @@
 mod ncdu;
 
 use crate::args::{Global, LsArgs, SortBy};
-use crate::context::filter::{filter_with_default_host, name_other_snapshot};
-use crate::context::paths::{absolute, in_snapshot};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::input::filter::{filter_with_default_host, name_other_snapshot};
+use crate::input::paths::{absolute, in_snapshot};
+use crate::input::profile;
 use crate::output::entry::{EntryJson, entry_text, file_name, size};
 use crate::output::snapshot::{SnapshotJson, describe_gaps};
 use crate::output::terminal::warn;

@@ -3,9 +3,9 @@
 mod fs;
 
 use crate::args::{Global, MountArgs};
-use crate::context::filter::filter_with_default_host;
-use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
+use crate::input::filter::filter_with_default_host;
+use crate::input::{profile, signals};
 use farshore_client::view::Options;
 use fs::Fs;
 use fuser::{Config, MountOption, Session, SessionACL, SessionUnmounter};

@@ -1,9 +1,9 @@
 //! `farshore prune --erase`: erases what no snapshot contains, or says what still holds it.
 
 use crate::args::Global;
-use crate::context::profile;
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::profile;
+use crate::input::signals::run_with_progress;
 use crate::output::json::{self, Id, Time};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::{print_info, sanitize_for_stdout};

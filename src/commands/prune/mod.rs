@@ -2,10 +2,10 @@
 
 mod erase;
 
-use crate::admin::garbage::collect;
 use crate::args::{Global, PruneArgs};
-use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::garbage::collect;
+use crate::input::profile;
 
 /// Runs `farshore prune`.
 pub async fn run(args: PruneArgs, global: &Global) -> Result<u8, Exit> {

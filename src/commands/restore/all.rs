@@ -1,12 +1,12 @@
 //! `farshore restore --all`: restores the last state of one machine, as the library plans it.
 
 use super::{Request, report_foreign, restore};
-use crate::agent::config::Job;
-use crate::agent::lease;
 use crate::args::Global;
-use crate::context::prompt;
-use crate::context::signals::interruptible;
 use crate::exit::{self, Exit};
+use crate::input::prompt;
+use crate::input::signals::interruptible;
+use crate::jobs::agent::config::Job;
+use crate::jobs::agent::lease;
 use crate::jobs::file::JobsFile;
 use crate::jobs::record::has_saved;
 use crate::jobs::recovery::source;

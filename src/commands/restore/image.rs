@@ -1,9 +1,9 @@
 //! Restores one image to a block device or an NBD export.
 
 use crate::args::{Global, RestoreArgs};
-use crate::context::filter::select_image;
-use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::input::filter::select_image;
+use crate::input::signals::run_with_progress;
 use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::{display_path, print_info};

@@ -5,10 +5,10 @@ mod image;
 mod summary;
 
 use crate::args::{Global, OverwriteMode, PathSelection, RestoreArgs};
-use crate::context::filter::{filter_with_default_host, name_other_snapshot};
-use crate::context::signals::{interruptible, run_with_progress};
-use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
+use crate::input::filter::{filter_with_default_host, name_other_snapshot};
+use crate::input::signals::{interruptible, run_with_progress};
+use crate::input::{patterns, profile};
 use crate::output::entry::size;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};

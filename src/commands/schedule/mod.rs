@@ -2,16 +2,16 @@
 
 mod run_now;
 
-use crate::agent::config::{Hook, Job};
-use crate::agent::history::{History, Run};
 use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
-use crate::health::text::problem_lines;
-use crate::identity::Identity;
+use crate::install::identity::Identity;
+use crate::jobs::agent::config::{Hook, Job};
+use crate::jobs::agent::history::{History, Run};
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::{self, JobView};
 use crate::jobs::{identity, recovery, save};
+use crate::monitor::report::text::problem_lines;
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::print_info;
 use crate::output::text::period;

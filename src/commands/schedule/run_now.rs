@@ -1,13 +1,13 @@
 //! `farshore schedule run`: asks for a run and follows it. If no agent runs, this process is the agent.
 
-use crate::agent::config::Job;
-use crate::agent::history::{History, Kind, Run, RunResult};
-use crate::agent::requests::Request;
-use crate::agent::state::is_claimed;
-use crate::agent::{self, Ended, Scope};
 use crate::args::{Global, SECRET_FLAGS, TRANSFER_FLAGS};
-use crate::context::signals::stop_signal;
 use crate::exit::{self, Exit};
+use crate::input::signals::stop_signal;
+use crate::jobs::agent::config::Job;
+use crate::jobs::agent::history::{History, Kind, Run, RunResult};
+use crate::jobs::agent::requests::Request;
+use crate::jobs::agent::state::is_claimed;
+use crate::jobs::agent::{self, Ended, Scope};
 use crate::jobs::environment;
 use crate::jobs::file::JobsFile;
 use crate::output::json;

@@ -1,12 +1,12 @@
 //! Offers the first job at the end of the guide.
 
 use crate::args::{Global, JobArgs};
-use crate::context::prompt;
 use crate::exit::{self, Exit};
+use crate::input::prompt;
 use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
-use crate::notify::{Message, Target, send};
+use crate::monitor::notify::{Message, Target, send};
 use farshore_bucket::address::absolute;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 

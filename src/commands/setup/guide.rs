@@ -2,11 +2,11 @@
 
 use super::providers::{Field, GOOGLE_KEY_FILE, Provider, STORES};
 use crate::args::SetupArgs;
-use crate::context::prompt;
-use crate::context::ssh::GivenNode;
 use crate::exit::Exit;
+use crate::input::prompt;
+use crate::install::local::labels;
+use crate::install::ssh::GivenNode;
 use crate::output::text::count;
-use crate::up::labels;
 use farshore_bucket::address::absolute;
 use farshore_core::topology::Region;
 use farshore_sdk::store::{self, Store};

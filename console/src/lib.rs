@@ -1,0 +1,39 @@
+//! The web console: an HTTP server on loopback that renders its pages with the client's keys.
+//!
+//! A request passes the `guard`, and `routes` sends it to one of the `pages`. Pages are rendered
+//! here, by templates that escape all text. The one script only refreshes parts of them.
+
+#![doc(hidden)]
+#![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
+
+// Top-down: a module uses only those below it.
+mod server;
+
+mod routes;
+
+mod pages;
+
+mod console;
+mod layout;
+
+mod tasks;
+mod widgets;
+
+mod failure;
+mod guard;
+mod query;
+
+use farshore_cli::__private::{args, exit, input, output};
+use farshore_install::__private as install;
+use farshore_jobs::__private as jobs;
+use farshore_monitor::__private as monitor;
+
+/// What the command's other crates use. It is not offered to users, and may change in any release.
+pub mod __private {
+    pub mod query {
+        pub use crate::query::Query;
+    }
+    pub mod server {
+        pub use crate::server::Server;
+    }
+}

@@ -1,0 +1,135 @@
+//! One job: its progress or last result, its history and its log.
+
+use super::job_actions::buttons;
+use super::jobs::{link, notes, run_button, tone};
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::jobs::agent::history::{History, Kind, Run, RunResult};
+use crate::jobs::file::JobsFile;
+use crate::jobs::view::JobView;
+use crate::layout::Page;
+use crate::output::text::period;
+use crate::output::zone;
+use crate::query::{Link, Query};
+use crate::widgets::{banner, counted, name, sentence, size, visible};
+use farshore_sdk::health::Severity;
+use farshore_sdk::spawn;
+use maud::{Markup, html};
+use std::time::Duration;
+
+const REFRESH_MS: u32 = 1_000;
+const START_POLL: Duration = Duration::from_millis(50);
+
+pub fn page(console: &Console, query: &Query) -> Result<Page> {
+    let config = JobsFile::read(None)?.config;
+    let job = config.job(&query.text("job"))?;
+    let (view, history) =
+        (JobView::new(&config, job, &console.global), History::of(&config.state, &job.name));
+    let runs = Vec::from_iter(history.runs());
+    let shown = runs.iter().find(|run| run.number == query.number("run")).or(runs.first());
+    let body = html! {
+        div #heading data-live {
+            div.heading {
+                h1 { "Job " (view.name) }
+                div.row { a #edit .button href=(link("edit-job", &view.name)) { "Edit" } (run_button(&view)) (buttons(&view)) }
+            }
+        }
+        @if query.has("saved") { (notes(console)) }
+        div #state data-live aria-live="polite" {
+            @if let Some((what, next)) = job.hold(&config.state) { p.notice.warn { "This recovered job " (what) ". Next: " (next) } }
+            @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
+            @else if let Some(run) = shown { (state(run)) }
+        }
+        div #settings data-live {
+            section.card { dl {
+                dt { "Backs up" } dd { @for path in &view.paths { (name(path)) br; } @if view.paths.is_empty() { (name(&view.source)) } }
+                dt { "Runs" } dd { (name(view.when())) @if job.on_ac_power { ", on mains power" } }
+                dt { "Next run" } dd { (view.next()) }
+                dt { "Keeps" } dd { @if job.keep.is_empty() { "every snapshot" } @else { code { (name(job.keep.join(" "))) } } }
+                dt { "Notifies" } dd { @for target in &config.notify { (name(target.to_string())) br; } @if config.notify.is_empty() { "nobody" } }
+            } }
+        }
+        div #log data-live {
+            @if let Some(run) = shown {
+                section.card {
+                    h2 { "Log of run " (run.number) }
+                    pre.paths tabindex="0" { @for line in history.log(run.number).unwrap_or_default().lines() { (visible(line)) "\n" } }
+                }
+            }
+        }
+        div #runs data-live { @if !runs.is_empty() { (runs_card(&runs)) } }
+    };
+    Ok(Page::new("jobs", format!("Job {}", view.name), body).refreshed(Some(REFRESH_MS)))
+}
+
+fn spinner(title: &str, detail: Markup) -> Markup {
+    html! { div.banner { span.spinner {} div.grow { h1 { (title) } p { (detail) } } } }
+}
+
+fn state(run: &Run) -> Markup {
+    let noun = if run.kind == Kind::Drill { "drill" } else { "backup" };
+    let total = Some(run.bytes_total).filter(|total| *total > 0);
+    let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms)) };
+    let bar = html! { progress max=[total] value=[total.map(|total| run.bytes.min(total))] aria-label="Progress" {} };
+    match (run.exit_code, run.cause.as_deref().map(sentence)) {
+        (None, _) => spinner(&format!("The {noun} is running."), html! { (amount) (bar) }),
+        (_, Some(cause)) if run.has_failed() => {
+            banner(Severity::Error, &format!("Run {} failed.", run.number), html! { (cause) })
+        }
+        (_, Some(cause)) if run.result == RunResult::Incomplete => {
+            banner(Severity::Warn, "The backup is incomplete.", html! { (name(cause)) })
+        }
+        (_, Some(cause)) => banner(Severity::Warn, "The backup is saved, with a warning.", html! { (cause) }),
+        (_, None) => banner(Severity::Ok, &format!("The {noun} succeeded."), amount),
+    }
+}
+
+fn runs_card(runs: &[Run]) -> Markup {
+    html! {
+        section.card {
+            h2 { "History" }
+            table {
+                thead { tr { th { "Started" } th { "Result" } th.number.wide { "Took" } th.number.wide { "Size" } th.number.wide { "Added" } } }
+                tbody {
+                    @for run in runs {
+                        tr {
+                            td.nowrap { a href=(link("job", &run.job).with("run", run.number.to_string())) { (zone::time(run.started_ms)) } }
+                            td { span class={ "pill " (tone(run)) } { (run.result()) } @if let Some(cause) = &run.cause { " " span.dim { (name(cause)) } } }
+                            td.number.wide { (period(run.duration_ms)) }
+                            @if let Some(id) = &run.snapshot_id {
+                                td.number.wide { a href=(Link::to("files").with("snapshot", id)) { (size(run.bytes)) } }
+                                td.number.wide { (size(run.bytes_added)) }
+                            } @else { td.wide colspan="2" {} }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Starts `farshore schedule run`, which outlives the console, and waits until the page can show that.
+pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+    let file = JobsFile::read(None)?;
+    let job = file.config.job(&form.text("job"))?;
+    job.refuse_if_held(&file.config.state)?;
+    let state = || {
+        let view = JobView::new(&file.config, job, &console.global);
+        (view.is_requested, view.last_run.map(|run| run.number))
+    };
+    let ((_, before), mut command) = (state(), spawn::detached(&spawn::program()?));
+    command.args(["schedule", "run", "--quiet", "--config"]).arg(&file.path).args(["--", job.name.as_str()]);
+    let mut child = command.spawn().map_err(Failure::invalid)?;
+    loop {
+        let has_ended = !matches!(child.try_wait(), Ok(None));
+        if state() != (false, before) {
+            return Ok(link("job", job.name.as_str()));
+        } else if has_ended {
+            return Err(Failure::invalid(format!(
+                "the run did not start; `farshore schedule run {}` says why",
+                job.name
+            )));
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}

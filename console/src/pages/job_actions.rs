@@ -1,0 +1,68 @@
+//! Pauses, resumes, cancels and deletes a job.
+
+use super::jobs::link;
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::jobs::control;
+use crate::jobs::file::JobsFile;
+use crate::jobs::view::JobView;
+use crate::layout::Page;
+use crate::query::{Link, Query};
+use crate::widgets::name;
+use maud::{Markup, html};
+use std::time::Duration;
+
+/// The job's page shows the rest of a cancellation, whose last hook may take minutes.
+const CANCEL_WAIT: Duration = Duration::from_secs(3);
+
+pub(super) fn buttons(job: &JobView) -> Markup {
+    let button =
+        |route, label| link(route, &job.name).form("post", "", html! { button id=(route) { (label) } });
+    html! {
+        @if job.is_requested || job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none()) { (button("cancel-job", "Cancel run")) }
+        @if job.paused { (button("resume-job", "Resume")) } @else { (button("pause-job", "Pause")) }
+        a #delete .button href=(link("delete-job", &job.name)) { "Delete…" }
+    }
+}
+
+pub fn confirm_delete(console: &Console, query: &Query) -> Result<Page> {
+    let config = JobsFile::read(None)?.config;
+    let job = JobView::new(&config, config.job(&query.text("job"))?, &console.global);
+    let fields = html! {
+        p { "Nothing will back up " (name(&job.source)) " for this job any more. Its snapshots stay until you forget them." }
+        div.row { button.primary.danger { "Delete the job" } a.button href=(link("job", &job.name)) { "Keep it" } }
+    };
+    let title = format!("Delete job {}?", job.name);
+    Ok(Page::new(
+        "jobs",
+        &title,
+        html! { h1 { (title) } (link("delete-job", &job.name).form("post", "card stack", fields)) },
+    ))
+}
+
+pub async fn delete(console: &Console, form: &Query) -> Result<Link> {
+    let notes =
+        Box::pin(control::remove(&mut writable(console)?, &form.text("job"), &console.global)).await?;
+    console.job_notes.send_replace(notes);
+    Ok(Link::to("jobs").with("deleted", form.text("job")))
+}
+
+pub fn set_paused(console: &Console, form: &Query, is_paused: bool) -> Result<Link> {
+    control::set_paused(&mut writable(console)?, &form.text("job"), is_paused)?;
+    Ok(link("job", &form.text("job")))
+}
+
+pub async fn cancel(console: &Console, form: &Query) -> Result<Link> {
+    let config = writable(console)?.config;
+    let job = config.job(&form.text("job"))?;
+    tokio::time::timeout(CANCEL_WAIT, control::cancel(&config, job)).await.unwrap_or(Ok(true))?;
+    Ok(link("job", job.name.as_str()))
+}
+
+/// The file of jobs, for a change.
+pub(super) fn writable(console: &Console) -> Result<JobsFile> {
+    if !console.global.stores.is_empty() || console.global.stale {
+        return Err(Failure::invalid("with --store or --stale the console only reads"));
+    }
+    Ok(JobsFile::read(None)?)
+}

@@ -1,0 +1,226 @@
+//! The overview: whether the data is safe, and what needs attention. It needs no passphrase.
+
+use super::{outage, topology};
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::jobs::assessment::Assessment;
+use crate::jobs::machines::MachineBackup;
+use crate::jobs::view::JobView;
+use crate::layout::Page;
+use crate::output::text::{ago, span};
+use crate::query::{Link, Query};
+use crate::tasks::{Kind, Outcome};
+use crate::widgets::{banner, bar, counted, name, number, sentence, size};
+use axum::http::StatusCode;
+use farshore_client::transport::jobs::KnownJob;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::topology::NodeState;
+use farshore_core::units::total;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::{Code, Finding};
+use farshore_sdk::health::{Severity, jobs, repair};
+use maud::{Markup, html};
+use std::time::Duration;
+
+const REFRESH_MS: u32 = 2_000;
+/// After this time the cluster is shown as not answering.
+const STATUS_WAIT: Duration = Duration::from_secs(15);
+
+pub async fn page(console: &Console, query: &Query) -> Page {
+    let parts = match within_wait(async {
+        Ok(Assessment::load(console.client().await?, &console.global).await?)
+    })
+    .await
+    {
+        Ok(all) => parts(console, query, &all),
+        Err(failure) => {
+            let title = "The cluster does not answer, so the state of your data is unknown.";
+            let mut parts: [Markup; 6] = Default::default();
+            parts[0] = banner(
+                Severity::Error,
+                title,
+                html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " looks for the cause." },
+            );
+            parts
+        }
+    };
+    let body = html! {
+        @for (id, part) in ["verdict", "findings", "jobs", "topology", "outage", "activity"].into_iter().zip(parts) {
+            div id=(id) data-live aria-live=[(id == "verdict").then_some("polite")] { (part) }
+        }
+    };
+    Page::new("", "Overview", body).refreshed(Some(REFRESH_MS))
+}
+
+async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| {
+        Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("no answer within {} s", STATUS_WAIT.as_secs()))
+    };
+    tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
+}
+
+fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
+    let report = &all.report;
+    // Catalogue time stands still while nothing is written.
+    let now = report.status().catalogue_ms.max(SystemClock.now_ms());
+    let activity = html! {
+        div.columns { (repair_card(report)) (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
+    };
+    [
+        verdict(all),
+        findings(all),
+        jobs_card(console, all, now),
+        topology::render(report, query),
+        outage::placeholder(report, query),
+        activity,
+    ]
+}
+
+fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup {
+    let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
+    let detail = html! {
+        @if let Some(stores) = report.stores_working() { (stores) } @else {
+            (up) " of " (counted(report.members().count() as u64, "node")) " up in "
+            (counted(report.regions().len() as u64, "region"))
+        }
+        @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " of shards" }
+        @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
+    };
+    banner(*severity, verdict, detail)
+}
+
+fn findings(all: &Assessment) -> Markup {
+    html! {
+        @if !all.findings.is_empty() {
+            section.card {
+                h2 { "Needs attention" }
+                ul.findings {
+                    @for problem in &all.findings {
+                        li {
+                            @let about = problem.code.about();
+                            span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
+                            div {
+                                p { (name(&problem.text)) }
+                                @if let Some(log) = log_link(problem, &all.own_jobs) { p.dim { "Next: " a href=(log) { "read its log" } } }
+                                @else if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The log of a failed run, if the job is this machine's.
+fn log_link(finding: &Finding, jobs: &[JobView]) -> Option<Link> {
+    let job = jobs.iter().find(|job| job.findings.contains(finding))?;
+    let run = match finding.code {
+        Code::JobFailed => job.last_run.as_ref(),
+        Code::DrillFailed => job.last_drill.as_ref(),
+        _ => None,
+    };
+    Some(super::jobs::link("job", &job.name).with("run", run?.number.to_string()))
+}
+
+fn repair_card(report: &Report) -> Markup {
+    let status = report.status();
+    if status.stale {
+        return html! { section.card { h2 { "Redundancy and repair" } p.dim { "Nothing is repaired without a quorum." } } };
+    }
+    // Shards on a node that is down count until the node is declared lost.
+    let is_waiting = !report.whole_packs().1.is_empty()
+        || report.members().any(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down));
+    let (queue, (whole, condition)) = (&status.repair, report.whole_packs());
+    html! {
+        section.card {
+            h2 { "Redundancy and repair" }
+            p.figure { (number(whole)) " of " (counted(status.packs, "pack")) small { " fully redundant" (condition) } }
+            div class=(if is_waiting || whole < status.packs { "warn" } else { "ok" }) { (bar(whole, status.packs)) }
+            p.dim {
+                @if queue.pending() > 0 {
+                    "Rebuilding " (counted(queue.pending(), "shard")) ", " (size(queue.queued_bytes))
+                    @if let Some(rate) = repair::rate(queue) { " at " (size(rate)) "/s" }
+                    @if let Some(seconds) = repair::eta(queue) { ", at least " (span(seconds.saturating_mul(1_000))) " to go" }
+                    "."
+                } @else if is_waiting {
+                    "Repair waits for what is down to come back, until its grace period ends."
+                } @else {
+                    "No repair is running."
+                }
+                @if queue.rebuilt > 0 { " " (counted(queue.rebuilt, "shard")) " rebuilt so far." }
+                @if !queue.held.is_empty() { " Throttled: " (queue.held) }
+            }
+        }
+    }
+}
+
+/// The newest drill that an agent has reported or this console has run.
+fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
+    let of_jobs = jobs.iter().filter_map(|known| {
+        let drill = known.job.drill?;
+        Some((
+            drill.at_ms,
+            drill.passed,
+            html! { "Job " (name(known.job.name.as_str())) ", in " (span(drill.took_ms)) "." },
+        ))
+    });
+    let own = console.tasks.of_kind(Kind::Drill).into_iter().filter_map(|task| {
+        let Outcome::Drilled(drill) = task.outcome()? else { return None };
+        let report = Link::to("task").with("id", task.id.to_string());
+        Some((drill.began_ms, drill.report.passed(), html! { a href=(report) { "Read the report" } "." }))
+    });
+    html! {
+        section.card {
+            h2 { "Last drill" }
+            @if let Some((at_ms, passed, source)) = of_jobs.chain(own).max_by_key(|(at_ms, ..)| *at_ms) {
+                p.figure {
+                    @if passed { span.tinted.ok { "Passed" } } @else { span.tinted.error { "Failed" } }
+                    small { " " (ago(now.saturating_sub(at_ms))) }
+                }
+                p.dim { (source) " " a #run-drill href="./drills" { "Run another" } "." }
+            } @else {
+                p.figure { "None recorded" }
+                p.dim { "A drill proves that a restore works without a region. " a #run-drill href="./drills" { "Run one" } "." }
+            }
+        }
+    }
+}
+
+fn jobs_card(console: &Console, all: &Assessment, now: u64) -> Markup {
+    html! {
+        (super::jobs::card(&all.own_jobs))
+        @if all.known_jobs.is_err() || all.has_other_machines(&console.global) {
+            section.card {
+                h2 { "Machines" }
+                @match &all.known_jobs {
+                    Err(exit) => p.dim { (sentence(&exit.message)) "." },
+                    Ok(_) => table {
+                        thead { tr { th { "Machine" } th { "State" } th { "Last good backup" } th { "Size" } th.wide { "Promised" } th.wide { "Last drill" } } }
+                        tbody { @for backup in &all.machines { (machine_row(backup, now)) } }
+                    },
+                }
+            }
+        }
+    }
+}
+
+fn machine_row(backup: &MachineBackup, now: u64) -> Markup {
+    let known = backup.known.as_ref();
+    let tone =
+        known.map_or("", |known| if known.late_ms > 0 || known.job.failed.is_some() { "warn" } else { "ok" });
+    let [.., drill] = known.map(|known| jobs::row(known, now)).unwrap_or_default();
+    html! {
+        tr {
+            td {
+                (name(&backup.machine)) br;
+                span.dim { @if let Some(job) = &backup.job { (name(job)) " " } "in " (name(&backup.repository)) }
+            }
+            td { span class={ "pill " (tone) } { (backup.state) } }
+            td { (backup.last_good(now)) }
+            td { (backup.bytes.map_or("-".into(), size)) }
+            td.wide { (known.and_then(|known| known.job.promised_ms).map_or("nothing".into(), |ms| format!("every {}", span(ms)))) }
+            td.wide { (drill) }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Restores to a directory on this machine, after a preview of what that would overwrite.
+
+use super::location::Location;
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::layout::Page;
+use crate::output::entry::file_name;
+use crate::query::{Link, Query};
+use crate::tasks::{Kind, Outcome, Task};
+use crate::widgets::{counted, name, number, sentence, size, visible};
+use farshore_client::Restore;
+use farshore_client::files::nowhere::Nowhere;
+use farshore_client::progress::{Event, Progress};
+use farshore_client::restore::{Options, Overwrite, Summary};
+use maud::{Markup, html};
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+/// Overwritten paths that the preview lists.
+const LISTED_MAX: usize = 200;
+
+pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+    let at = Location::resolve(console, query).await?;
+    let preview = if query.has("target") { Some(preview(&at, query).await) } else { None };
+    let body = html! {
+        (at.header(console, "Restore", "restore"))
+        (form(&at, query))
+        @match preview {
+            Some(Ok(preview)) => (preview),
+            Some(Err(failure)) => p.notice.error role="alert" { (sentence(&failure.message)) },
+            None => {},
+        }
+    };
+    Ok(Page::new("files", "Restore", body))
+}
+
+pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+    let (at, target) = (Location::resolve(console, form).await?, target(form)?);
+    let subject = format!("{} to {}", visible(at.path()), visible(target.as_os_str().as_bytes()));
+    let restore = restore(&at, &target, form);
+    let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };
+    let id = console.tasks.start(Kind::Restore, subject, form.number("bytes"), work)?;
+    Ok(Link::to("task").with("id", id.to_string()))
+}
+
+fn form(at: &Location, query: &Query) -> Markup {
+    let path = at.path();
+    let origin = if at.is_dir() { path } else { &path[..path.len() - file_name(path).len()] };
+    let fields = html! {
+        label {
+            "Directory on this machine"
+            input name="target" value=(query.text("target")) placeholder="~/restored" required autofocus[!query.has("target")];
+        }
+        p.dim {
+            @if at.is_dir() { "The contents of the folder go" } @else { "The file goes" }
+            " directly into it. It is created if needed, and nothing in it is deleted. "
+            a href=(at.link("restore").with("target", origin)) { "Use the original location" } "."
+        }
+        label.check { input type="checkbox" name="keep" value="1" checked[query.has("keep")]; "Keep files that exist already" }
+        div { button.primary[!query.has("target")] { "Preview" } }
+    };
+    at.link("restore").form("get", "card stack", fields)
+}
+
+fn target(query: &Query) -> Result<PathBuf> {
+    let typed = Path::new(OsStr::from_bytes(query.bytes("target")));
+    // Spaces around a pasted path are dropped, unless a directory of that name exists.
+    let typed =
+        if typed.is_dir() { typed } else { Path::new(OsStr::from_bytes(query.bytes("target").trim_ascii())) };
+    let in_home =
+        typed.strip_prefix("~").ok().zip(std::env::home_dir()).map(|(below, home)| home.join(below));
+    let target = in_home.unwrap_or_else(|| typed.into());
+    if target.is_absolute() {
+        Ok(target)
+    } else {
+        Err(Failure::invalid("give a path that starts with / or ~/"))
+    }
+}
+
+fn restore(at: &Location, target: &Path, query: &Query) -> Restore {
+    let overwrite = if query.has("keep") { Overwrite::Never } else { Overwrite::Always };
+    Restore::new(at.repository, &at.snapshot, target).path(OsStr::from_bytes(at.path())).overwrite(overwrite)
+}
+
+/// Collects the paths that a dry run would write and that exist in the target.
+struct Overwrites {
+    target: PathBuf,
+    /// Their number, and the first ones.
+    found: Mutex<(u64, Vec<Vec<u8>>)>,
+}
+
+impl Progress for Overwrites {
+    fn event(&self, event: Event<'_>) {
+        let Event::Restored { path, .. } = event else { return };
+        let below = Path::new(OsStr::from_bytes(path.strip_prefix(b"/").unwrap_or(path)));
+        // A restore merges into a directory, and never replaces one.
+        if self.target.join(below).symlink_metadata().is_ok_and(|existing| !existing.is_dir()) {
+            let (count, listed) = &mut *self.found.lock().expect("lock poisoned");
+            *count += 1;
+            listed.extend((listed.len() < LISTED_MAX).then(|| below.as_os_str().as_bytes().into()));
+        }
+    }
+}
+
+async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
+    let target = target(query)?;
+    let overwrites = Arc::new(Overwrites { target: target.clone(), found: Mutex::default() });
+    let summary = match std::fs::metadata(&target) {
+        // A dry run would create the directory.
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let options = Options { root: Some(at.path().into()), dry_run: true, ..Options::default() };
+            at.repository.restore(&at.snapshot, &options, &Nowhere, &*overwrites).await?
+        }
+        Ok(existing) if !existing.is_dir() => {
+            return Err(Failure::invalid(format!("{} is not a directory", target.display())));
+        }
+        _ => {
+            let dry_run = restore(at, &target, query).options(|options, _| options.dry_run = true);
+            dry_run.progress(overwrites.clone()).run().await?
+        }
+    };
+    let found = overwrites.found.lock().expect("lock poisoned");
+    let (count, listed) = if query.has("keep") { (0, &[][..]) } else { (found.0, &found.1[..]) };
+    let confirm =
+        query.link("restore").with("bytes", summary.bytes.saturating_add(summary.bytes_kept).to_string());
+    let button = html! {
+        button.primary.danger[count > 0] { @if count > 0 { "Overwrite " (counted(count, "file")) " and restore" } @else { "Restore" } }
+    };
+    Ok(html! {
+        section #preview .card.stack {
+            h2 { "Preview for " (name(target.as_os_str().as_bytes())) }
+            (figures(&summary))
+            @if count == 0 { p.notice.ok { "No file would be overwritten." } } @else {
+                p.notice.warn { (counted(count, "existing file")) " would be overwritten:" }
+                ul.paths tabindex="0" {
+                    @for path in listed { li { (name(path)) } }
+                    @if count > listed.len() as u64 { li.dim { "and " (number(count - listed.len() as u64)) " more" } }
+                }
+            }
+            (confirm.form("post", "", button))
+        }
+    })
+}
+
+fn figures(summary: &Summary) -> Markup {
+    html! {
+        dl {
+            dt { "To write" } dd { (counted(summary.files, "file")) ", " (size(summary.bytes)) }
+            dt { "To download" } dd { (size(summary.bytes_planned)) }
+            @if summary.kept > 0 { dt { "Contents kept" } dd { (counted(summary.kept, "file")) } }
+        }
+        @if summary.unreadable_packs > 0 || summary.problems > 0 {
+            p.notice.error { "Some of the data cannot be read right now, and would not be restored." }
+        }
+    }
+}

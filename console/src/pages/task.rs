@@ -1,0 +1,153 @@
+//! The progress and the result of a restore or a drill.
+
+use crate::console::Console;
+use crate::failure::Result;
+use crate::layout::Page;
+use crate::monitor::drill::Drill;
+use crate::output::zone;
+use crate::query::{Link, Query};
+use crate::tasks::{Counts, Kind, Outcome, Task};
+use crate::widgets::{banner, bar, counted, name, sentence, size};
+use farshore_sdk::health::Severity;
+use maud::{Markup, html};
+use std::sync::Arc;
+
+const REFRESH_MS: u32 = 500;
+
+pub fn page(console: &Console, query: &Query) -> Result<Page> {
+    let task = console.tasks.get(query.number("id"))?;
+    let (outcome, counts) = (task.outcome(), task.counts());
+    let (section, noun) = if task.kind == Kind::Drill { ("drills", "drill") } else { ("files", "restore") };
+    let (severity, state) = state(outcome);
+    let title = format!("The {noun} {state}.");
+    let body = html! {
+        div #state data-live aria-live="polite" {
+            @match severity {
+                Some(severity) => (banner(severity, &title, html! { (task.subject) })),
+                None => div.banner { span.spinner {} div { h1 { (title) } p { (task.subject) } } },
+            }
+        }
+        div #result data-live {
+            @match outcome {
+                Some(outcome) => (result(outcome)),
+                None => (progress(&task, &counts)),
+            }
+            (messages(&counts))
+        }
+        div #controls data-live {
+            @if outcome.is_none() { (link("cancel", &task).form("post", "", html! { button { "Cancel" } })) }
+        }
+    };
+    Ok(Page::new(section, title.trim_end_matches('.'), body)
+        .refreshed(outcome.is_none().then_some(REFRESH_MS)))
+}
+
+pub fn cancel(console: &Console, form: &Query) -> Result<Link> {
+    let task = console.tasks.get(form.number("id"))?;
+    task.cancel();
+    Ok(link("task", &task))
+}
+
+/// A card that lists earlier tasks, if there are any.
+pub fn history(title: &str, tasks: &[Arc<Task>]) -> Markup {
+    html! {
+        @if !tasks.is_empty() {
+            section.card {
+                h2 { (title) " since the console started" }
+                table { tbody {
+                    @for task in tasks {
+                        @let (severity, state) = state(task.outcome());
+                        tr {
+                            td { a href=(link("task", task)) { (task.subject) } }
+                            td.wide.nowrap.dim { (zone::time(task.began_ms)) }
+                            td.actions { span class={ "pill " (severity.map_or("accent", Severity::word)) } { (state.trim_start_matches("is ").trim_start_matches("was ")) } }
+                        }
+                    }
+                } }
+            }
+        }
+    }
+}
+
+fn link(route: &'static str, task: &Task) -> Link {
+    Link::to(route).with("id", task.id.to_string())
+}
+
+/// A running task has no severity.
+fn state(outcome: Option<&Outcome>) -> (Option<Severity>, &'static str) {
+    match outcome {
+        None => (None, "is running"),
+        Some(Outcome::Restored(summary)) if summary.problems == 0 => (Some(Severity::Ok), "is complete"),
+        Some(Outcome::Restored(_)) => (Some(Severity::Error), "is incomplete"),
+        Some(Outcome::Drilled(drill)) if drill.report.passed() => (Some(Severity::Ok), "passed"),
+        Some(Outcome::Drilled(_) | Outcome::Failed(_)) => (Some(Severity::Error), "failed"),
+        Some(Outcome::Cancelled) => (Some(Severity::Warn), "was cancelled"),
+    }
+}
+
+fn progress(task: &Task, counts: &Counts) -> Markup {
+    let total = Some(task.bytes_total).filter(|total| *total > 0);
+    html! {
+        section.card {
+            p.figure { (size(counts.bytes)) small { @if let Some(total) = total { " of " (size(total)) } ", " (counted(counts.entries, "entry")) } }
+            progress max=[total] value=[total.map(|total| counts.bytes.min(total))] aria-label="Progress" {}
+            p.dim { "It continues if you leave this page, for as long as the console runs." }
+        }
+    }
+}
+
+fn result(outcome: &Outcome) -> Markup {
+    html! {
+        @match outcome {
+            Outcome::Restored(summary) => section.card { dl {
+                dt { "Restored" } dd { (counted(summary.files, "file")) ", " (size(summary.bytes)) }
+                @if summary.kept > 0 { dt { "Contents kept" } dd { (counted(summary.kept, "file")) } }
+                @if summary.problems > 0 { dt { "Failed" } dd { (counted(summary.problems, "path")) } }
+                @if summary.attributes_lost > 0 { dt { "Not set" } dd { (counted(summary.attributes_lost, "attribute")) } }
+            } },
+            Outcome::Drilled(drill) => (report(drill)),
+            Outcome::Failed(why) => p.notice.error { (sentence(why)) },
+            Outcome::Cancelled => p.dim { "No file is left half written, and the repository is unchanged." },
+        }
+    }
+}
+
+fn report(drill: &Drill) -> Markup {
+    let sources = &drill.report.plan.sources;
+    let most = sources.iter().map(|from| from.bytes).max().unwrap_or(0);
+    html! {
+        div.columns {
+            section.card {
+                h2 { "Report" }
+                dl {
+                    @for (label, value) in drill.rows().into_iter().filter(|(label, _)| *label != "lost" || !drill.lost.is_empty()) {
+                        dt { (sentence(label)) } dd { (value) }
+                    }
+                    @if drill.marked_verified { dt { "Snapshot" } dd { "marked as verified" } }
+                }
+            }
+            section.card.usage {
+                h2 { "Read from each region" }
+                @for from in sources {
+                    div.heading {
+                        (name(from.region.as_str()))
+                        @if drill.lost_regions.contains(&from.region) { span.pill.error { "lost" } } @else { span.number { (size(from.bytes)) } }
+                    }
+                    (bar(from.bytes, most))
+                }
+            }
+        }
+    }
+}
+
+fn messages(counts: &Counts) -> Markup {
+    html! {
+        @for notice in &counts.notices { p.notice.warn { (sentence(notice)) } }
+        @if !counts.problems.is_empty() {
+            section.card {
+                h2 { "The first paths that were not restored" }
+                ul.paths tabindex="0" { @for (path, why) in &counts.problems { li { @if !path.is_empty() { (name(path)) ": " } span.dim { (name(why)) } } } }
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Asks for the passphrase, in place of any page that needs the repository.
+
+use crate::console::Console;
+use crate::failure::Result;
+use crate::input::profile::repo_name;
+use crate::layout::Page;
+use crate::query::{Link, Query};
+use crate::widgets::{Icon, icon, sentence};
+use farshore_client::Secret;
+use maud::html;
+
+/// The pages that unlocking can return to.
+const RETURNS: [&str; 8] =
+    ["snapshots", "files", "search", "usage", "restore", "versions", "changes", "drills"];
+
+fn return_route(name: &str) -> &'static str {
+    RETURNS.into_iter().find(|route| *route == name).unwrap_or(RETURNS[0])
+}
+
+/// The form. `error` is why the last attempt failed, if there was one.
+pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page {
+    let (route, repository, parameters) = match route {
+        "unlock" => (return_route(&query.text("route")), query.text("repository"), query.text("parameters")),
+        route => {
+            (return_route(route), repo_name(&console.global).unwrap_or_default().into(), query.to_string())
+        }
+    };
+    let fields = html! {
+        (icon(Icon::Lock))
+        h1 { "Unlock the repository" }
+        p.dim { "Names and contents are encrypted. The passphrase stays on this machine." }
+        @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } }
+        label { "Repository" input name="repository" value=(repository) required autofocus[repository.is_empty()]; }
+        label { "Passphrase" input type="password" name="passphrase" required autofocus[!repository.is_empty()]; }
+        button.primary { "Unlock" }
+    };
+    let link = Link::to("unlock").with("route", route).with("parameters", parameters);
+    Page::new(route, "Unlock", link.form("post", "card stack unlock", fields))
+}
+
+pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
+    let typed = form.text("passphrase");
+    // A pasted passphrase may bring spaces that its file did not count.
+    let trimmed = Some(typed.trim()).filter(|trimmed| *trimmed != typed).map(Secret::passphrase);
+    console
+        .unlock(form.text("repository").trim(), (Secret::passphrase(typed.as_str()), Vec::from_iter(trimmed)))
+        .await?;
+    Ok(Query::parse(form.bytes("parameters")).link(return_route(&form.text("route"))))
+}

@@ -1,0 +1,125 @@
+//! Sends a request to its page. Only `POST` starts or changes anything.
+
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::layout::Page;
+use crate::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
+use crate::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
+use crate::query::{Link, Query};
+use crate::widgets::{Icon, empty, sentence};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use maud::{Markup, html};
+
+/// Size limit of a submitted form.
+const FORM_BYTES_MAX: usize = 128 << 10;
+
+/// Route, content type and content.
+const ASSETS: [(&str, &str, &str); 3] = [
+    ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
+    ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+];
+
+pub async fn answer(console: &Console, route: &str, request: Request) -> Response {
+    let method = request.method().clone();
+    let query = match parameters(request).await {
+        Ok(query) => query,
+        Err(failure) => return failed(console, route, &Query::default(), &failure),
+    };
+    let response = match method {
+        Method::GET | Method::HEAD => Box::pin(get(console, route, &query)).await,
+        Method::POST => Box::pin(post(console, route, &query)).await.map(redirect),
+        _ => Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "the console accepts only GET and POST")),
+    };
+    response.unwrap_or_else(|failure| failed(console, route, &query, &failure))
+}
+
+async fn parameters(request: Request) -> Result<Query> {
+    if request.method() != Method::POST {
+        return Ok(Query::parse(request.uri().query().unwrap_or_default().as_bytes()));
+    }
+    let body = axum::body::to_bytes(request.into_body(), FORM_BYTES_MAX).await;
+    let refused = |e| Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format!("cannot read the form: {e}"));
+    Ok(Query::parse(&body.map_err(refused)?))
+}
+
+async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> {
+    if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == route) {
+        return Ok(([(header::CONTENT_TYPE, *kind)], *content).into_response());
+    }
+    let page = match route {
+        "" => overview::page(console, query).await,
+        "jobs" => jobs::page(console, query)?,
+        "job" => job::page(console, query)?,
+        "edit-job" => job_form::page(console, query)?,
+        "delete-job" => job_actions::confirm_delete(console, query)?,
+        "snapshots" => snapshots::page(console, query).await?,
+        "files" => files::page(console, query).await?,
+        "search" => search::page(console, query).await?,
+        "usage" => usage::page(console, query).await?,
+        "restore" => restore::page(console, query).await?,
+        "versions" => versions::page(console, query).await?,
+        "changes" => changes::page(console, query).await?,
+        "drills" => drills::page(console, query).await?,
+        "task" => task::page(console, query)?,
+        "outage" => return Ok(fragment(outage::fragment(console, query).await)),
+        "size" => return Ok(fragment(size_chart::fragment(console).await)),
+        "complete" => return Ok(fragment(Ok(completion::fragment(query).await))),
+        "download" => return download::start(console, query).await,
+        _ => return Err(no_such_page()),
+    };
+    Ok(Html(page.render(console.opened()).into_string()).into_response())
+}
+
+/// Carries out a form, and returns the page to show next.
+async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
+    match route {
+        "unlock" => unlock::submit(console, form).await,
+        "restore" => restore::start(console, form).await,
+        "drills" => drills::start(console, form).await,
+        "save-job" => job_form::submit(console, form).await,
+        "run-job" => job::start(console, form).await,
+        "pause-job" => job_actions::set_paused(console, form, true),
+        "resume-job" => job_actions::set_paused(console, form, false),
+        "cancel-job" => job_actions::cancel(console, form).await,
+        "delete-job" => job_actions::delete(console, form).await,
+        "cancel" => task::cancel(console, form),
+        _ => Err(no_such_page()),
+    }
+}
+
+fn no_such_page() -> Failure {
+    Failure::new(StatusCode::NOT_FOUND, "the console has no such page")
+}
+
+fn redirect(link: Link) -> Response {
+    Redirect::to(&link.to_string()).into_response()
+}
+
+fn fragment(rendered: Result<Markup>) -> Response {
+    match rendered {
+        Ok(markup) => Html(markup.into_string()).into_response(),
+        Err(failure) => {
+            let markup = html! { p.notice.error { (failure.title()) ". " (sentence(&failure.message)) } };
+            (failure.status, Html(markup.into_string())).into_response()
+        }
+    }
+}
+
+fn failed(console: &Console, route: &str, query: &Query, failure: &Failure) -> Response {
+    let page = if failure.is_locked {
+        unlock::page(console, route, query, &failure.message)
+    } else if route == "save-job" {
+        job_form::render(console, query, &failure.message)
+    } else {
+        let hint = html! { (sentence(&failure.message)) br; a href="./" { "Go to the overview" } };
+        Page::new(
+            "error",
+            failure.title(),
+            html! { section.card.failed { (empty(Icon::Alert, failure.title(), hint)) } },
+        )
+    };
+    (failure.status, Html(page.render(console.opened()).into_string())).into_response()
+}

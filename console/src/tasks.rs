@@ -1,0 +1,146 @@
+//! Restores and drills that run in the background, independent of the page that started them.
+
+use crate::failure::{Failure, Result};
+use crate::monitor::drill::Drill;
+use axum::http::StatusCode;
+use farshore_client::progress::{Event, Progress};
+use farshore_client::restore::Summary;
+use farshore_core::host::{WallClock, real::SystemClock};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use tokio::sync::Notify;
+
+/// Tasks that may run at the same time.
+const RUNNING_MAX: usize = 4;
+/// Tasks that are remembered. The oldest finished one makes way.
+const REMEMBERED_MAX: usize = 50;
+/// Failed paths, and notices, that a task lists.
+const MESSAGES_MAX: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Restore,
+    Drill,
+}
+
+pub enum Outcome {
+    Restored(Summary),
+    Drilled(Box<Drill>),
+    Failed(String),
+    Cancelled,
+}
+
+/// The progress of a task.
+#[derive(Clone, Default)]
+pub struct Counts {
+    pub entries: u64,
+    pub bytes: u64,
+    /// The first failed paths, each with its cause.
+    pub problems: Vec<(Vec<u8>, String)>,
+    pub notices: Vec<String>,
+}
+
+pub struct Task {
+    pub id: u64,
+    pub kind: Kind,
+    /// What it does, in one line.
+    pub subject: String,
+    pub began_ms: u64,
+    /// The bytes that it is expected to process; 0 if unknown.
+    pub bytes_total: u64,
+    counts: Mutex<Counts>,
+    outcome: OnceLock<Outcome>,
+    cancelled: Notify,
+}
+
+impl Task {
+    pub fn counts(&self) -> Counts {
+        lock(&self.counts).clone()
+    }
+
+    /// `None` while it runs.
+    pub fn outcome(&self) -> Option<&Outcome> {
+        self.outcome.get()
+    }
+
+    pub fn cancel(&self) {
+        self.cancelled.notify_one();
+    }
+}
+
+impl Progress for Task {
+    fn event(&self, event: Event<'_>) {
+        let mut counts = lock(&self.counts);
+        match event {
+            Event::Bytes { bytes } => counts.bytes = counts.bytes.saturating_add(bytes),
+            Event::Restored { .. } => counts.entries += 1,
+            Event::Kept { bytes, .. } => {
+                counts.entries += 1;
+                counts.bytes = counts.bytes.saturating_add(bytes);
+            }
+            Event::Problem { path, why } if counts.problems.len() < MESSAGES_MAX => {
+                counts.problems.push((path.into(), why.into()));
+            }
+            Event::Notice { text } if counts.notices.len() < MESSAGES_MAX => counts.notices.push(text.into()),
+            _ => {}
+        }
+    }
+}
+
+/// The remembered tasks, newest first.
+#[derive(Default)]
+pub struct Tasks(Mutex<VecDeque<Arc<Task>>>);
+
+impl Tasks {
+    /// Starts `work`, which reports its progress to the task. Returns the task's id.
+    pub fn start<F>(
+        &self,
+        kind: Kind,
+        subject: String,
+        bytes_total: u64,
+        work: impl FnOnce(Arc<Task>) -> F,
+    ) -> Result<u64>
+    where
+        F: Future<Output = farshore_client::Result<Outcome>> + Send + 'static,
+    {
+        let mut tasks = lock(&self.0);
+        if tasks.iter().filter(|task| task.outcome().is_none()).count() >= RUNNING_MAX {
+            let why = format!("{RUNNING_MAX} restores or drills are running: wait for one, or cancel it");
+            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, why));
+        }
+        let (id, began_ms) = (tasks.front().map_or(1, |task| task.id + 1), SystemClock.now_ms());
+        let (counts, outcome, cancelled) = Default::default();
+        let task = Arc::new(Task { id, kind, subject, began_ms, bytes_total, counts, outcome, cancelled });
+        tasks.push_front(task.clone());
+        if let Some(oldest) =
+            tasks.iter().rposition(|task| task.outcome().is_some()).filter(|_| tasks.len() > REMEMBERED_MAX)
+        {
+            tasks.remove(oldest);
+        }
+        let work = Box::pin(work(task.clone()));
+        tokio::spawn(async move {
+            let outcome = tokio::select! {
+                biased;
+                done = work => done.unwrap_or_else(|error| Outcome::Failed(error.to_string())),
+                () = task.cancelled.notified() => Outcome::Cancelled,
+            };
+            task.outcome.get_or_init(|| outcome);
+        });
+        Ok(id)
+    }
+
+    pub fn get(&self, id: u64) -> Result<Arc<Task>> {
+        let found = lock(&self.0).iter().find(|task| task.id == id).cloned();
+        found.ok_or_else(|| {
+            Failure::new(StatusCode::NOT_FOUND, "the console remembers no such restore or drill")
+        })
+    }
+
+    pub fn of_kind(&self, kind: Kind) -> Vec<Arc<Task>> {
+        lock(&self.0).iter().filter(|task| task.kind == kind).cloned().collect()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("lock poisoned")
+}

@@ -1,0 +1,47 @@
+//! Installs clusters: on this machine (`local`), on others through SSH (`machines`), and one `node` at a time.
+
+#![doc(hidden)]
+#![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
+
+#[macro_use]
+extern crate farshore_cli;
+
+// Top-down: a module uses only those below it.
+mod machines;
+
+mod local;
+mod membership;
+
+mod node;
+
+mod cost;
+mod identity;
+mod ssh;
+
+use farshore_cli::__private::{args, exit, input, output, trace, version};
+use farshore_monitor::__private as monitor;
+
+/// What the command's other crates use. It is not offered to users, and may change in any release.
+pub mod __private {
+    pub mod cost {
+        pub use crate::cost::*;
+    }
+    pub mod identity {
+        pub use crate::identity::{FILE, Identity};
+    }
+    pub mod local {
+        pub use crate::local::{flags, labels, run, sheet, unit};
+    }
+    pub mod machines {
+        pub use crate::machines::{clients, is_meant, remote, setup, trust};
+    }
+    pub mod membership {
+        pub use crate::membership::{grants, growth, invitation, joining, topology};
+    }
+    pub mod node {
+        pub use crate::node::{addresses, enrol, installed, node_config, process, ready, roster, systemd};
+    }
+    pub mod ssh {
+        pub use crate::ssh::{GivenNode, Login, is_valid_machine};
+    }
+}

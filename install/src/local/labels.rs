@@ -1,0 +1,88 @@
+//! Gives a label to each store that was named without one.
+
+use crate::args::{Global, SetupArgs};
+use crate::exit::{self, Exit};
+use crate::input::offline::as_of_ms;
+use farshore_core::topology::Region;
+use farshore_sdk::Stores;
+use farshore_sdk::store::{self, Store};
+use farshore_sdk::up::state::State;
+use std::path::Path;
+
+/// The arguments with the labels that the saved state, the stores' catalogue or a directory's path tell.
+pub(super) async fn complete(
+    args: &SetupArgs,
+    saved: Option<&State>,
+    global: &Global,
+) -> Result<SetupArgs, Exit> {
+    let (mut stores, mut lacking) = (Vec::new(), Vec::new());
+    for (at, text) in args.labelled_stores.iter().enumerate() {
+        let (label, mut store) = store::parse(text)?;
+        args.keys.apply(at, &mut store);
+        lacking.extend(label.is_none().then_some(at));
+        stores.push(store);
+    }
+    let of_saved = |store: &Store| {
+        let member = saved?.staying().find(|member| member.store.location == store.location)?;
+        Some(member.label.clone())
+    };
+    let is_lost = args.recover && lacking.iter().any(|at| of_saved(&stores[*at]).is_none());
+    let recorded = if is_lost { in_catalogue(&stores, global).await? } else { Vec::new() };
+    let mut args = args.clone();
+    for at in lacking {
+        let (store, text) = (&stores[at], args.labelled_stores[at].trim());
+        let label = match of_saved(store) {
+            None if is_lost => Some(recorded[at].clone().ok_or_else(|| without_shards(store))?),
+            // A mistyped command must not become a store, and a mistyped path must not join a cluster.
+            None if saved.is_none() && text.starts_with(['/', '~']) => {
+                of_directory(store, &args.labelled_stores)
+            }
+            label => label,
+        };
+        args.labelled_stores[at] = label.map_or(text.into(), |label| format!("{label}={text}"));
+    }
+    Ok(args)
+}
+
+async fn in_catalogue(stores: &[Store], global: &Global) -> Result<Vec<Option<Region>>, Exit> {
+    let stores = as_of_ms(global)?.into_iter().fold(Stores::of(stores.into()), Stores::as_of);
+    global.history.iter().fold(stores, Stores::history).labels().await
+}
+
+fn without_shards(store: &Store) -> Exit {
+    let message = format!(
+        "{} cannot be read or holds no shards: is it mounted and reachable? Nothing was changed. If it is lost, \
+         leave it out; if it is new, give it a label",
+        store.address()
+    );
+    Exit::code(exit::UNAVAILABLE, message)
+}
+
+/// `home/usb` for `/mnt/usb/farshore`. All directories get one provider, since they may burn together. It differs
+/// from the labels of the `given` stores.
+pub fn of_directory(store: &Store, given: &[String]) -> Option<Region> {
+    if !store.is_directory() {
+        return None;
+    }
+    let names = Path::new(&store.location).iter().rev().filter_map(|name| name.to_str());
+    let name =
+        names.map(str::to_lowercase).find(|name| !["farshore", "backup", "backups"].contains(&&**name))?;
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let name = Some(name.trim_matches('-')).filter(|name| !name.is_empty()).unwrap_or("disk");
+    let numbered = (2..).map(|number| format!("home/{name:.32}-{number}"));
+    let is_free = |label: &String| !given.iter().any(|text| text.starts_with(&format!("{label}=")));
+    std::iter::once(format!("home/{name:.32}")).chain(numbered).find(is_free)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_of_one_name_are_different_places() {
+        let label =
+            |path, given: &[String]| of_directory(&store::parse(path).unwrap().1, given).unwrap().to_string();
+        assert_eq!([label("/mnt/My USB/Backup", &[]), label("/farshore", &[])], ["home/my-usb", "home/disk"]);
+        assert_eq!(label("/mnt/b/x", &["home/x=/mnt/a/x".into()]), "home/x-2");
+    }
+}

@@ -1,0 +1,281 @@
+//! Carries out a plan: the nodes that stay, then the new ones, then those that leave.
+
+use super::plan::{Addition, Plan};
+use super::remote::Request;
+use super::survey::Survey;
+use super::{connect, restart, trust};
+use crate::args::{Global, SetupArgs};
+use crate::exit::{self, Exit};
+use crate::local::sheet;
+use crate::node::enrol::authority;
+use crate::node::installed::NodeFiles;
+use crate::node::roster::{Roster, RosterNode};
+use crate::output::terminal::{print_info, warn};
+use crate::output::text::count;
+use farshore_client::removal::{self, Removal};
+use farshore_client::{Client, Error};
+use farshore_core::host::{random, real::OsEntropy};
+use farshore_core::id::{ClusterId, NodeId};
+use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_proto::profile::Profile;
+use farshore_proto::tls::Caller;
+use farshore_sdk::files;
+use farshore_sdk::provision::directory::UP_FILE;
+use farshore_sdk::provision::setup::{self, InitialVoter, OPERATOR};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_secs(1);
+/// How long the cluster may take to give its votes to the new nodes.
+const VOTERS_WAIT: Duration = Duration::from_secs(60);
+/// Polls in a row without repair work, after which a removal is stuck.
+const STUCK_POLLS: u32 = 120;
+
+pub(super) async fn run(
+    dir: &Path,
+    roster: &mut Roster,
+    plan: Plan,
+    survey: &mut Survey<'_>,
+    args: &SetupArgs,
+    global: &Global,
+) -> Result<(), Exit> {
+    record(dir, roster, &plan)?;
+    if !dir.join("profile.toml").exists() && !roster.is_founded {
+        let authority = setup::write_authority(dir, ClusterId(random(&OsEntropy)), "")?;
+        let endpoints = plan.additions.iter().map(|new| new.advertise.clone()).collect();
+        setup::write_profile(dir, &authority, OPERATOR, endpoints)?;
+    }
+    for member in &plan.members {
+        trust::update_node(dir, &member.installed, survey.session(&member.address.login)?).await?;
+    }
+    restart::all(dir, &plan, survey).await?;
+    add_nodes(dir, roster, &plan, survey).await?;
+    let client = connect(dir, global).await?;
+    // A removal may take days, and the sheet must name the new nodes meanwhile.
+    publish(dir, roster, &client, survey).await?;
+    if !plan.additions.is_empty() {
+        wait_for_voters(&client, global).await?;
+    }
+    test_notifications(roster, &plan, survey, !args.notify.is_empty()).await?;
+    remove_nodes(&plan, &client, survey, args.accept_loss).await?;
+    publish(dir, roster, &client, survey).await?;
+    let changes_all = survey.is_upgrade || !args.notify.is_empty() || !args.settings.is_empty();
+    if changes_all { report_missed(&plan, roster, global) } else { Ok(()) }
+}
+
+/// Names the nodes that a change of all nodes has not reached. It is an error if SSH should have.
+fn report_missed(plan: &Plan, roster: &Roster, global: &Global) -> Result<(), Exit> {
+    let is_missed = |node: &&NodeRecord| {
+        !plan.removals.contains(node) && plan.members.iter().all(|member| member.id != node.id)
+    };
+    let missed = Vec::from_iter(plan.nodes.iter().filter(is_missed).map(|node| node.name.as_str()));
+    let text =
+        format!("these nodes were not reached through SSH, and stay as they were: {}", missed.join(", "));
+    if roster.addresses().any(|(node, _)| missed.contains(&node.name.as_str())) {
+        return Err(Exit::code(exit::UNAVAILABLE, text));
+    }
+    if !missed.is_empty() {
+        warn(global, &text);
+    }
+    Ok(())
+}
+
+/// Saves the roster before any machine changes, so that a repeated command knows them.
+fn record(dir: &Path, roster: &mut Roster, plan: &Plan) -> Result<(), Exit> {
+    if !roster.is_founded {
+        roster.nodes.clear();
+    }
+    for member in &plan.members {
+        let (name, label) = (member.config.name.clone(), member.config.region.clone());
+        let advertise = member.config.advertise.clone().unwrap_or(member.config.listen.clone());
+        roster.put(RosterNode { name, label, advertise, address: Some(member.address.clone()) });
+    }
+    for Addition { name, label, advertise, address, .. } in &plan.additions {
+        let (name, label, advertise) = (name.clone(), label.clone(), advertise.clone());
+        roster.put(RosterNode { name, label, advertise, address: Some(address.clone()) });
+    }
+    files::own_dir(dir)?;
+    roster.save(dir)
+}
+
+/// The first node founds the cluster alone. The others join it as they would later.
+async fn add_nodes(
+    dir: &Path,
+    roster: &mut Roster,
+    plan: &Plan,
+    survey: &mut Survey<'_>,
+) -> Result<(), Exit> {
+    let mut peers: Vec<(NodeId, String)> =
+        plan.nodes.iter().map(|node| (node.id, node.addr.clone())).collect();
+    if !roster.is_founded {
+        peers.extend(
+            plan.members.iter().filter_map(|member| Some((member.id, member.config.advertise.clone()?))),
+        );
+        set_endpoints(dir, roster.nodes.iter().map(|node| node.advertise.clone()).collect())?;
+    }
+    if plan.additions.is_empty() {
+        roster.is_founded = true;
+        return roster.save(dir);
+    }
+    let (authority, mut certificates) = (authority(dir)?, Vec::new());
+    let mut uninstalled = BTreeSet::new();
+    let mut founds = !roster.is_founded && plan.members.is_empty();
+    for new in &plan.additions {
+        let public = survey.session(&new.address.login)?.call(Request::MakeKey(new.name.clone())).await?;
+        let certified =
+            authority.certify_node(public, authority.limit(setup::validity())).map_err(Exit::failure)?;
+        let (Caller::Node(id), cert_pem) = certified else { unreachable!("it has certified a node") };
+        peers.push((id, new.advertise.clone()));
+        certificates.push((id, cert_pem));
+    }
+    for (new, (id, cert_pem)) in plan.additions.iter().zip(certificates) {
+        let others = Vec::from_iter(peers.iter().filter(|(peer, _)| *peer != id).cloned());
+        let voters = [InitialVoter { id: id.to_string(), addr: new.advertise.clone() }];
+        let files = NodeFiles {
+            config: new.config(authority.cluster(), &others, plan, roster)?.to_string(),
+            ca_pem: authority.ca_cert_pem().into(),
+            cert_pem,
+            key_pem: String::new(),
+            bootstrap: std::mem::take(&mut founds).then(|| serde_json::json!(voters).to_string()),
+        };
+        let (global, installs) = (survey.global, plan.installs_program(&new.address.login, survey));
+        let session = survey.session(&new.address.login)?;
+        // The node whose disk or port this one takes over would claim it at its next start.
+        for old in plan
+            .leavers
+            .iter()
+            .filter(|old| plan.is_replaced_on(old, &new.address.login) && uninstalled.insert(old.id))
+        {
+            session.ask(Request::Uninstall(old.installed.dir.clone())).await?;
+        }
+        if installs {
+            session.ask(Request::InstallProgram).await?;
+        }
+        let config_dir = session.call(Request::Install(files)).await?;
+        session.ask(Request::Start { dir: config_dir, is_restart: false }).await?;
+        roster.is_founded = true;
+        roster.save(dir)?;
+        print_info(global, &format!("Node {} is up.", new.name));
+    }
+    Ok(())
+}
+
+/// Until then, the loss of the first machine would stop the cluster.
+async fn wait_for_voters(client: &Client, global: &Global) -> Result<(), Exit> {
+    let deadline = Instant::now() + VOTERS_WAIT;
+    while Instant::now() < deadline {
+        let nodes = client.status().await?.nodes;
+        let up = || nodes.iter().filter(|known| known.node.state == NodeState::Up);
+        if up().count() < 3 || nodes.iter().filter(|known| known.voter).count() >= 3 {
+            return Ok(());
+        }
+        sleep(POLL / 4).await;
+    }
+    warn(global, "fewer than three nodes vote yet; see farshore cluster status");
+    Ok(())
+}
+
+/// Each machine sends a test of its own, because clouds block different ports.
+async fn test_notifications(
+    roster: &Roster,
+    plan: &Plan,
+    survey: &mut Survey<'_>,
+    is_given: bool,
+) -> Result<(), Exit> {
+    let (global, Some(targets)) = (survey.global, &roster.notify) else { return Ok(()) };
+    for session in survey.sessions() {
+        let is_old = plan.members.iter().any(|member| member.address.login == session.login);
+        if (is_given && is_old) || plan.additions.iter().any(|new| new.address.login == session.login) {
+            for why in session.call::<Vec<String>>(Request::TestNotify(targets.clone())).await? {
+                warn(global, &format!("{} cannot notify {why}", session.login));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn remove_nodes(
+    plan: &Plan,
+    client: &Client,
+    survey: &mut Survey<'_>,
+    accepts_loss: bool,
+) -> Result<(), Exit> {
+    let (global, ids) = (survey.global, Vec::from_iter(plan.removals.iter().map(|node| node.id)));
+    let names = Vec::from_iter(plan.removals.iter().map(|node| node.name.as_str())).join(", ");
+    if !ids.is_empty() {
+        print_info(
+            global,
+            &format!("Moving the shards of {names}; backups go on. If you stop this, repeat it later."),
+        );
+        wait_until_removed(client, &ids, accepts_loss).await.map_err(|exit| {
+            Exit::code(exit.code, format!("{names} cannot be removed yet: {}", exit.message))
+        })?;
+        print_info(global, &format!("Removed {names}."));
+    }
+    for old in plan.leavers.iter().filter(|old| plan.additions.iter().all(|new| new.address != old.address)) {
+        if !plan.additions.iter().any(|new| plan.is_replaced_on(old, &new.address.login)) {
+            survey.session(&old.address.login)?.ask(Request::Uninstall(old.installed.dir.clone())).await?;
+        }
+        print_info(global, &format!("Once `farshore check` passes, you can delete {}.", old.address));
+    }
+    Ok(())
+}
+
+async fn wait_until_removed(client: &Client, ids: &[NodeId], accepts_loss: bool) -> Result<(), Exit> {
+    let (mut idle_polls, mut last) = (0, None);
+    loop {
+        let refusal = match removal::step(client, ids, accepts_loss).await {
+            Ok(Removal::Done) => return Ok(()),
+            Err(Error::Policy(why)) => return Err(Exit::failure(why)),
+            other => other.err(),
+        };
+        let status = client.status().await?;
+        let progress = Some((status.packs, status.repair.rebuilt, status.repair.links.clone()));
+        idle_polls = if status.repair.pending() == 0 && last == progress { idle_polls + 1 } else { 0 };
+        last = progress;
+        match refusal {
+            _ if idle_polls < STUCK_POLLS => {}
+            _ if status.unreadable > 0 && !accepts_loss => {
+                let packs = count(status.unreadable, "pack");
+                let next = "bring the missing nodes back, or add --accept-loss if they are gone for good";
+                return Err(Exit::code(exit::UNAVAILABLE, format!("{packs} cannot be read; {next}")));
+            }
+            Some(refusal) => return Err(refusal.into()),
+            None => {}
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Brings the roster, its copies, the operator's profile and the sheet in line with the cluster.
+async fn publish(
+    dir: &Path,
+    roster: &mut Roster,
+    client: &Client,
+    survey: &mut Survey<'_>,
+) -> Result<(), Exit> {
+    let (retired, nodes): (Vec<_>, Vec<_>) =
+        client.topology().await?.nodes.into_iter().partition(|node| node.state == NodeState::Retired);
+    roster.nodes.retain(|known| retired.iter().all(|node| node.name != known.name));
+    if !dir.join(UP_FILE).exists() {
+        set_endpoints(dir, nodes.iter().map(|node| node.addr.clone()).collect())?;
+        for node in nodes {
+            roster.put(RosterNode {
+                name: node.name,
+                label: node.region,
+                advertise: node.addr,
+                address: None,
+            });
+        }
+    }
+    roster.save(dir)?;
+    sheet::write(dir)?;
+    survey.share(roster).await
+}
+
+fn set_endpoints(dir: &Path, endpoints: Vec<String>) -> Result<(), Exit> {
+    let path = dir.join("profile.toml");
+    files::update(&path, &Profile { endpoints, ..farshore_client::local::profile(&path)? }.to_toml(), true)
+}

@@ -1,0 +1,233 @@
+//! Gives each new node a name, a port and a capacity, and checks that it can reach and be reached.
+
+use super::{Plan, missing_node};
+use crate::exit::Exit;
+use crate::machines::remote::{Request, dial};
+use crate::machines::survey::{Machine, Survey};
+use crate::monitor::http::is_loopback;
+use crate::node::addresses::HTTP_PORT;
+use crate::node::node_config::NodeConfig;
+use crate::node::roster::Roster;
+use crate::output::terminal::warn;
+use crate::ssh::{GivenNode, NodeAddress};
+use farshore_core::id::{ClusterId, NodeId};
+use farshore_core::topology::{Name, NodeRecord, Region};
+use farshore_sdk::provision::setup::{NewNode, Storage};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// The port of a machine's first node. Further nodes take the following ones.
+const FIRST_PORT: u16 = 7400;
+
+/// A node to be made.
+pub(in crate::machines) struct Addition {
+    pub name: Name,
+    pub label: Region,
+    pub address: NodeAddress,
+    /// The nodes of one machine share it.
+    pub zone: Name,
+    pub port: u16,
+    pub advertise: String,
+    /// 0 for a witness.
+    pub capacity: u64,
+}
+
+impl Addition {
+    pub fn config(
+        &self,
+        cluster: ClusterId,
+        peers: &[(NodeId, String)],
+        plan: &Plan,
+        roster: &Roster,
+    ) -> Result<NodeConfig, Exit> {
+        let node = NewNode {
+            name: self.name.clone(),
+            region: self.label.clone(),
+            listen: format!("[::]:{}", self.port),
+            advertise: self.advertise.clone(),
+            http: format!("127.0.0.1:{HTTP_PORT}"),
+            storage: match self.capacity {
+                0 => Storage::Witness,
+                bytes => Storage::Shards { capacity: bytes.to_string(), bucket: None },
+            },
+        };
+        let mut config = NodeConfig::new(cluster, &node, peers)?;
+        config.set("data_dir", &self.address.dir);
+        config.set("zone", self.zone.as_str());
+        plan.template.iter().for_each(|member| config.share_with(member));
+        config.configure(roster).map(|()| config)
+    }
+}
+
+/// Adds the given nodes that do not exist to the plan. `all` includes the retired nodes.
+pub(super) async fn plan(
+    plan: &mut Plan,
+    given: &[GivenNode],
+    all: &[NodeRecord],
+    roster: &Roster,
+    survey: &mut Survey<'_>,
+) -> Result<(), Exit> {
+    for node in given {
+        let (address, is_member) =
+            (&node.address, survey.node_at(&node.address).map(|found| found.id()).transpose()?);
+        if plan.members.iter().any(|member| Some(member.id) == is_member) {
+            continue;
+        }
+        let free: u64 =
+            survey.session(&address.login)?.call(Request::CheckDataDir(address.dir.clone())).await?;
+        let machine =
+            survey.machine(&address.login).ok_or_else(|| Exit::failure("the machine has not answered"))?;
+        let new = place(plan, node, machine, all, free)?;
+        check_place(plan, &new, roster, survey)?;
+        new.config(ClusterId([0; 16]), &[], plan, roster)?;
+        plan.additions.push(new);
+    }
+    check_connections(plan, survey).await
+}
+
+fn place(
+    plan: &Plan,
+    node: &GivenNode,
+    machine: &Machine,
+    all: &[NodeRecord],
+    free: u64,
+) -> Result<Addition, Exit> {
+    // Names are never used twice, so that a repeated `--remove NAME` cannot hit a replacement.
+    let names =
+        all.iter().map(|known| &known.name).chain(plan.members.iter().map(|member| &member.config.name));
+    let names =
+        BTreeSet::from_iter(names.chain(plan.additions.iter().map(|new| &new.name)).map(Name::as_str));
+    let beside = || plan.additions.iter().filter(|new| new.address.login == node.address.login);
+    let replaced =
+        Vec::from_iter(plan.leavers.iter().filter(|old| plan.is_replaced_on(old, &node.address.login)));
+    let staying =
+        machine.found.nodes.iter().filter(|found| replaced.iter().all(|old| old.installed.dir != found.dir));
+    let installed = Vec::from_iter(staying.filter_map(|found| found.parsed().ok()));
+    let listening = installed.iter().filter_map(|config| config.listen.rsplit_once(':')?.1.parse().ok());
+    let ports = BTreeSet::from_iter(listening.chain(beside().map(|new| new.port)));
+    let port = node.port.or((FIRST_PORT..HTTP_PORT).find(|port| !ports.contains(port))).unwrap_or(FIRST_PORT);
+    let name: Name =
+        unused_name(&node.address.login.host, &node.label, &names).parse().map_err(Exit::failure)?;
+    let zones =
+        installed.iter().filter_map(|config| config.zone.clone()).chain(beside().map(|new| new.zone.clone()));
+    Ok(Addition {
+        zone: zones.min().unwrap_or(name.clone()),
+        name,
+        label: node.label.clone(),
+        address: node.address.clone(),
+        advertise: format!(
+            "{}:{}",
+            node.host.as_ref().unwrap_or(&machine.host),
+            node.outer_port.unwrap_or(port)
+        ),
+        port,
+        capacity: if node.is_witness { 0 } else { node.capacity.unwrap_or(free.max(1 << 20)) },
+    })
+}
+
+/// The first part of the host's name, or the label if it has only a number.
+fn unused_name(host: &str, label: &Region, taken: &BTreeSet<&str>) -> String {
+    let stem = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(_) => label.as_str().replace('/', "-"),
+        Err(_) => host.split('.').next().unwrap_or(host).into(),
+    };
+    let numbered = (2..).map(|number| format!("{stem}-{number}"));
+    std::iter::once(stem.clone())
+        .chain(numbered)
+        .find(|name| !taken.contains(name.as_str()))
+        .unwrap_or_default()
+}
+
+fn check_place(plan: &Plan, new: &Addition, roster: &Roster, survey: &Survey<'_>) -> Result<(), Exit> {
+    let Addition { address, label, advertise, .. } = new;
+    let stays = |node: &&NodeRecord| !plan.removals.contains(node);
+    let was_here =
+        |node: &NodeRecord| roster.addresses().any(|(known, at)| known.name == node.name && at == address);
+    if let Some(old) = plan.nodes.iter().filter(stays).find(|node| node.addr == *advertise || was_here(node))
+    {
+        return Err(missing_node(address, old.name.as_str(), "the machine has no such node"));
+    }
+    let planned = plan.additions.iter().map(|other| (&other.address, &other.label));
+    let host_of = |at: &NodeAddress| survey.machine(&at.login).map(|machine| (&machine.host, at.login.port));
+    for (other, its_label) in
+        plan.members.iter().map(|member| (&member.address, &member.config.region)).chain(planned)
+    {
+        let why = match () {
+            () if host_of(other) != host_of(address) => continue,
+            () if other.login != address.login => "are one machine; write it the same way in both",
+            () if other.dir.starts_with(&address.dir) || address.dir.starts_with(&other.dir) => "overlap",
+            () if its_label != label => "are on one machine and fail together; give them the same label",
+            () => continue,
+        };
+        return Err(Exit::failure(format!("{other} and {address} {why}")));
+    }
+    if plan.additions.iter().any(|other| other.advertise == *advertise) {
+        return Err(Exit::failure(format!(
+            "two nodes would be reached at {advertise}; give each its own ?port="
+        )));
+    }
+    if is_loopback(advertise) {
+        return Err(Exit::failure(format!(
+            "other machines cannot reach {address} at {advertise}; add ?advertise=HOST"
+        )));
+    }
+    match plan.nodes.iter().any(|node| is_loopback(&node.addr)) {
+        true => Err(Exit::failure(
+            "the cluster listens on loopback only; keep it running with `farshore up --advertise HOST` first",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Has every machine call each new node's port, and each new machine the nodes that are up.
+async fn check_connections(plan: &Plan, survey: &mut Survey<'_>) -> Result<(), Exit> {
+    // A node that is being replaced may hold its port, which others have reached before.
+    let is_untried =
+        |new: &&Addition| !plan.leavers.iter().any(|old| plan.is_replaced_on(old, &new.address.login));
+    let untried = Vec::from_iter(plan.additions.iter().filter(is_untried));
+    for new in &untried {
+        survey.session(&new.address.login)?.ask(Request::Listen(new.port)).await?;
+    }
+    let (global, mut failures) = (survey.global, Vec::new());
+    for session in survey.sessions() {
+        let login = session.login.clone();
+        let is_new = plan.additions.iter().any(|new| new.address.login == login);
+        if !is_new && plan.members.iter().all(|member| member.address.login != login) {
+            continue;
+        }
+        let old =
+            plan.nodes.iter().filter(|node| is_new && node.state.answers() && !plan.removals.contains(node));
+        // A router may not forward a connection from inside, and a node does not call itself.
+        let new = untried.iter().filter(|new| new.address.login != login);
+        for addr in new.map(|new| &new.advertise).chain(old.map(|node| &node.addr)) {
+            let failure = session.ask(Request::Dial(addr.clone())).await.err();
+            failures.extend(failure.map(|exit| format!("{addr} cannot be reached from {}", exit.message)));
+        }
+    }
+    if !failures.is_empty() {
+        return Err(Exit::failure(format!(
+            "{}. Open the port, or add ?advertise=HOST:PORT; see docs/how-to/networks.md. Nothing was changed",
+            failures.join("; ")
+        )));
+    }
+    for new in untried.iter().filter(|_| std::env::var_os("FARSHORE_PROXY").is_none()) {
+        if let Err(exit) = dial(&new.advertise).await {
+            warn(global, &format!("this machine cannot reach {}: {}", new.advertise, exit.message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_named_after_its_host() {
+        let name = |host| unused_name(host, &"aws/eu".parse().unwrap(), &["nas", "nas-2"].into());
+        assert_eq!(
+            ["a.example.org", "nas", "192.0.2.1", "[2001:db8::1]"].map(name),
+            ["a", "nas-3", "aws-eu", "aws-eu"]
+        );
+    }
+}

@@ -1,0 +1,181 @@
+//! Carries out the requests of the operator's machine.
+
+use super::{Inspection, MARK, Release, Request, STAGED};
+use crate::args::{CONFIG_DIR, Global};
+use crate::exit::{self, Exit};
+use crate::membership::joining;
+use crate::monitor::notify::{Message, Target, send};
+use crate::node::installed::{self, NodeFiles, write_for_node};
+use crate::node::node_config::NodeConfig;
+use crate::node::roster;
+use crate::node::systemd::{self, Unit};
+use crate::output::json::to_value;
+use farshore_client::local::profile;
+use farshore_core::host::{Listener, Net, real::TcpNet};
+use farshore_core::id::ClusterId;
+use farshore_core::topology::Name;
+use farshore_proto::pki::NewKey;
+use farshore_proto::profile::Profile;
+use farshore_sdk::files;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+const DIAL_WAIT: Duration = Duration::from_secs(8);
+
+/// Answers requests until standard input ends.
+pub async fn serve(global: &Global) -> Result<u8, Exit> {
+    println!("{MARK}{}", to_value(&Release::own()));
+    let mut server = Server { global, keys: BTreeMap::new(), ports: Vec::new(), staged: Staged::find() };
+    let mut lines = BufReader::new(tokio::fs::File::from_std(standard_input()?)).lines();
+    while let Some(line) = lines.next_line().await.map_err(Exit::failure)? {
+        let answer = match serde_json::from_str(&line) {
+            Ok(request) => server.answer(request).await.map_err(|exit| exit.message),
+            Err(_) => Err("its Farshore does not know this request; add --upgrade".into()),
+        };
+        println!("{MARK}{}", to_value(&answer));
+    }
+    Ok(exit::OK)
+}
+
+fn standard_input() -> Result<File, Exit> {
+    std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned().map(File::from).map_err(Exit::failure)
+}
+
+struct Server<'a> {
+    global: &'a Global,
+    /// A key reaches the disk only with its certificate.
+    keys: BTreeMap<Name, NewKey>,
+    ports: Vec<Box<dyn Listener>>,
+    staged: Staged,
+}
+
+impl Server<'_> {
+    async fn answer(&mut self, request: Request) -> Result<Value, Exit> {
+        match request {
+            Request::Inspect => return Ok(to_value(&inspect()?)),
+            Request::CheckDataDir(dir) => return Ok(installed::check_data_dir(&dir)?.into()),
+            Request::Listen(port) => {
+                let listener = TcpNet.listen(&format!("[::]:{port}")).await;
+                let taken = |e| {
+                    Exit::failure(format!("cannot listen on port {port}: {e}; choose another with ?port="))
+                };
+                self.ports.push(listener.map_err(taken)?);
+            }
+            Request::Dial(addr) => dial(&addr).await?,
+            Request::MakeKey(name) => {
+                let key = self.keys.entry(name).insert_entry(NewKey::make().map_err(Exit::failure)?);
+                return Ok(key.get().public().into());
+            }
+            Request::Install(files) => {
+                let key_pem = self.key(&NodeConfig::parse(&files.config)?.check()?.name)?;
+                return Ok(to_value(&installed::install(NodeFiles { key_pem, ..files })?));
+            }
+            Request::Start { dir, is_restart } => {
+                self.ports.clear();
+                Unit::of(&dir).control(if is_restart { "restart" } else { "start" })?;
+                Unit::of(&dir).wait_until_ready(&dir).await?;
+            }
+            Request::Update { dir, files } => {
+                files.iter().try_for_each(|(name, text)| write_for_node(&dir.join(name), text))?;
+                Some(Unit::of(&dir)).filter(Unit::is_active).map_or(Ok(()), |unit| unit.control("reload"))?;
+            }
+            Request::Uninstall(dir) => installed::uninstall(&dir)?,
+            Request::SaveRoster(text) => write_for_node(&roster_path(), &text)?,
+            Request::InstallProgram => {
+                self.staged.install().map_err(|e| Exit::failure(format!("cannot install: {e}")))?
+            }
+            Request::TestNotify(targets) => return Ok(test_notify(&targets).await?.into()),
+            Request::Enrol { cluster, ca_pem, cert_pem, welcome } => {
+                let key = self.key(&welcome.repository.parse().map_err(Exit::failure)?)?;
+                let (cluster, endpoints) = (parse_cluster(&cluster)?, welcome.endpoints.clone());
+                let profile = Profile { cluster, endpoints, ca_cert: ca_pem, cert: cert_pem, key };
+                joining::check(self.global)?;
+                joining::finish(&profile, &welcome, self.global).await?;
+            }
+            Request::ReadCertificate { cluster, name } => {
+                return Ok(profile(&profile_path(&cluster, &name)?)?.cert.into());
+            }
+            Request::UpdateProfile { cluster, name, ca_pem, cert_pem } => {
+                let path = profile_path(&cluster, &name)?;
+                files::write(
+                    &path,
+                    &Profile { ca_cert: ca_pem, cert: cert_pem, ..profile(&path)? }.to_toml(),
+                    true,
+                )?;
+            }
+        }
+        Ok(Value::Null)
+    }
+
+    fn key(&self, name: &Name) -> Result<String, Exit> {
+        self.keys
+            .get(name)
+            .map(NewKey::pem)
+            .ok_or_else(|| Exit::failure(format!("no key was made for {name}")))
+    }
+}
+
+fn inspect() -> Result<Inspection, Exit> {
+    systemd::check()?;
+    let roster = roster_path().exists().then(|| files::read(&roster_path())).transpose()?;
+    Ok(Inspection { nodes: installed::list()?, roster })
+}
+
+fn roster_path() -> PathBuf {
+    Path::new(CONFIG_DIR).join(roster::FILE)
+}
+
+fn parse_cluster(text: &str) -> Result<ClusterId, Exit> {
+    text.parse().map_err(Exit::failure)
+}
+
+fn profile_path(cluster: &str, name: &Name) -> Result<PathBuf, Exit> {
+    joining::secret_path(parse_cluster(cluster)?, name, "toml")
+}
+
+pub(in crate::machines) async fn dial(addr: &str) -> Result<(), Exit> {
+    let late = |_| Exit::failure(format!("no answer within {} s", DIAL_WAIT.as_secs()));
+    tokio::time::timeout(DIAL_WAIT, TcpNet.dial(addr)).await.map_err(late)?.map(drop).map_err(Exit::failure)
+}
+
+async fn test_notify(targets: &[String]) -> Result<Vec<String>, Exit> {
+    let mut errors = Vec::new();
+    for target in Target::recipients(Target::from_arguments(targets)?) {
+        errors.extend(send(&target, &Message::test()).await.err().map(|why| format!("{target}: {why}")));
+    }
+    Ok(errors)
+}
+
+/// The file of this process, if that is a copy which is not installed yet.
+struct Staged(Option<PathBuf>);
+
+impl Staged {
+    fn find() -> Self {
+        Staged(std::env::current_exe().ok().filter(|path| path.ends_with(STAGED)))
+    }
+
+    /// The program that it replaces stays as `farshore.old`.
+    fn install(&mut self) -> io::Result<()> {
+        let Some(path) = &self.0 else { return Ok(()) };
+        let (installed, old) = (path.with_extension(""), path.with_extension("old"));
+        File::open(path)?.sync_all()?;
+        if installed.exists() {
+            fs::copy(&installed, old)?;
+        }
+        fs::rename(path, &installed)?;
+        self.0 = None;
+        installed.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        // The next copy overwrites one that stays.
+        let _ = self.0.as_ref().map(fs::remove_file);
+    }
+}

@@ -1,0 +1,196 @@
+//! Takes certificates to the machines: those of the CA, and renewed ones for the machines' own keys.
+
+use super::remote::Request;
+use super::session::{Purpose, Session};
+use super::survey::Survey;
+use crate::args::Global;
+use crate::exit::{self, Exit};
+use crate::node::enrol::authority;
+use crate::node::installed::Installed;
+use crate::node::roster::Roster;
+use crate::output::terminal::{print_info, warn};
+use crate::ssh::{Login, NodeAddress};
+use farshore_core::topology::Name;
+use farshore_proto::pki::{Authority, Validity, pem_blocks, public_key_of};
+use farshore_proto::tls::{Credentials, Expiry};
+use farshore_sdk::files::read_pem;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+fn keys(ca_pem: &str) -> BTreeSet<Vec<u8>> {
+    pem_blocks(ca_pem).filter_map(|block| public_key_of(block).ok()).collect()
+}
+
+fn trusted(dir: &Path) -> Result<String, Exit> {
+    read_pem(&dir.join("pki/ca.pem"))
+}
+
+/// An old copy of the cluster's directory must not take a later CA from the nodes.
+pub(super) fn check_current(dir: &Path, node: &Installed, address: &NodeAddress) -> Result<(), Exit> {
+    if keys(&node.ca_pem).is_subset(&keys(&trusted(dir)?)) {
+        return Ok(());
+    }
+    Err(Exit::failure(format!(
+        "{address} trusts a CA that {} lacks. If that directory is an old copy, use the current one. If you have \
+         dropped that CA, repeat `farshore cluster renew --forget-old`",
+        dir.display()
+    )))
+}
+
+/// Gives a node the CA certificates, if it has missed a change of them.
+pub(super) async fn update_node(dir: &Path, node: &Installed, session: &mut Session) -> Result<(), Exit> {
+    let ca_pem = trusted(dir)?;
+    if keys(&node.ca_pem) == keys(&ca_pem) {
+        return Ok(());
+    }
+    session.ask(Request::Update { dir: node.dir.clone(), files: vec![("ca.pem".into(), ca_pem)] }).await
+}
+
+/// A node or a client that has answered.
+struct Holder {
+    name: Name,
+    cert_pem: String,
+    place: Place,
+}
+
+enum Place {
+    Node(NodeAddress, Box<Installed>),
+    Client(Box<Session>),
+}
+
+/// The machines of a roster.
+pub struct Holders<'a> {
+    survey: Survey<'a>,
+    reached: Vec<Holder>,
+    /// The names of those that did not answer.
+    missed: Vec<String>,
+}
+
+impl<'a> Holders<'a> {
+    pub async fn reach(roster: &Roster, cluster: String, global: &'a Global) -> Self {
+        Self::reach_with(Survey::new(false, global), roster, cluster).await
+    }
+
+    pub(super) async fn reach_with(mut survey: Survey<'a>, roster: &Roster, cluster: String) -> Self {
+        let (mut reached, mut missed) = (Vec::new(), Vec::new());
+        // Clients come first, because they must trust a CA before a node shows a certificate of it.
+        for (name, login) in &roster.clients {
+            match reach_client(name, login, &cluster, survey.global).await {
+                Ok(holder) => reached.push(holder),
+                Err(exit) => {
+                    warn(survey.global, &exit.message);
+                    missed.push(name.to_string());
+                }
+            }
+        }
+        for (known, address) in roster.addresses() {
+            survey.try_visit(&address.login).await;
+            let is_own =
+                |node: &&Installed| node.parsed().is_ok_and(|config| config.cluster.to_string() == cluster);
+            match survey.node_at(address).filter(is_own).cloned() {
+                Some(node) => {
+                    let (name, cert_pem) = (known.name.clone(), node.cert_pem.clone());
+                    reached.push(Holder { name, cert_pem, place: Place::Node(address.clone(), node.into()) });
+                }
+                None => missed.push(known.name.to_string()),
+            }
+        }
+        Holders { survey, reached, missed }
+    }
+
+    /// Refuses an old copy of the cluster's directory.
+    pub fn check_current(&self, dir: &Path) -> Result<(), Exit> {
+        self.reached.iter().try_for_each(|holder| match &holder.place {
+            Place::Node(address, node) => check_current(dir, node, address),
+            Place::Client(_) => Ok(()),
+        })
+    }
+
+    /// Refuses to trust only this CA while a machine would be locked out.
+    pub fn check_signed_by(&self, authority: &Authority) -> Result<(), Exit> {
+        let is_signed = |holder: &&Holder| is_signed_by(authority, &holder.cert_pem);
+        let old =
+            self.reached.iter().filter(|holder| !is_signed(holder)).map(|holder| holder.name.to_string());
+        match Vec::from_iter(old).join(", ") {
+            names if names.is_empty() => self.check_complete(),
+            names => Err(Exit::failure(format!(
+                "no certificate from the new CA has reached {names}; first run `farshore cluster renew` without other flags"
+            ))),
+        }
+    }
+
+    pub fn check_complete(&self) -> Result<(), Exit> {
+        match self.missed.join(", ") {
+            names if names.is_empty() => Ok(()),
+            names => Err(Exit::code(
+                exit::UNAVAILABLE,
+                format!(
+                    "not reached: {names}; repeat this when they are back. For a client that is gone for good, \
+                     run `farshore cluster revoke NAME`"
+                ),
+            )),
+        }
+    }
+
+    /// Gives each machine the CA certificates, and with a `validity` a new certificate for its key.
+    pub async fn update(&mut self, dir: &Path, validity: Option<Validity>) -> Result<(), Exit> {
+        let authority = authority(dir)?;
+        let (cluster, ca_pem) = (authority.cluster().to_string(), authority.ca_cert_pem());
+        // No node may show a certificate of a new CA before all others trust that.
+        for validity in [None].into_iter().chain(validity.map(Some)) {
+            for Holder { name, cert_pem, place } in &mut self.reached {
+                let public = public_key_of(cert_pem).map_err(Exit::failure)?;
+                let renewed = validity.map(|validity| match place {
+                    Place::Node(..) => authority.certify_node(public, validity),
+                    Place::Client(_) => authority.certify_client(name, public, validity),
+                });
+                let cert_pem =
+                    renewed.transpose().map_err(Exit::failure)?.map_or(cert_pem.clone(), |(_, new)| new);
+                match place {
+                    Place::Node(address, node) => {
+                        let files = vec![("ca.pem".into(), ca_pem.into()), ("node.pem".into(), cert_pem)];
+                        self.survey
+                            .session(&address.login)?
+                            .ask(Request::Update { dir: node.dir.clone(), files })
+                            .await?;
+                    }
+                    Place::Client(session) => {
+                        let (cluster, name, ca_pem) = (cluster.clone(), name.clone(), ca_pem.into());
+                        session.ask(Request::UpdateProfile { cluster, name, ca_pem, cert_pem }).await?;
+                    }
+                }
+            }
+        }
+        if !self.reached.is_empty() {
+            let names = Vec::from_iter(self.reached.iter().map(|holder| holder.name.as_str())).join(", ");
+            print_info(self.survey.global, &format!("Updated through SSH: {names}."));
+        }
+        Ok(())
+    }
+
+    pub async fn close(self) {
+        self.into_survey().await.close().await;
+    }
+
+    pub(super) async fn into_survey(self) -> Survey<'a> {
+        for holder in self.reached {
+            if let Place::Client(session) = holder.place {
+                session.close().await;
+            }
+        }
+        self.survey
+    }
+}
+
+async fn reach_client(name: &Name, login: &Login, cluster: &str, global: &Global) -> Result<Holder, Exit> {
+    let mut session = Session::open(login, Purpose::Client, global).await?;
+    let cert_pem =
+        session.call(Request::ReadCertificate { cluster: cluster.into(), name: name.clone() }).await?;
+    Ok(Holder { name: name.clone(), cert_pem, place: Place::Client(session.into()) })
+}
+
+fn is_signed_by(authority: &Authority, cert_pem: &str) -> bool {
+    let (cluster, ca_pem) = (authority.cluster(), authority.ca_cert_pem().into());
+    let held = Credentials { cluster, ca_pem, cert_pem: cert_pem.into(), key_pem: String::new() };
+    matches!(Expiry::of(&held), Ok(Some(_)))
+}

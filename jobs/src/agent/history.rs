@@ -1,0 +1,256 @@
+//! The last runs of each job: `runs/JOB/NUMBER.json`, and its log beside it. A run locks its log, so that
+//! readers can tell whether it was killed. No failure to write here fails a backup.
+
+use crate::exit::{self, Exit};
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::topology::Name;
+use farshore_sdk::files;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+pub(crate) const DIR: &str = "runs";
+pub(super) const KILLED: &str = "it was killed, or the machine stopped";
+const RUNS_KEPT: usize = 200;
+/// Further output is left out of a log. The cause of a failure is still added.
+const LOG_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, PartialEq, Eq, Default)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    #[default]
+    Backup,
+    Drill,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, PartialEq, Eq, Default)]
+#[serde(rename_all = "lowercase")]
+pub enum RunResult {
+    #[default]
+    Running,
+    Good,
+    Incomplete,
+    Failed,
+}
+
+/// A run of a job.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Default)]
+#[serde(default)]
+pub struct Run {
+    /// Name of the job.
+    pub job: String,
+    /// Counts the job's runs from 1.
+    pub number: u64,
+    /// What the run did.
+    pub kind: Kind,
+    /// When it started, in Unix milliseconds.
+    pub started_ms: u64,
+    /// Milliseconds that it took, or has taken so far.
+    pub duration_ms: u64,
+    /// How it ended. An incomplete run saved a snapshot, but some paths were unreadable or changing.
+    pub result: RunResult,
+    /// 0 unless it failed; null while it runs.
+    pub exit_code: Option<u8>,
+    /// Why it failed or is incomplete, or a warning; otherwise null.
+    pub cause: Option<String>,
+    /// The snapshot that it saved, in hexadecimal; null if there is none.
+    pub snapshot_id: Option<String>,
+    /// Number of files processed.
+    pub files: u64,
+    /// Bytes processed.
+    pub bytes: u64,
+    /// Bytes in the files found so far.
+    pub bytes_total: u64,
+    /// Bytes added to the repository, after compression and before parity.
+    pub bytes_added: u64,
+}
+
+impl Run {
+    pub fn has_failed(&self) -> bool {
+        self.exit_code.is_some_and(|code| code != exit::OK)
+    }
+
+    /// Its result in a word or two.
+    pub fn result(&self) -> &'static str {
+        match (self.kind, self.result) {
+            (_, RunResult::Running) => "running",
+            (_, RunResult::Incomplete) => "incomplete",
+            (Kind::Backup, RunResult::Good) => "good",
+            (Kind::Backup, RunResult::Failed) => "failed",
+            (Kind::Drill, RunResult::Good) => "drill passed",
+            (Kind::Drill, RunResult::Failed) => "drill failed",
+        }
+    }
+}
+
+/// The runs of one job.
+pub struct History {
+    dir: PathBuf,
+    job: Name,
+}
+
+impl History {
+    pub fn of(state: &Path, job: &Name) -> Self {
+        History { dir: state.join(DIR).join(job.as_str()), job: job.clone() }
+    }
+
+    fn path(&self, number: u64, extension: &str) -> PathBuf {
+        self.dir.join(format!("{number}.{extension}"))
+    }
+
+    /// Newest first.
+    fn numbers(&self) -> Vec<u64> {
+        let names = self.dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
+        let mut numbers: Vec<u64> =
+            names.filter_map(|name| name.to_str()?.strip_suffix(".json")?.parse().ok()).collect();
+        numbers.sort_unstable_by(|a, b| b.cmp(a));
+        numbers
+    }
+
+    /// Newest first.
+    pub fn runs(&self) -> impl Iterator<Item = Run> {
+        self.numbers().into_iter().filter_map(|number| self.read(number))
+    }
+
+    /// The newest run of a kind, which may still be in progress.
+    pub fn last(&self, kind: Kind) -> Option<Run> {
+        self.runs().find(|run| run.kind == kind)
+    }
+
+    fn read(&self, number: u64) -> Option<Run> {
+        let is_alive = files::is_locked(&self.path(number, "log"));
+        let mut run: Run = serde_json::from_slice(&fs::read(self.path(number, "json")).ok()?).ok()?;
+        if run.exit_code.is_none() && is_alive {
+            run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
+        } else if run.exit_code.is_none() {
+            (run.exit_code, run.cause) = (Some(exit::INTERRUPTED), Some(KILLED.into()));
+        }
+        // Releases recorded no result, and gave an incomplete run a cause.
+        run.result = match run.result {
+            _ if run.has_failed() => RunResult::Failed,
+            RunResult::Running if run.exit_code.is_some() && run.cause.is_some() => RunResult::Incomplete,
+            RunResult::Running if run.exit_code.is_some() => RunResult::Good,
+            result => result,
+        };
+        Some(run)
+    }
+
+    pub fn log(&self, number: u64) -> Result<String, Exit> {
+        let bytes = fs::read(self.path(number, "log"));
+        let bytes = bytes
+            .map_err(|why| Exit::failure(format!("job {} has no log of run {number}: {why}", self.job)))?;
+        Ok(String::from_utf8_lossy(&bytes).into())
+    }
+
+    /// Records the start of a run. With `echoes`, its output also goes to standard error.
+    pub(super) fn begin(self, kind: Kind, echoes: bool) -> Recorder {
+        let numbers = self.numbers();
+        for old in numbers.iter().skip(RUNS_KEPT - 1) {
+            ["log", "json"].iter().for_each(|extension| drop(fs::remove_file(self.path(*old, extension))));
+        }
+        let number = numbers.first().map_or(1, |last| last.saturating_add(1));
+        let _ = files::make_dir(&self.dir);
+        let log = File::options().create(true).append(true).mode(0o600).open(self.path(number, "log"));
+        let log = log
+            .and_then(|log| log.lock().map(|()| log))
+            .inspect_err(|error| tracing::error!(%error, "cannot record this run"))
+            .ok();
+        let run = Run {
+            job: self.job.to_string(),
+            number,
+            kind,
+            started_ms: SystemClock.now_ms(),
+            ..Run::default()
+        };
+        let recorder = Recorder { history: self, run: RefCell::new(run), log, logged: Cell::new(0), echoes };
+        recorder.update(|_| {});
+        recorder
+    }
+}
+
+/// Records a run that is in progress.
+pub(super) struct Recorder {
+    history: History,
+    run: RefCell<Run>,
+    log: Option<File>,
+    logged: Cell<usize>,
+    echoes: bool,
+}
+
+impl Recorder {
+    pub fn update(&self, change: impl FnOnce(&mut Run)) {
+        let mut run = self.run.borrow_mut();
+        change(&mut run);
+        run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
+        let [new, path] = ["new", "json"].map(|extension| self.history.path(run.number, extension));
+        let _ = fs::write(&new, crate::output::json::to_value(&*run).to_string())
+            .and_then(|()| fs::rename(new, path));
+    }
+
+    /// Logs a step of the run.
+    pub fn note(&self, text: &str) {
+        self.write(&format!("{} {text}", crate::output::zone::time(SystemClock.now_ms())));
+    }
+
+    /// Logs a line that a hook or a command has printed.
+    pub fn output(&self, line: &str) {
+        if self.echoes {
+            eprintln!("{line}");
+        }
+        match (self.logged.replace(self.logged.get().saturating_add(line.len() + 1)), self.logged.get()) {
+            (_, ..=LOG_BYTES_MAX) => self.write(&format!("  {line}")),
+            (..=LOG_BYTES_MAX, _) => self.write("  (further output is left out)"),
+            _ => {}
+        }
+    }
+
+    fn write(&self, line: &str) {
+        let _ = self.log.as_ref().map(|mut log| writeln!(log, "{line}"));
+    }
+
+    pub fn number(&self) -> u64 {
+        self.run.borrow().number
+    }
+
+    /// Takes the failure, or why the run is incomplete if it is.
+    pub fn finish(&self, ended: Result<Option<&str>, &Exit>) {
+        let (result, code, cause, note) = match ended {
+            Ok(None) => (RunResult::Good, exit::OK, None, "done".into()),
+            Ok(Some(why)) => (RunResult::Incomplete, exit::OK, Some(why), format!("incomplete: {why}")),
+            Err(Exit { code, message, .. }) => (
+                RunResult::Failed,
+                *code,
+                Some(&**message),
+                format!("failed with exit code {code}: {message}"),
+            ),
+        };
+        self.note(&note);
+        self.update(|run| {
+            (run.result, run.exit_code) = (result, Some(code));
+            run.cause = cause.map(String::from).or(run.cause.take());
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_history_is_bounded_and_shows_a_killed_run() {
+        let (state, job) = (tempfile::tempdir().unwrap(), "a".parse().unwrap());
+        let history = || History::of(state.path(), &job);
+        (0..RUNS_KEPT).for_each(|_| history().begin(Kind::Backup, false).finish(Ok(None)));
+        let last = history().begin(Kind::Backup, false);
+        (0..1_000).for_each(|_| last.output(&"x".repeat(1_000)));
+        assert_eq!(history().runs().next().unwrap().result(), "running");
+        last.log.as_ref().unwrap().unlock().unwrap();
+        let runs: Vec<Run> = history().runs().collect();
+        assert_eq!((runs.len(), runs[0].result(), runs[1].result()), (RUNS_KEPT, "failed", "good"));
+        assert!(history().log(runs[0].number).unwrap().len() < LOG_BYTES_MAX + 1_000);
+    }
+}

@@ -1,0 +1,149 @@
+//! Tells the cluster about a job: its name there, its lease and its results.
+
+use super::config::{ConfigFile, Job};
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::input::profile::{connect, read_profile, repo_name};
+use crate::install::identity::Identity;
+use farshore_client::__private::machine_of;
+use farshore_client::Client;
+use farshore_core::catalogue::JobReport;
+use farshore_core::host::{random, real::OsEntropy};
+use farshore_core::id::{RepoId, hash_parts, hex};
+use farshore_core::limits::NAME_BYTES_MAX;
+use farshore_core::topology::Name;
+use farshore_proto::tls::{Caller, identify_pem};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// Duration of the lease on a job. When it expires, another agent may run the job.
+const LEASE_MS: u64 = 300_000;
+/// How often the lease is renewed.
+pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The name by which the cluster knows a job.
+pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
+    let profile = job.per_machine.then(|| read_profile(global).ok()).flatten();
+    match profile.and_then(|profile| identify_pem(&profile.cert, profile.cluster).ok()) {
+        Some(Caller::Client(client)) => qualify(&client, &host(job), job.id()),
+        _ => job.id().clone(),
+    }
+}
+
+/// The job's `--host`, or else the lasting name of this machine. The usual parser would also read
+/// `FARSHORE_HOST`, and the job's name would then depend on who asks.
+pub fn host(job: &Job) -> String {
+    let flags = job.flags.iter().take_while(|flag| *flag != "--");
+    let given =
+        flags.zip(job.flags.iter().skip(1).map(Some).chain([None])).filter_map(
+            |(flag, next)| match &**flag {
+                "--host" | "-H" => next.map(String::as_str),
+                flag => flag.strip_prefix("--host="),
+            },
+        );
+    given.last().filter(|host| !host.is_empty()).map_or_else(|| Identity::machine(&job.state), String::from)
+}
+
+/// The host that all jobs have, or else the lasting name of this machine.
+pub(crate) fn machine_name(config: &ConfigFile) -> String {
+    let mut hosts = BTreeSet::from_iter(config.jobs.iter().map(|job| machine_of(&host(job)).to_owned()));
+    hosts.pop_first().filter(|_| hosts.is_empty()).unwrap_or_else(|| Identity::machine(&config.state))
+}
+
+/// The client comes first, which makes the job its own. Machines may share a client, or a host name.
+fn qualify(client: &str, host: &str, job: &Name) -> Name {
+    let host = host.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "-");
+    let mut name = if host == client { format!("{client}.{job}") } else { format!("{client}.{host}.{job}") };
+    if name.len() > NAME_BYTES_MAX {
+        let hash = hex(&hash_parts(&[name.as_bytes()])[..8]);
+        name.replace_range(name.floor_char_boundary(NAME_BYTES_MAX - hash.len()).., &hash);
+    }
+    name.parse().unwrap_or(job.clone())
+}
+
+/// One run's dealings with the cluster. It connects when it first needs to.
+pub(crate) struct Lease<'a> {
+    global: &'a Global,
+    pub name: Name,
+    pub run: [u8; 16],
+    promised_ms: Option<u64>,
+    connection: Mutex<Option<(Client, RepoId)>>,
+}
+
+impl<'a> Lease<'a> {
+    pub fn new(job: &Job, global: &'a Global) -> Self {
+        let (name, run, promised_ms) = (cluster_name(job, global), random(&OsEntropy), job.promised_ms());
+        Lease { global, name, run, promised_ms, connection: Mutex::default() }
+    }
+
+    fn connection(&self) -> MutexGuard<'_, Option<(Client, RepoId)>> {
+        self.connection.lock().expect("lock poisoned")
+    }
+
+    async fn connect(&self) -> Result<(Client, RepoId), Exit> {
+        if let Some(connection) = self.connection().clone() {
+            return Ok(connection);
+        }
+        let client = connect(self.global).await?;
+        let repo = client.find_repository(repo_name(self.global)?).await?.id();
+        Ok(self.connection().insert((client, repo)).clone())
+    }
+
+    /// Also ends the renewal of the lease.
+    pub fn disconnect(&self) {
+        self.connection().take();
+    }
+
+    /// Returns whether another run holds the lease.
+    pub async fn report(&self, report: JobReport) -> Result<bool, Exit> {
+        let (client, repo) = self.connect().await?;
+        Ok(client.operator()?.report_job(repo, &self.name, report).await?.is_some())
+    }
+
+    /// Returns whether another run holds the lease. Fails only if the cluster cannot be reached.
+    pub async fn acquire(&self) -> Result<bool, Exit> {
+        self.connect().await?;
+        let begin = JobReport::Begin { run: self.run, for_ms: LEASE_MS, promised_ms: self.promised_ms };
+        let warn = |exit: &Exit| tracing::warn!(job = %self.name, error = %exit.message, "cannot acquire the job's lease");
+        Ok(self.report(begin).await.inspect_err(warn).unwrap_or(false))
+    }
+
+    /// Runs `work`, and meanwhile renews the lease whenever there is a connection.
+    pub async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let renewed = async {
+            loop {
+                tokio::time::sleep(RENEW_INTERVAL).await;
+                if self.connection().is_some() {
+                    let _ = self.acquire().await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = renewed => unreachable!("the renewal loop never ends"),
+        }
+    }
+}
+
+/// Connects with a job's global flags, and tells the cluster about the job.
+pub(crate) async fn send_report(global: &Global, job: &Job, report: JobReport) -> Result<(), Exit> {
+    Lease::new(job, global).report(report).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn machines_that_differ_in_client_or_host_have_different_jobs() {
+        let name = |client, host: &str, job: &str| qualify(client, host, &job.parse().unwrap()).to_string();
+        assert_eq!(
+            [name("web", "web", "etc"), name("admin", "my pc", "etc")],
+            ["web.etc", "admin.my-pc.etc"]
+        );
+        let long = |end: &str| name("admin", &"h".repeat(64), &format!("{}{end}", "j".repeat(100)));
+        assert!(long("1") != long("2") && long("1").starts_with("admin.h"));
+    }
+}

@@ -1,0 +1,39 @@
+//! The machine and the job that a backup records. The agent passes them to its backups in a variable.
+
+use super::config::{ConfigFile, Job};
+use super::hold::Hold;
+use crate::install::identity::Identity;
+use farshore_client::__private::Origin;
+use farshore_core::topology::Name;
+use std::os::unix::ffi::OsStrExt;
+
+pub(super) const VARIABLE: &str = "FARSHORE_ORIGIN";
+
+/// What the agent has passed to this process.
+pub fn inherited() -> Option<Origin> {
+    serde_json::from_str(&std::env::var(VARIABLE).ok()?).ok()
+}
+
+/// The origin of a manual backup. It creates no state on a machine without jobs.
+pub fn of_machine(config: &ConfigFile) -> Origin {
+    let mut origin = Origin::default();
+    if let Some(known) = Identity::read(&config.state) {
+        let own = Identity::update(&config.state, |_| {}).unwrap_or(known);
+        origin.recovered_ms = own.recovered_ms;
+        origin.installation = Some(own.installation);
+    }
+    let waiting = config.jobs.iter().filter(|job| Hold::Source.is_on(&config.state, job.id()));
+    origin.unrestored =
+        waiting.flat_map(|job| &job.paths).map(|path| path.as_os_str().as_bytes().into()).collect();
+    origin
+}
+
+pub(super) fn of_job(config: &ConfigFile, job: &Job, cluster_name: &Name) -> Origin {
+    // A full disk must not stop a backup.
+    let sequence = Identity::update(&config.state, |own| own.sequence += 1).map_or(0, |own| own.sequence);
+    let mut origin = of_machine(config);
+    origin.sequence = sequence;
+    origin.job = Some((job.id().to_string(), cluster_name.to_string()));
+    origin.may_be_empty = job.may_be_empty;
+    origin
+}

@@ -1,0 +1,48 @@
+//! Requests to the agent that has a state directory. Each is an empty file, so it also reaches an agent
+//! that starts later.
+
+use crate::exit::Exit;
+use farshore_core::topology::Name;
+use farshore_sdk::files;
+use std::path::{Path, PathBuf};
+
+pub(super) const DIR: &str = "requests";
+
+pub struct Request(PathBuf);
+
+impl Request {
+    /// A request to back up now, whatever the job's schedule and conditions say.
+    pub fn run(state: &Path, job: &Name) -> Self {
+        Request(state.join(DIR).join(format!("run-{job}")))
+    }
+
+    /// A request to end the job's present run.
+    pub fn cancel(state: &Path, job: &Name) -> Self {
+        Request(state.join(DIR).join(format!("cancel-{job}")))
+    }
+
+    /// A request to read the configuration again.
+    pub fn reload(state: &Path) -> Self {
+        Request(state.join(DIR).join("reload"))
+    }
+
+    pub fn submit(&self) -> Result<(), Exit> {
+        self.0.parent().map_or(Ok(()), files::make_dir)?;
+        std::fs::write(&self.0, "")
+            .map_err(|why| Exit::failure(format!("cannot write {}: {why}", self.0.display())))
+    }
+
+    /// A request that cannot be removed does not count, or it would be served forever.
+    pub fn is_pending(&self) -> bool {
+        self.0.exists()
+            && self
+                .0
+                .parent()
+                .is_some_and(|dir| rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok())
+    }
+
+    /// Removes the request, and returns whether it was there.
+    pub fn take(&self) -> bool {
+        std::fs::remove_file(&self.0).is_ok()
+    }
+}

@@ -1,0 +1,176 @@
+//! What a job's runs have shown, and the findings that follow. The status and the notifications both take
+//! them from here.
+
+use super::config::Job;
+use super::gaps::Gaps;
+use super::history::{History, KILLED, Kind, Run};
+use crate::exit::{self, Exit};
+use crate::output::text::{period, span};
+use farshore_client::__private::COLLAPSED_TAG;
+use farshore_core::retention::BackupResult;
+use farshore_core::units::DAY_MS;
+use farshore_sdk::health::{Code, Finding, Subject};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Later backups cannot tell that a source is still encrypted or collapsed, so the finding stays this long.
+const SUSPICION_HOLD_MS: u64 = 3 * DAY_MS;
+
+/// Times are Unix milliseconds by this machine's clock.
+#[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
+#[serde(default)]
+pub struct Results {
+    /// When the job was first seen.
+    pub since_ms: u64,
+    /// When the last good or incomplete backup ended.
+    pub saved_ms: Option<u64>,
+    pub failure: Option<Failure>,
+    pub drill_failure: Option<Failure>,
+    pub gaps: Gaps,
+    /// When the source last looked newly encrypted, and in which snapshot.
+    pub encrypted: Option<(u64, String)>,
+    /// Since when the present run has made no progress, if that is long.
+    pub stalled_ms: Option<u64>,
+    /// When the source last collapsed, and in which snapshot.
+    pub collapsed: Option<(u64, String)>,
+    /// The snapshots that still need the tag of their run's result, with that tag.
+    pub untagged: BTreeMap<String, String>,
+    /// Whether its hooks were seen to attach or detach a store.
+    pub attaches_stores: bool,
+}
+
+/// Why the last run of its kind has failed.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The number of the run, if it is known.
+    run: Option<u64>,
+    code: u8,
+    cause: String,
+    /// Whether the user or a shutdown has ended the run, which nobody needs to be told.
+    pub was_stopped: bool,
+}
+
+impl Failure {
+    pub(super) fn new(run: u64, exit: &Exit, was_stopped: bool) -> Self {
+        Failure { run: Some(run), code: exit.code, cause: exit.message.clone(), was_stopped }
+    }
+
+    fn describe(&self, job: &Job) -> (String, String) {
+        let run = self.run.map(|run| format!(" {run}")).unwrap_or_default();
+        let next = format!("read its log: farshore schedule log {}{run}", job.name);
+        (format!("with exit code {}: {}", self.code, self.cause), next)
+    }
+}
+
+impl Results {
+    pub(super) fn new(now_ms: u64) -> Self {
+        Results { since_ms: now_ms, ..Results::default() }
+    }
+
+    /// For a job whose state a release has written.
+    pub(super) fn from_history(history: &History, now_ms: u64) -> Self {
+        let failure = |kind| {
+            let Run { number, exit_code, cause, .. } = history.last(kind).filter(Run::has_failed)?;
+            Some(Failure { run: Some(number), code: exit_code?, cause: cause?, was_stopped: false })
+        };
+        let saved = history.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
+        // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
+        let good =
+            BTreeSet::from_iter(history.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
+        let bad = history
+            .runs()
+            .filter(|run| run.exit_code == Some(exit::SOURCE_UNREADABLE) && !good.contains(&run.snapshot_id));
+        Results {
+            saved_ms: saved.map(|run| run.started_ms.saturating_add(run.duration_ms)),
+            failure: failure(Kind::Backup),
+            drill_failure: failure(Kind::Drill),
+            untagged: bad
+                .filter_map(|run| Some((run.snapshot_id?, BackupResult::Failed.tag()?.into())))
+                .collect(),
+            ..Results::new(now_ms)
+        }
+    }
+
+    /// Records that the agent ended during a backup.
+    pub fn note_killed(&mut self) {
+        self.failure =
+            Some(Failure { run: None, code: exit::INTERRUPTED, cause: KILLED.into(), was_stopped: false });
+        self.stalled_ms = None;
+    }
+
+    pub fn findings(&self, job: &Job, subject: &Subject, now_ms: u64) -> Vec<Finding> {
+        let name = &job.name;
+        let of_failure = |failure: &Failure, code, what: &str| {
+            let (how, next) = failure.describe(job);
+            subject.finding(code, &format!("{what} {how}"), next)
+        };
+        let stalled = self.stalled_ms.map(|since| {
+            let what = format!("has made no progress for {}", span(now_ms.saturating_sub(since)));
+            subject.finding(
+                Code::JobStalled,
+                &what,
+                format!("look for a hung mount or command, then: farshore schedule cancel {name}"),
+            )
+        });
+        let encrypted =
+            self.encrypted.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
+        let encrypted = encrypted.map(|(_, snapshot)| {
+            let what = format!("found that much of its source looks encrypted, since snapshot {snapshot}");
+            subject.finding(
+                Code::SourceEncrypted,
+                &what,
+                "check it for ransomware; see docs/runbooks/after-ransomware.md",
+            )
+        });
+        let collapsed =
+            self.collapsed.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
+        let collapsed = collapsed.map(|(_, snapshot)| {
+            let what = format!("found that its source has shrunk to less than half, in snapshot {snapshot}");
+            let next = format!("look for deleted files or a missing disk; if the change is yours: farshore tag --remove {COLLAPSED_TAG} {snapshot}");
+            subject.finding(Code::SourceCollapsed, &what, next)
+        });
+        let drill = self.drill_failure.as_ref().filter(|_| job.drill.is_some());
+        let all = [
+            encrypted,
+            collapsed,
+            self.failure.as_ref().map(|failure| of_failure(failure, Code::JobFailed, "failed")),
+            stalled,
+            self.late(job, subject, now_ms),
+            drill.map(|failure| {
+                of_failure(failure, Code::DrillFailed, "did not pass its restore drill, which ended")
+            }),
+            job.paused.then(|| {
+                subject.finding(Code::JobPaused, "is paused", format!("farshore schedule resume {name}"))
+            }),
+        ];
+        let next = format!("fix that, or count it as normal: farshore schedule accept {name}");
+        let gaps = self.gaps.groups().map(|group| {
+            let mut finding = subject.finding(
+                Code::JobIncomplete,
+                &format!("made an incomplete backup: {}", group.text),
+                &next,
+            );
+            (finding.instance, finding.is_intermittent) = (group.name, group.is_intermittent);
+            finding
+        });
+        let mut all: Vec<Finding> = all.into_iter().flatten().chain(gaps).collect();
+        if all.is_empty() && self.saved_ms.is_none() {
+            all.push(subject.finding(
+                Code::JobNew,
+                "has no backup yet from this installation",
+                format!("wait for its time, or run it now: farshore schedule run {name}"),
+            ));
+        }
+        all
+    }
+
+    fn late(&self, job: &Job, subject: &Subject, now_ms: u64) -> Option<Finding> {
+        let due_ms = self.saved_ms.unwrap_or(self.since_ms).saturating_add(job.promised_ms()?);
+        let late = period(now_ms.checked_sub(due_ms).filter(|late| *late > 0)?);
+        let (why, next) = match job.paused {
+            true => (", because it is paused", format!("farshore schedule resume {}", job.name)),
+            false => ("", "see what it runs or waits for: farshore schedule list".into()),
+        };
+        Some(subject.finding(Code::RpoMissed, &format!("is overdue by {late}{why}"), next))
+    }
+}

@@ -1,0 +1,132 @@
+//! What the jobs of one agent share.
+
+use super::config::{ConfigFile, Job};
+use super::state::Store;
+use super::turns::Turns;
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::install::identity::Identity;
+use crate::monitor::notify::Notifier;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::health::{Code, Finding, Subject};
+use farshore_sdk::local_cluster;
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// What an agent runs, and for how long.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Everything, until it is stopped.
+    Service,
+    /// What is due or asked for.
+    Due,
+    /// Only what is asked for.
+    Requested,
+}
+
+pub(super) struct Agent {
+    pub scope: Scope,
+    /// The absolute path of the configuration.
+    pub file: PathBuf,
+    /// The newest valid configuration. A run keeps the one that it began with.
+    pub config: watch::Sender<Arc<ConfigFile>>,
+    /// Why the file cannot be used as it is now.
+    pub config_error: RefCell<Option<Exit>>,
+    pub store: Store,
+    pub notifier: Notifier,
+    pub turns: Turns,
+    pub global: Global,
+    /// Path of the `farshore` executable.
+    pub program: PathBuf,
+    /// Becomes true when the agent is asked to stop.
+    pub stop: watch::Sender<bool>,
+}
+
+/// The finding of a file of jobs that cannot be read.
+pub(crate) fn invalid_config(error: &Exit) -> Finding {
+    let next = "correct that file; until then a timer runs the jobs as they last were, and forgets nothing";
+    Finding::new(Code::ConfigInvalid, &error.message, next).about(config_subject())
+}
+
+fn config_subject() -> Subject {
+    Subject::Local("the file of jobs".into())
+}
+
+/// A job, as findings name it.
+pub fn subject(job: &Job, global: &Global) -> Subject {
+    Subject::job(job.name.as_str(), global.repo.as_deref().unwrap_or_default())
+}
+
+/// Whether other machines may run the same job. Only the cluster then knows whether it is late.
+pub(crate) fn is_shared(job: &Job, global: &Global) -> bool {
+    !job.per_machine && local_cluster::on_demand(global.profile()).is_none()
+}
+
+/// Whether the agent stays connected. A cluster that runs on demand must stop before a `finally` hook.
+pub(super) fn is_resident(scope: Scope, config: &ConfigFile, typed: &Global) -> bool {
+    let releases = |job: &Job| {
+        job.hooks.finally.is_some() && local_cluster::on_demand(config.global(typed, job).profile()).is_some()
+    };
+    scope == Scope::Service && !config.jobs.iter().any(releases)
+}
+
+/// How long a problem must last before it is reported. An agent that does not stay connected cannot tell.
+pub(super) fn hold(scope: Scope, config: &ConfigFile, typed: &Global) -> Duration {
+    if is_resident(scope, config, typed) { config.notify_after } else { Duration::ZERO }
+}
+
+impl Agent {
+    pub fn config(&self) -> Arc<ConfigFile> {
+        self.config.borrow().clone()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    pub async fn stopped(&self) {
+        let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
+    }
+
+    /// Passes the findings of the jobs to the notifier. A missed promise is new only if `is_late` holds for
+    /// its job, since a backup may be about to meet it.
+    pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
+        let (config, now) = (self.config(), SystemClock.now_ms());
+        let mut found = Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config));
+        found.extend(Identity::question(&config.state));
+        // These stay as they are, whether they are open or not.
+        let mut undecided = Vec::new();
+        for job in &config.jobs {
+            let stalled_ms =
+                self.turns.stalled(&job.name).map(|idle| now.saturating_sub(idle.as_millis() as u64));
+            self.store.update_results(&job.name, |results| {
+                results.stalled_ms = stalled_ms.and(results.stalled_ms.or(stalled_ms))
+            });
+            let (global, results) = (config.global(&self.global, job), self.store.results(&job.name));
+            let subject = subject(job, &global);
+            for finding in results.findings(job, &subject, now) {
+                let is_undecided = match finding.code {
+                    Code::RpoMissed => is_shared(job, &global) || !is_late(job),
+                    Code::JobFailed => results.failure.as_ref().is_some_and(|failure| failure.was_stopped),
+                    _ => false,
+                };
+                if is_undecided {
+                    undecided.push((finding.code, finding.subject))
+                } else {
+                    found.push(finding)
+                }
+            }
+            // The cluster may know of an earlier promise than this agent does.
+            if results.saved_ms.is_none() && job.promised.is_some() {
+                undecided.push((Code::RpoMissed, subject));
+            }
+        }
+        self.notifier.observe(found, |old| {
+            (old.is_of_job() || old.subject == config_subject() || old.code == Code::MachineUnconfirmed)
+                && !undecided.contains(&(old.code, old.subject.clone()))
+        });
+    }
+}

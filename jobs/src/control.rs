@@ -1,0 +1,180 @@
+//! Pauses, resumes, cancels and removes a job, and accepts its incomplete paths.
+
+use crate::agent::config::{ConfigFile, Job};
+use crate::agent::history::History;
+use crate::agent::hold::Hold;
+use crate::agent::lease::{cluster_name, send_report};
+use crate::agent::requests::Request;
+use crate::agent::{self, state};
+use crate::args::{BackupFlags, Global, JobArgs};
+use crate::edit::{self, ACCEPT};
+use crate::exit::Exit;
+use crate::file::{JobsFile, path_text};
+use crate::input::paths;
+use crate::install::local::sheet;
+use crate::output::terminal::warn;
+use crate::record;
+use crate::{environment, timer};
+use farshore_core::catalogue::JobReport;
+use farshore_core::host::{WallClock, real::SystemClock};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL: Duration = Duration::from_millis(100);
+/// An agent takes a request within this time. The last hook may then take as long as it needs.
+const CANCEL_WAIT: Duration = Duration::from_secs(30);
+
+/// What the user should know about a change.
+#[derive(Default)]
+pub struct Notes {
+    pub info: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Notes {
+    /// A crontab line must be seen, also with `--json` and `--quiet`.
+    pub fn print(&self, global: &Global) {
+        for text in &self.info {
+            if global.json || global.quiet { warn(global, text) } else { println!("{text}") }
+        }
+        self.warnings.iter().for_each(|text| warn(global, text));
+    }
+}
+
+/// Starts the clock of a new job now, or has a running agent do that.
+pub(crate) fn announce(config: &ConfigFile) -> Result<(), Exit> {
+    agent::open_state(config)?.map_or_else(|| Request::reload(&config.state).submit(), |_| Ok(()))
+}
+
+pub fn is_running(config: &ConfigFile, job: &Job) -> bool {
+    running(config, job).is_some()
+}
+
+/// The number of the job's current run.
+fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
+    History::of(&config.state, &job.name)
+        .runs()
+        .next()
+        .filter(|run| run.exit_code.is_none())
+        .map(|run| run.number)
+}
+
+/// Lifts a hold. A job that has no other then backs up at the timer's next call.
+pub fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
+    if hold.is_on(&config.state, job.id()) {
+        hold.lift(&config.state, job.id())?;
+        make_due(config, job)?;
+    }
+    Ok(())
+}
+
+/// Has a job that is neither held nor paused back up at the timer's next call.
+pub(crate) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
+    if job.paused || Hold::of(&config.state, job.id()).is_some() {
+        return Ok(());
+    }
+    let Some(store) = agent::open_state(config)? else {
+        return Request::run(&config.state, &job.name).submit();
+    };
+    store.put(&job.name, state::Memory { retry_ms: Some(SystemClock.now_ms()), ..store.get(&job.name) });
+    Ok(())
+}
+
+/// Resuming a recovered job says that its source is back. It is no agreement to its commands.
+pub fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
+    let (mut document, job) = (file.document()?, file.config.job(name)?);
+    if !is_paused {
+        if Hold::Commands.is_on(&file.config.state, job.id()) {
+            job.refuse_if_held(&file.config.state)?;
+        }
+        lift(&file.config, job, Hold::Source)?;
+    }
+    edit::set_switch(edit::job(&mut document, name)?, "paused", is_paused);
+    file.write(&document).and_then(|()| announce(&file.config))
+}
+
+/// Ends a job's run, and waits for its last hook. Returns whether it was running or about to.
+pub async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
+    let was_requested = Request::run(&config.state, &job.name).take();
+    let Some(number) = running(config, job) else { return Ok(was_requested) };
+    let (request, began) = (Request::cancel(&config.state, &job.name), Instant::now());
+    request.submit()?;
+    while running(config, job) == Some(number) {
+        if request.is_pending() && began.elapsed() > CANCEL_WAIT {
+            return Err(Exit::failure(format!(
+                "the agent that runs job {} does not answer; it may be stopped. The run ends when it continues",
+                job.name
+            )));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(true)
+}
+
+/// Adds paths to a job's `--accept`, by default those that made its last backup incomplete. Returns them.
+pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<String>, Exit> {
+    let stored =
+        |path: &PathBuf| path_text(Path::new(OsStr::from_bytes(&paths::in_snapshot(path.as_os_str())?)));
+    let mut new: Vec<String> = given.iter().map(stored).collect::<Result<_, _>>()?;
+    if let Some(record) = state::peek(&file.config.state).get(&job.name).filter(|_| given.is_empty()) {
+        new.extend(record.results(&file.config.state, &job.name, 0).gaps.paths().cloned());
+    }
+    if new.is_empty() {
+        return Err(Exit::failure(format!(
+            "the last backup of job {} met no unreadable or changing path",
+            job.name
+        )));
+    }
+    let mut all = ACCEPT.values(&job.flags);
+    let patterns =
+        Vec::from_iter(new.iter().map(|path| literal(path)).filter(|pattern| !all.contains(pattern)));
+    all.extend(patterns);
+    let mut document = file.document()?;
+    edit::apply(
+        &mut document,
+        job.name.as_str(),
+        &JobArgs { backup: BackupFlags::only("accept", all), ..JobArgs::default() },
+    )?;
+    file.write(&document).and_then(|()| announce(&file.config))?;
+    Ok(new)
+}
+
+/// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
+fn literal(path: &str) -> String {
+    let escaped = path.chars().flat_map(|c| "*?[\\".contains(c).then_some('\\').into_iter().chain([c]));
+    let escaped: String = escaped.collect();
+    Vec::from_iter(escaped.split(char::REPLACEMENT_CHARACTER)).join("?*")
+}
+
+/// Removes a job, and the timer with the last one.
+pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<Notes, Exit> {
+    let (job, mut document, mut notes) = (file.config.job(name)?.clone(), file.document()?, Notes::default());
+    let was_killed =
+        state::peek(&file.config.state).get(&job.name).is_some_and(|record| record.memory.running);
+    if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
+        notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
+    }
+    edit::remove(&mut document, name)?;
+    file.write(&document)?;
+    announce(&file.config)?;
+    Hold::ALL.into_iter().try_for_each(|hold| hold.lift(&file.config.state, job.id()))?;
+    notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
+    let global = file.config.global(global, &job);
+    if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
+        let name = cluster_name(&job, &global);
+        notes.warnings.push(format!(
+            "the cluster still expects the job ({}); run `farshore agent forget {name}`",
+            exit.message
+        ));
+    } else {
+        record::update(file, &global).await;
+        sheet::update(&global).await;
+    }
+    if file.config.jobs.is_empty() {
+        notes.info.push(timer::remove(&file.path).await?);
+    }
+    Ok(notes)
+}

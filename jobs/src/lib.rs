@@ -1,0 +1,77 @@
+//! Scheduled backups. The `agent` runs them. The other modules save, show, control and recover a user's jobs,
+//! for `schedule`, `status` and the console.
+
+#![doc(hidden)]
+#![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
+
+#[macro_use]
+extern crate farshore_cli;
+
+// Top-down: a module uses only those below it.
+mod recovery;
+
+mod identity;
+mod save;
+
+mod control;
+
+mod record;
+
+mod assessment;
+mod credentials;
+mod environment;
+
+mod edit;
+mod timer;
+mod view;
+
+mod file;
+
+mod agent;
+mod machines;
+
+use farshore_cli::__private::{args, exit, input, output};
+use farshore_install::__private as install;
+use farshore_monitor::__private as monitor;
+
+/// What the command's other crates use. It is not offered to users, and may change in any release.
+pub mod __private {
+    pub mod agent {
+        pub use crate::agent::{
+            Ended, Scope, check, config, config_source, due, history, lease, origin, requests, serve, state,
+        };
+    }
+    pub mod assessment {
+        pub use crate::assessment::Assessment;
+    }
+    pub mod control {
+        pub use crate::control::{Notes, accept, cancel, is_running, remove, set_paused};
+    }
+    pub mod edit {
+        pub use crate::edit::{EXCLUDE, KEEP};
+    }
+    pub mod environment {
+        pub use crate::environment::unpinned;
+    }
+    pub mod file {
+        pub use crate::file::JobsFile;
+    }
+    pub mod identity {
+        pub use crate::identity::{adopt, rename};
+    }
+    pub mod machines {
+        pub use crate::machines::MachineBackup;
+    }
+    pub mod record {
+        pub use crate::record::{Record, for_backup, has_saved};
+    }
+    pub mod recovery {
+        pub use crate::recovery::{Choices, is_intact, note, run, source};
+    }
+    pub mod save {
+        pub use crate::save::{new_name, save};
+    }
+    pub mod view {
+        pub use crate::view::{JobView, findings, table};
+    }
+}

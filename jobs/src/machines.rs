@@ -1,0 +1,79 @@
+//! Lists every machine that backs up to the cluster, with its last good backup and the size of that.
+
+use crate::output::json::Time;
+use crate::output::text::ago;
+use farshore_client::transport::jobs::KnownJob;
+use farshore_core::units::Bytes;
+use farshore_proto::wire::LastBackup;
+use farshore_sdk::health::{Code, Finding, Subject, jobs};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// A job of a machine, or a repository without jobs.
+#[derive(Serialize, JsonSchema)]
+pub struct MachineBackup {
+    /// The client and the host of the job, or else the name of its repository.
+    pub machine: String,
+    /// The job's name on its machine; null for a repository without jobs.
+    pub job: Option<String>,
+    /// Name of the repository.
+    pub repository: String,
+    /// The state of the job.
+    #[schemars(extend("enum" = ["ok", "running", "waiting", "incomplete", "failed", "late", "unscheduled"]))]
+    pub state: String,
+    /// When its last good backup was saved; null if there is none.
+    last_good: Option<Time>,
+    /// Bytes of the files in that backup; null if that is unknown.
+    pub bytes: Option<u64>,
+    #[serde(skip)]
+    last_good_ms: Option<u64>,
+    #[serde(skip)]
+    pub known: Option<KnownJob>,
+}
+
+impl MachineBackup {
+    /// Sorted by machine. `backups` is empty if the cluster is of an earlier release.
+    pub fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
+        let of_job = |known: &KnownJob| {
+            let (name, [_, _, state, ..]) = (known.job.name.as_str(), jobs::row(known, now_ms));
+            let (machine, job) = name.rsplit_once('.').unwrap_or((&known.repo_name, name));
+            let backup = backups.iter().find(|backup| backup.repo == known.repo_name && backup.job == name);
+            let last = (known.job.saved.map(|saved| saved.at_ms), backup.and_then(|backup| backup.bytes));
+            let (job, state) = (Some(job.into()), state.to_lowercase());
+            MachineBackup {
+                job,
+                state,
+                known: Some(known.clone()),
+                ..Self::new(machine, &known.repo_name, last)
+            }
+        };
+        let unscheduled = backups.iter().filter(|backup| backup.job.is_empty());
+        let unscheduled =
+            unscheduled.map(|backup| Self::new(&backup.repo, &backup.repo, (backup.at_ms, backup.bytes)));
+        let mut all = Vec::from_iter(known.iter().map(of_job).chain(unscheduled));
+        all.sort_by(|a, b| (&a.machine, &a.job).cmp(&(&b.machine, &b.job)));
+        all
+    }
+
+    fn new(machine: &str, repository: &str, (last_good_ms, bytes): (Option<u64>, Option<u64>)) -> Self {
+        let (machine, repository, state) = (machine.into(), repository.into(), "unscheduled".into());
+        let last_good = last_good_ms.map(Time::from_ms);
+        MachineBackup { machine, job: None, repository, state, last_good, bytes, last_good_ms, known: None }
+    }
+
+    /// The finding of a machine that was invited, and has neither a job nor a backup.
+    pub fn never_begun(&self) -> Option<Finding> {
+        let text = format!("machine {} has no backup and no job", self.machine);
+        let finding = Finding::new(Code::JobNew, text, "on that machine: farshore schedule PATH");
+        (self.job.is_none() && self.last_good_ms.is_none())
+            .then(|| finding.about(Subject::job("-", &self.repository)))
+    }
+
+    pub fn last_good(&self, now_ms: u64) -> String {
+        self.last_good_ms.map_or("never".into(), |at| ago(now_ms.saturating_sub(at)))
+    }
+
+    pub fn size(&self) -> String {
+        self.bytes.map_or("-".into(), |bytes| Bytes(bytes).to_string())
+    }
+}

@@ -1,0 +1,188 @@
+//! Releases recovered jobs once their files are back.
+
+use crate::agent::config::{ConfigFile, Job};
+use crate::agent::history::History;
+use crate::agent::hold::Hold;
+use crate::agent::lease;
+use crate::agent::shared::is_shared;
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::file::JobsFile;
+use crate::input::profile;
+use crate::install::identity;
+use crate::record::has_saved;
+use crate::{control, timer};
+use farshore_client::__private::{LastState, MachinePlan, Saved, Wanted, machine_of, overlap};
+use farshore_client::Repository;
+use farshore_client::format::Node;
+use farshore_client::list::ListedEntry;
+use farshore_core::catalogue::JobSaved;
+use farshore_sdk::home::Defaults;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use tokio::sync::Notify;
+
+/// The jobs that wait for their source, and back up to this repository.
+fn held<'a>(config: &'a ConfigFile, repository: &Repository, global: &Global) -> Vec<&'a Job> {
+    let is_its = |job: &&Job| config.global(global, job).repo.as_deref() == Some(repository.name().as_str());
+    config.jobs.iter().filter(|job| Hold::Source.is_on(&config.state, job.id())).filter(is_its).collect()
+}
+
+/// Whether a job's source is back once its files are. A single file after a hook is most likely a dump, which the
+/// next run would replace with one of an empty database.
+fn is_back_with_files(job: &Job) -> bool {
+    job.has_files() && (job.hooks.before.is_none() || !job.paths.iter().any(|path| path.is_file()))
+}
+
+/// Holds the jobs whose state does not know of their last backup, as on an old image of the machine.
+pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Result<(), Exit> {
+    for job in &config.jobs {
+        let global = &Global { profile: global.profile.clone(), ..config.global(global, job) };
+        if is_shared(job, global) || !has_saved(config, job) {
+            continue;
+        }
+        let client = profile::connect(global).await?;
+        let repo = client.find_repository(profile::repo_name(global)?).await?.id();
+        let known = client.operator()?.jobs(Some(repo)).await?;
+        let last = known
+            .iter()
+            .find(|known| known.job.name == lease::cluster_name(job, global))
+            .and_then(|known| known.job.saved);
+        let is_known = |last: JobSaved| {
+            History::of(&config.state, &job.name)
+                .runs()
+                .any(|run| run.snapshot_id == Some(last.snapshot.to_string()))
+        };
+        if !last.is_none_or(is_known) {
+            Hold::Source.place(&config.state, job.id())?;
+        }
+    }
+    Ok(())
+}
+
+/// Releases the jobs that have no backup to displace, and those whose files were restored before the recovery.
+pub(super) async fn release_present(
+    file: &JobsFile,
+    repository: &Repository,
+    history: &farshore_client::__private::History,
+    global: &Global,
+) -> Result<(), Exit> {
+    for job in held(&file.config, repository, global) {
+        let mut wanted = Wanted::default();
+        wanted.filter.hosts = vec![machine_of(&lease::host(job)).into()];
+        let displaces = |one: &Saved| {
+            let overlaps = |path: &PathBuf| {
+                one.snapshot.info.paths.iter().any(|saved| overlap(saved, path.as_os_str().as_bytes()))
+            };
+            one.job() == Some(job.id().as_str())
+                || wanted.filter.hosts.contains(&one.machine) && job.paths.iter().any(overlaps)
+        };
+        let is_back = !history.saved.iter().any(displaces)
+            || match MachinePlan::new(repository, history.clone(), wanted, Default::default()).await {
+                Ok(plan) => is_back_with_files(job) && is_present(&plan, job, &settings_files(file)).await,
+                Err(_) => false,
+            };
+        if is_back {
+            control::lift(&file.config, job, Hold::Source)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether every file of a job has the size and the time of the last state. It stops at the first that has not.
+async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool {
+    let Some(files) = plan.state.files.as_ref().filter(|_| is_settled(&plan.state, job)) else {
+        return false;
+    };
+    let repository = plan.repository();
+    let stop = Notify::new();
+    let mut differs = false;
+    let mut each = |entry: ListedEntry| {
+        let path = Path::new(OsStr::from_bytes(&entry.path));
+        let is_its = job.paths.is_empty() || job.paths.iter().any(|dir| path.starts_with(dir));
+        if let Node::File { size, .. } = entry.node
+            && is_its
+            && !differs
+            && !settings.iter().any(|own| own == path)
+        {
+            let saved = (size, entry.meta.mtime.secs, entry.meta.mtime.nanos.into());
+            differs =
+                !path.symlink_metadata().is_ok_and(|now| (now.len(), now.mtime(), now.mtime_nsec()) == saved);
+            differs.then(|| stop.notify_one());
+        }
+    };
+    let is_listed = tokio::select! {
+        biased;
+        () = stop.notified() => false,
+        listed = repository.ls(files, b"/", true, &mut each) => listed.is_ok(),
+    };
+    is_listed && !differs
+}
+
+/// Whether a state has all of a job that any restore could give.
+fn is_settled(state: &LastState, job: &Job) -> bool {
+    let paths = Vec::from_iter(job.paths.iter().map(|path| path.as_os_str().as_bytes().to_vec()));
+    state.is_settled(machine_of(&lease::host(job)), job.id().as_str(), &paths)
+}
+
+/// Releases the jobs whose last state was restored in place, if one was. Returns what the user should know.
+pub fn release_restored(
+    config: &ConfigFile,
+    repository: &Repository,
+    restored: Option<&LastState>,
+    global: &Global,
+) -> Result<Vec<String>, Exit> {
+    let mut released = Vec::new();
+    for job in held(config, repository, global) {
+        if is_back_with_files(job) && restored.is_some_and(|state| is_settled(state, job)) {
+            control::lift(config, job, Hold::Source)?;
+            released.extend((!job.paused && job.hold(&config.state).is_none()).then(|| job.name.as_str()));
+        }
+    }
+    let released = (!released.is_empty()).then(|| {
+        format!("These jobs are resumed, and back up at the timer's next call: {}", released.join(", "))
+    });
+    let advice = |job: &Job| match job.hold(&config.state)? {
+        _ if job.has_files() && Hold::of(&config.state, job.id()) == Some(Hold::Source) => Some(format!(
+            "Job {0} stays paused, because {1}: farshore schedule resume {0}",
+            job.name,
+            match is_back_with_files(job) {
+                true => "this may not be its last state. To go on from it",
+                false => "its hook may replace the restored file. If that is a dump, load it first. Then",
+            }
+        )),
+        (what, next) => Some(format!("Job {} {what}; {next}", job.name)),
+    };
+    Ok(released.into_iter().chain(config.jobs.iter().filter_map(advice)).collect())
+}
+
+/// What the held jobs wait for. Those that wait for their files share one text.
+pub(super) fn describe_holds(config: &ConfigFile) -> Vec<String> {
+    let mut waiting = BTreeMap::<_, Vec<&str>>::new();
+    for job in &config.jobs {
+        let Some((what, next)) = job.hold(&config.state) else { continue };
+        let is_shared = job.has_files() && Hold::of(&config.state, job.id()) == Some(Hold::Source);
+        waiting.entry((!is_shared).then_some((what, next, &job.name))).or_default().push(job.name.as_str());
+    }
+    let describe = |(own, names): (_, Vec<&str>)| match own {
+        Some((what, next, name)) => format!("Job {name} {what}; {next}"),
+        None => format!(
+            "These jobs are paused until their files are back: {}\nNext: farshore restore --all --target /",
+            names.join(", ")
+        ),
+    };
+    waiting.into_iter().rev().map(describe).collect()
+}
+
+/// The files that make this machine's backups work. Old copies would undo a recovery.
+pub fn settings_files(file: &JobsFile) -> Vec<PathBuf> {
+    let units = timer::unit_files(&file.path).into_iter().flatten();
+    units
+        .chain([file.path.clone(), file.config.state.join(identity::FILE)])
+        .chain(Defaults::path())
+        .filter(|path| path.exists())
+        .collect()
+}

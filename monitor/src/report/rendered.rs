@@ -1,0 +1,35 @@
+//! A report together with its renderings, for tests and the fuzzer.
+
+use super::{json, text};
+use farshore_client::api::{ClusterStatus, StatusDetails};
+use farshore_sdk::health::report::{self, Report};
+
+pub fn report(status: ClusterStatus) -> Rendered {
+    Rendered(report::report(status))
+}
+
+pub fn detailed_report(detailed: (ClusterStatus, StatusDetails)) -> Rendered {
+    Rendered(report::detailed_report(detailed))
+}
+
+/// A report, and its forms in the command's output.
+pub struct Rendered(Report);
+
+impl Rendered {
+    pub fn text(&self) -> String {
+        text::status(&self.0)
+    }
+    pub fn node_table(&self) -> String {
+        text::node_table(&self.0)
+    }
+    pub fn json(&self) -> serde_json::Value {
+        json::status(&self.0)
+    }
+}
+
+impl std::ops::Deref for Rendered {
+    type Target = Report;
+    fn deref(&self) -> &Report {
+        &self.0
+    }
+}

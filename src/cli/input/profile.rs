@@ -1,0 +1,222 @@
+//! Connects to the cluster and opens the repository that the global flags name.
+
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::input::{cache, holds, offline, secret};
+use crate::output::{progress, terminal, text};
+use farshore_client::client::{Access, Freshness};
+use farshore_client::crypto::Secret;
+use farshore_client::{Client, Error, Repository, SealedRepository};
+use farshore_core::host::{WallClock, real};
+use farshore_proto::profile::Profile;
+use farshore_sdk::health::status::name_of;
+use farshore_sdk::home::{self, Defaults};
+use farshore_sdk::stores::Need;
+use farshore_sdk::{Connector, files, local_cluster, on_demand};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Timeout for what a command can do without: node names for an error message.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Connects to the cluster of the profile, or to the stores of `--store`.
+pub async fn connect(global: &Global) -> Result<Client, Exit> {
+    if !global.stores.is_empty() {
+        return Ok(find(global, Need::Data).await?.0);
+    }
+    configure(connector(global).await?.connect().await?, global).await
+}
+
+/// Connects and finds the repository, so that a wrong name does not prompt for a passphrase.
+async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository), Exit> {
+    if !global.stores.is_empty() {
+        let (client, name) = offline::stores(global)?.connect(repo_name(global).ok(), need).await?;
+        let client = configure(client, global).await?;
+        let sealed = client.find_repository(&name).await?;
+        global.found_repo.get_or_init(|| name);
+        return Ok((client, sealed));
+    }
+    let name = repo_name(global)?;
+    let (client, sealed) = connector(global).await?.repository(name).find().await?;
+    Ok((configure(client, global).await?, sealed))
+}
+
+/// Starts a cluster that runs on demand. It is held for the whole process, not for one client.
+async fn connector(global: &Global) -> Result<Connector, Exit> {
+    if let Some(dir) =
+        local_cluster::up(global.profile()).filter(|dir| on_demand::is_enabled(dir) && !global.is_passive)
+    {
+        holds::hold(&dir, global.job_environment.as_deref()).await?;
+    }
+    let freshness = if global.stale { Freshness::AsFound } else { Freshness::Confirmed };
+    Ok(Connector::new(profile_path(global)?)
+        .start_cluster(false)
+        .freshness(freshness)
+        .warn_of_expiry(!global.quiet))
+}
+
+/// Fills in what the flags and the environment leave open.
+pub fn apply_defaults(defaults: Defaults, global: &mut Global) {
+    (global.profile, global.is_default_profile) = (Some(defaults.profile), true);
+    let is_default = *global.repo.get_or_insert_with(|| defaults.repository.clone()) == defaults.repository;
+    if is_default && global.stores.is_empty() && !secret::is_given(global) {
+        global.key_file = defaults.key_file;
+    }
+}
+
+/// Applies the global flags to a new client.
+async fn configure(client: Client, global: &Global) -> Result<Client, Exit> {
+    let mut client = client.with_notices(Arc::new(progress::Notices(global.clone())));
+    if let Some(selected) = cache::selected(global)? {
+        if global.cleanup_cache {
+            cache::remove_old(&selected, global);
+        }
+        client = client.with_cache(selected);
+    }
+    if let Some(home) = &global.near {
+        client = client.near(home).await?;
+    }
+    let warned = global.clone();
+    farshore_core::transfer::on_outage(Box::new(move |text| crate::output::terminal::warn(&warned, text)));
+    if global.limit_upload.is_some() || global.limit_download.is_some() {
+        client = client.limited(global.limit_upload.clone(), global.limit_download.clone());
+    }
+    if global.stale && global.stores.is_empty() {
+        warn_stale(&client, global).await?;
+    }
+    Ok(client)
+}
+
+/// Warns how old the catalogue may be, because no quorum confirms a stale read.
+async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
+    let status = client.status().await?;
+    let name = name_of(&status, status.answering);
+    let age = real::SystemClock.now_ms().saturating_sub(status.catalogue_ms);
+    let text = format!(
+        "stale: reading the catalogue from {name} or another replica without a quorum; it last changed \
+         {} (log entry {}), and later snapshots are not shown",
+        text::ago(age),
+        status.applied
+    );
+    terminal::warn(global, &text);
+    Ok(())
+}
+
+/// Reads the profile that the flags or the environment name.
+pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
+    Ok(farshore_client::local::profile(profile_path(global)?)?)
+}
+
+fn profile_path(global: &Global) -> Result<&Path, Exit> {
+    home::require_profile(global.profile(), global.is_default_profile)
+}
+
+/// Replaces node ids in an error with node names, if the topology can be loaded in time.
+pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
+    let global = &Global { is_passive: true, ..global.clone() };
+    let names = async { connect(global).await.ok()?.topology().await.ok() };
+    let Ok(Some(topology)) = tokio::time::timeout(LOOKUP_TIMEOUT, names).await else { return exit };
+    for node in &topology.nodes {
+        exit.message = exit.message.replace(&node.id.to_string(), node.name.as_str());
+    }
+    exit
+}
+
+/// The name of the repository, from the flags or the environment, or else the only one in the stores.
+pub fn repo_name(global: &Global) -> Result<&str, Exit> {
+    let given = global.repo.as_ref().filter(|name| !name.is_empty());
+    home::require_repository(given.or(global.found_repo.get()).map(String::as_str))
+}
+
+/// Reads the name of a repository from a file.
+pub fn repo_name_in(file: &Path) -> Result<String, Exit> {
+    let name = files::read(file)?.trim().to_owned();
+    if name.is_empty() {
+        Err(Exit::failure(format!("{} is empty: it should name the repository", file.display())))
+    } else {
+        Ok(name)
+    }
+}
+
+/// Connects and opens the repository.
+pub async fn open(global: &Global) -> Result<Repository, Exit> {
+    let (client, sealed) = find(global, Need::Data).await?;
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
+}
+
+/// Like [`open`], for a command that reads only the catalogue.
+pub async fn open_for_listing(global: &Global) -> Result<Repository, Exit> {
+    let (client, sealed) = find(global, Need::Catalogue).await?;
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
+}
+
+/// Like [`open`], for reading file contents. It connects to the storage nodes meanwhile.
+pub async fn open_for_transfer(global: &Global) -> Result<Repository, Exit> {
+    let (client, sealed) = find(global, Need::Data).await?;
+    client.warm_up();
+    let client = with_read_prices(client, global).await;
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
+}
+
+/// Like [`open_for_transfer`], but also accepts a put-only key.
+pub async fn open_any_key(global: &Global) -> Result<Access, Exit> {
+    let (client, sealed) = find_for_backup(global).await?;
+    unlock_any_key(global, &client, &sealed).await
+}
+
+/// Finds the repository, and starts to connect to the storage nodes.
+pub async fn find_for_backup(global: &Global) -> Result<(Client, SealedRepository), Exit> {
+    find(global, Need::Data).await.inspect(|(client, _)| client.warm_up())
+}
+
+/// Unlocks a repository with any kind of key.
+pub async fn unlock_any_key(
+    global: &Global,
+    client: &Client,
+    sealed: &SealedRepository,
+) -> Result<Access, Exit> {
+    unlock(global, |secret| client.unlock_as_allowed(sealed.clone(), secret)).await
+}
+
+/// Opens the repository through an existing client.
+pub async fn open_with(global: &Global, client: Client) -> Result<Repository, Exit> {
+    let name = repo_name(global)?.to_owned();
+    // Looks the repository up first, so that a wrong name does not prompt for a passphrase.
+    let sealed = client.find_repository(&name).await?;
+    let client = with_read_prices(client, global).await;
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
+}
+
+/// Prefers the stores that cost least. Prices need a quorum, and no read depends on them.
+async fn with_read_prices(client: Client, global: &Global) -> Client {
+    if global.stale {
+        return client;
+    }
+    client.preferring_cheap_stores().await.unwrap_or(client)
+}
+
+/// Tries each interpretation of the secret until one is not rejected as wrong.
+async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<T, Exit>
+where
+    F: Future<Output = farshore_client::Result<T>>,
+{
+    unlock_with(secret::candidates(global)?, attempt).await
+}
+
+/// Like [`unlock`], with secrets that were already read.
+pub async fn unlock_with<T, F>(
+    (first, others): (Secret, Vec<Secret>),
+    attempt: impl Fn(Secret) -> F,
+) -> Result<T, Exit>
+where
+    F: Future<Output = farshore_client::Result<T>>,
+{
+    let mut opened = attempt(first).await;
+    for secret in others {
+        if matches!(opened, Err(Error::WrongPassword(_))) {
+            opened = attempt(secret).await;
+        }
+    }
+    Ok(opened?)
+}

@@ -1,0 +1,115 @@
+//! Questions on the terminal. Ctrl-C ends the command and leaves the terminal as it was.
+
+use super::passphrase;
+use super::signals::stop_signal;
+use crate::exit::{self, Exit};
+use crate::output::terminal::sanitize;
+use dialoguer::console::Term;
+use dialoguer::{Confirm, Input, Select};
+use farshore_client::local::host_name;
+use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, IsTerminal, stderr, stdin};
+
+/// Whether somebody can see a question and answer it.
+pub fn is_possible() -> bool {
+    stdin().is_terminal() && stderr().is_terminal()
+}
+
+/// Returns the position of the chosen item.
+pub async fn select(question: &str, items: Vec<String>, default: usize) -> Result<usize, Exit> {
+    let (question, items) = (question.to_owned(), Vec::from_iter(items.iter().map(sanitize)));
+    ask(move || Select::new().with_prompt(question).items(items).default(default).interact().map_err(failed))
+        .await
+}
+
+pub async fn confirm(question: &str, default: bool) -> Result<bool, Exit> {
+    let question = question.to_owned();
+    let prompt = move || Confirm::new().with_prompt(question).default(default).wait_for_newline(true);
+    ask(move || prompt().interact().map_err(failed)).await
+}
+
+/// A line that starts as `initial` and can be edited. It is trimmed, and may be empty.
+pub async fn text(question: &str, initial: &str) -> Result<String, Exit> {
+    let (question, initial) = (question.to_owned(), initial.to_owned());
+    let prompt = move || Input::<String>::new().with_prompt(question).with_initial_text(initial);
+    Ok(ask(move || prompt().allow_empty(true).interact_text().map_err(failed)).await?.trim().into())
+}
+
+/// A line without echo.
+pub async fn hidden(question: &str) -> Result<String, Exit> {
+    let question = format!("{question}: ");
+    ask(move || passphrase::ask(&question)).await
+}
+
+/// Asks for a new passphrase until it is typed twice, and is either strong or confirmed.
+pub async fn new_passphrase() -> Result<String, Exit> {
+    eprintln!("Choose a passphrase. Without it, nobody can read or restore the backups.");
+    loop {
+        let first = hidden("Passphrase").await?;
+        if first.is_empty() {
+            continue;
+        }
+        if zxcvbn::zxcvbn(&first, &["farshore", "backup"]).score() < zxcvbn::Score::Four {
+            eprintln!(
+                "That passphrase is weak: somebody with your stores could guess it. Take five random words."
+            );
+            if is_possible() && !confirm("Use it anyway?", false).await? {
+                continue;
+            }
+        }
+        if hidden("Repeat the passphrase").await? == first {
+            return Ok(first);
+        }
+        eprintln!("The two passphrases differ. Try again.");
+    }
+}
+
+/// After the first question, Ctrl-C no longer ends the process by itself. Slow steps between questions need this.
+pub async fn interruptible<T>(work: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
+    tokio::select! {
+        biased;
+        _ = stop_signal() => Err(interrupted()),
+        done = work => done,
+    }
+}
+
+async fn ask<T: Send + 'static>(
+    prompt: impl FnOnce() -> Result<T, Exit> + Send + 'static,
+) -> Result<T, Exit> {
+    let modes = tcgetattr(stdin());
+    let answer =
+        interruptible(async { tokio::task::spawn_blocking(prompt).await.map_err(Exit::failure)? }).await;
+    if let (Err(_), Ok(modes)) = (&answer, modes) {
+        let _ = (tcsetattr(stdin(), OptionalActions::Now, &modes), Term::stderr().show_cursor());
+        eprintln!();
+    }
+    answer
+}
+
+fn failed(dialoguer::Error::IO(error): dialoguer::Error) -> Exit {
+    match error.kind() {
+        ErrorKind::Interrupted | ErrorKind::UnexpectedEof => interrupted(),
+        _ => Exit::failure(format!("cannot prompt on the terminal: {error}")),
+    }
+}
+
+fn interrupted() -> Exit {
+    Exit::code(exit::INTERRUPTED, "interrupted")
+}
+
+/// The only one of these machines, or the one that the user chooses. `None` if there is none.
+pub async fn choose_host(hosts: BTreeSet<&str>) -> Result<Option<String>, Exit> {
+    let mut hosts = Vec::from_iter(hosts.into_iter().map(String::from));
+    if hosts.len() < 2 {
+        return Ok(hosts.pop());
+    } else if !is_possible() {
+        return Err(Exit::failure(format!(
+            "several machines have backups here; choose one with --host: {}",
+            hosts.join(", ")
+        )));
+    }
+    let own = hosts.iter().position(|host| *host == host_name()).unwrap_or(0);
+    let chosen = select("Several machines have backups here. Which one?", hosts.clone(), own).await?;
+    Ok(Some(hosts.swap_remove(chosen)))
+}

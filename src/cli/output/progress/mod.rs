@@ -1,0 +1,67 @@
+//! Progress of long work: a live line on a terminal, status lines with `--json`, nothing in a pipe.
+
+mod bar;
+pub mod lines;
+mod meter;
+mod status;
+
+pub use meter::{Meter, Work};
+
+use crate::args::Global;
+use crate::output::terminal::warn;
+use bar::new_bar;
+use farshore_client::progress::{Event, Progress};
+use indicatif::{ProgressBar, ProgressStyle};
+
+/// Prints notices as warnings and ignores other events, for commands whose output is data.
+pub struct Notices(pub Global);
+
+impl Progress for Notices {
+    fn event(&self, event: Event<'_>) {
+        if let Event::Notice { text } = event
+            && !self.0.quiet
+        {
+            warn(&self.0, text);
+        }
+    }
+}
+
+/// A live line of text on a terminal.
+pub struct Line(ProgressBar);
+
+impl Line {
+    pub fn new(global: &Global) -> Self {
+        let style = ProgressStyle::with_template("[{elapsed}] {wide_msg}")
+            .expect("the template is a constant that parses");
+        Line(new_bar(global).with_style(style).with_finish(indicatif::ProgressFinish::AndClear))
+    }
+
+    pub fn show(&self, text: String) {
+        self.0.set_message(text);
+    }
+}
+
+/// A live `N of M` line on a terminal.
+pub struct Counter(ProgressBar);
+
+impl Counter {
+    /// Creates a counter. `what` is the plural noun that follows the numbers.
+    pub fn new(global: &Global, what: &'static str) -> Self {
+        let bar = new_bar(global);
+        let style = ProgressStyle::with_template("{pos} of {len} {msg}");
+        bar.set_style(style.expect("the template is a constant that parses"));
+        bar.set_message(what);
+        Counter(bar)
+    }
+
+    /// Updates the numbers.
+    pub fn show(&self, done: u64, total: u64) {
+        self.0.set_length(total);
+        self.0.set_position(done);
+    }
+
+    /// Clears the line.
+    pub fn finish(&self) {
+        self.0.finish_and_clear();
+    }
+}
