@@ -58,6 +58,9 @@ pub struct Identity {
     disk: Disk,
     /// What it may be a copy of, until the user answers.
     pub former: Option<Box<Identity>>,
+    /// Whether an exact clone or an old image has run its jobs too, until the user answers.
+    #[serde(default)]
+    pub is_forked: bool,
 }
 
 impl Identity {
@@ -136,6 +139,7 @@ impl Identity {
 
     /// Continues the history of these installations, whose last snapshot began at `last_ms`.
     pub fn adopt(&mut self, machine: &str, mut installations: Vec<u64>, last_ms: u64) {
+        self.is_forked = false;
         installations.retain(|id| *id != self.installation.id);
         remember(&mut self.installation.continues, installations);
         self.installation.machine = machine.into();
@@ -145,6 +149,7 @@ impl Identity {
 
     /// Begins a history of its own, under its host name.
     pub fn start_afresh(&mut self) {
+        self.is_forked = false;
         if self.former.take().is_none() {
             self.installation = Installation::default();
             self.installation.id = Lineage::truncate(u64::from_be_bytes(random(&OsEntropy)));
@@ -154,10 +159,11 @@ impl Identity {
 
     /// The question to the user, if there is one.
     pub fn question(state: &Path) -> Option<Finding> {
-        let former = Self::read(state)?.former?.installation.machine;
-        let what = format!(
-            "may be {former} under another name or on another disk, or a clone of it; both histories are kept"
-        );
+        let own = Self::read(state)?;
+        let former = &own.former.as_deref().or(own.is_forked.then_some(&own))?.installation.machine;
+        let how =
+            if own.former.is_some() { "under another name or on another disk" } else { "from an old image" };
+        let what = format!("may be {former} {how}, or a clone of it; both histories are kept");
         let next = format!(
             "if it is the same machine: farshore schedule identity --same-as {}; otherwise: farshore schedule identity --new",
             shell_word(former)

@@ -2,6 +2,7 @@
 
 use crate::agent::config::{ConfigFile, invalid};
 use crate::agent::config_source::keep_copy;
+use crate::agent::runner::JOBS_FILE_VARIABLE;
 use crate::exit::Exit;
 use farshore_core::id::{hash_parts, hex};
 use farshore_sdk::{files, home};
@@ -21,6 +22,11 @@ pub struct JobsFile {
 }
 
 impl JobsFile {
+    /// The file of the agent that has started this process, if one has and the file is valid.
+    pub fn of_agent() -> Option<Self> {
+        Self::read(Some(Path::new(&std::env::var_os(JOBS_FILE_VARIABLE)?))).ok()
+    }
+
     /// Reads the given file, or the usual one. A missing file has no jobs.
     pub fn read(given: Option<&Path>) -> Result<Self, Exit> {
         let named =

@@ -2,7 +2,6 @@
 //! password and no value of a variable.
 
 use crate::agent::config::{ConfigFile, Job};
-use crate::agent::runner::JOBS_FILE_VARIABLE;
 use crate::agent::{lease, state};
 use crate::args::Global;
 use crate::exit::Exit;
@@ -18,7 +17,7 @@ use farshore_sdk::up::state::State;
 use farshore_sdk::{files, local_cluster};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Longest list of patterns or paths that a record takes.
 const LIST_BYTES_MAX: usize = 32 << 10;
@@ -91,7 +90,7 @@ fn lists(config: &ConfigFile) -> BTreeMap<String, String> {
 /// What a backup attaches to its snapshot, if a job has started it. A file with a mistake gives nothing, so
 /// the last valid record stays the newest.
 pub fn for_backup(global: &Global) -> Option<Vec<u8>> {
-    let file = JobsFile::read(Some(Path::new(&std::env::var_os(JOBS_FILE_VARIABLE)?))).ok()?;
+    let file = JobsFile::of_agent()?;
     Record::of(&file, global).and_then(|record| record.encode()).ok()
 }
 

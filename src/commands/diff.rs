@@ -4,8 +4,9 @@ use crate::args::{DiffArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::output::json::{self, Id};
+use crate::output::snapshot::describe_gaps;
 use crate::output::stdout;
-use crate::output::terminal::display_path;
+use crate::output::terminal::{display_path, warn};
 use farshore_client::diff::{Difference, Side, Tally, Totals};
 use farshore_client::list::Filter;
 use farshore_core::units::Bytes;
@@ -44,6 +45,11 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
         });
     } else if !global.quiet {
         print!("{}", totals_text(&totals));
+    }
+    for (snapshot, path) in [(&one, one_path), (&other, other_path)] {
+        for gap in describe_gaps(&snapshot.info, path.as_deref().unwrap_or(b"/")) {
+            warn(global, &format!("a gap in snapshot {}, which is no deletion: {gap}", snapshot.id.short()));
+        }
     }
     Ok(exit::OK)
 }

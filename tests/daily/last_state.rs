@@ -105,6 +105,53 @@ fn a_mount_that_went_with_its_parent_directory_is_a_gap() {
     assert_eq!(home.results("source"), ["good", "incomplete"]);
     failed(restore_all(&home, &[]), 3, "nothing was mounted there");
     assert!(back(&home, "source/media/usb/photo").exists());
+    assert!(home.text(&["diff", &ids(&home)[0], "latest"]).contains("which is no deletion"));
+}
+
+#[test]
+fn an_emptied_directory_of_a_list_is_a_gap() {
+    for line in ["disk", "disk/*"] {
+        let home = Home::set_up(&STORES);
+        home.write("disk/photo", "x");
+        home.write("list", format!("{}\n{}\n", home.path("source").display(), home.path(line).display()));
+        home.ok(&["schedule", "--name=listed", "--files-from=list", "--keep-last=1"]);
+        home.ok(&["schedule", "run"]);
+        fs::remove_file(home.path("disk/photo")).unwrap();
+        failed(home.run(&["schedule", "run"]), 3, "had data and is empty now");
+        failed(restore_all(&home, &[]), 3, "not restored whole");
+        assert!(back(&home, "disk/photo").exists(), "{line}");
+    }
+}
+
+#[test]
+fn a_manual_backup_does_not_take_the_place_of_a_job() {
+    let home = Home::set_up(&STORES);
+    home.write("source/photo.jpg", "x");
+    home.ok(&["schedule", "source"]);
+    home.ok(&["schedule", "run"]);
+    home.ok(&["backup", "source", "--exclude=*.jpg"]);
+    home.ok(&["forget", "--keep-last=1"]);
+    passed(restore_all(&home, &[]));
+    assert!(back(&home, "source/photo.jpg").exists());
+    home.ok(&["forget", &ids(&home)[0]]);
+    assert!(home.text(&["status"]).contains("has no good snapshot left"));
+}
+
+#[test]
+fn an_old_image_is_suspect_until_the_user_answers() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source", "--keep-last=1"]);
+    for [from, to] in [[".local/state", "image"], ["image/.", ".local/state"]] {
+        home.ok(&["schedule", "run"]);
+        succeed(home.enter(Command::new("cp")).args(["-a", from, to]));
+    }
+    home.ok(&["schedule", "run"]);
+    assert!(home.text(&["status"]).contains("--same-as"));
+    failed(restore_all(&home, &[]), 3, "old image");
+    home.ok(&["schedule", "identity", "--same-as", &farshore_client::local::host_name()]);
+    home.ok(&["schedule", "run"]);
+    assert!(!home.text(&["status"]).contains("--same-as"));
+    passed(restore_all(&home, &[]));
 }
 
 #[test]

@@ -3,10 +3,9 @@
 use super::Client;
 use crate::error::Result;
 use crate::list::records;
-use farshore_core::__private::{Lineage, has_failed};
+use farshore_core::__private::{has_failed, is_of_job};
 use farshore_core::catalogue::{JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::RepoId;
-use farshore_core::retention::TagHash;
 use std::cmp::Reverse;
 
 /// How many snapshots are probed before the search gives up.
@@ -42,11 +41,8 @@ impl<'a> GoodBackups<'a> {
     pub async fn newest_readable(&self, job: Option<&JobRecord>) -> Result<Option<(JobSaved, u64)>> {
         let named = job.and_then(|job| job.saved).map(|saved| saved.snapshot);
         let all = self.newest_first.iter().skip_while(|(_, row)| job.is_some() && Some(row.id) != named);
-        let group = all.clone().next().map(|(_, row)| row.group);
-        let is_own = |row: &SnapshotRecord| {
-            let lineage = Lineage::of(&Vec::from_iter(row.label.tags.iter().copied().map(TagHash)));
-            job.is_none_or(|job| lineage.is_of_job(job.name.as_str()).unwrap_or(Some(row.group) == group))
-        };
+        let reported = all.clone().next().map(|(_, row)| row);
+        let is_own = |row: &SnapshotRecord| job.is_none_or(|job| is_of_job(row, job.name.as_str(), reported));
         let own = Vec::from_iter(all.filter(|(_, row)| is_own(row)).take(PROBED_MAX));
         for (saved, row) in own {
             if self

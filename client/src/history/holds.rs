@@ -1,6 +1,6 @@
 //! The snapshots that retention must keep whatever its rules say, because a restore needs them.
 
-use super::layer::Lost;
+use super::layer::{Lost, Role};
 use super::stack::{last_with_a_path, open_gaps, split, witnesses};
 use super::{History, Saved};
 use crate::format::scope::SourceKind;
@@ -18,6 +18,8 @@ pub(crate) enum Hold {
     Stronger(String),
     /// It is the last to have looked at this path.
     LastWith(Vec<u8>),
+    /// It is the last of a job that still exists. Newer snapshots of its paths may exclude more.
+    LastOfJob,
     /// It is from before a recovery, and stays until this time.
     Recovery(u64),
     /// It is the last before a collapse or the first after it, and stays until this time.
@@ -29,6 +31,7 @@ impl Hold {
         match self {
             Hold::Stronger(domain) => format!("last to survive the loss of {domain}"),
             Hold::LastWith(path) => format!("last to hold {}", String::from_utf8_lossy(path)),
+            Hold::LastOfJob => "last of its job".into(),
             Hold::Recovery(_) => "from before a recovery or a clone".into(),
             Hold::Collapse(_) => "around a collapse of its source".into(),
         }
@@ -95,9 +98,10 @@ fn forks<'a>(newest_first: &[&'a Saved]) -> Vec<&'a Saved> {
     newest_first.iter().rev().copied().filter(is_behind).collect()
 }
 
-/// The last such snapshot in the series of `head`, within 30 days and since the last recovery.
+/// The last such snapshot in the series of `head`, within 30 days and since the last recovery or answer of the user.
 pub(super) fn fork<'a>(newest_first: &[&'a Saved], head: &Saved) -> Option<&'a Saved> {
     let since_ms = head.date_ms.saturating_sub(SUSPECT_BASELINE_MS).max(head.scope.origin.recovered_ms);
+    let since_ms = since_ms.max(head.installation().map_or(0, |own| own.since_ms));
     forks(newest_first)
         .into_iter()
         .rfind(|one| one.series() == head.series() && (since_ms..=head.date_ms).contains(&one.date_ms))
@@ -136,6 +140,12 @@ impl History {
             }
         }
         holds
+    }
+
+    /// The holds on those of the `leaving` snapshots that are the last of their jobs.
+    pub(crate) fn last_of_jobs(&self, leaving: &[SnapshotId]) -> BTreeMap<SnapshotId, Hold> {
+        let is_held = |one: &&Saved| leaving.contains(&one.snapshot.id) && self.role(one) == Role::Job;
+        self.heads().into_iter().filter(is_held).map(|one| (one.snapshot.id, Hold::LastOfJob)).collect()
     }
 
     fn fillers(&self, stack: &[&Saved]) -> Vec<(SnapshotId, Hold)> {

@@ -161,8 +161,10 @@ pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
 
 /// Names the last snapshots of series and dropped paths that supply nothing.
 pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) -> Vec<Remark> {
-    let is_known =
-        |layer: &&&Layer| layer.sources.0.keys().all(|path| matches!(layer.view(path), View::Gap(_)));
+    let is_known = |layer: &&&Layer| {
+        layer.gaps.0.values().any(|(cause, _)| *cause == Cause::Lost)
+            || layer.sources.0.keys().all(|path| matches!(layer.view(path), View::Gap(_)))
+    };
     let known = BTreeSet::from_iter(layers.iter().filter(is_known).chain(used).map(|layer| layer.id()));
     let last = by_series(stack).into_iter().flat_map(last_with_a_path);
     let remark = |(saved, path): (&Saved, &[u8])| {

@@ -8,6 +8,7 @@ use super::layer::{Cause, Layer, Lost, Role, View};
 use super::{History, Saved};
 use crate::format::scope::SourceKind;
 use crate::paths::PathMap;
+use farshore_core::retention::BackupResult;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Splits a machine's snapshots into those that share paths: all of files, and each series of dumps.
@@ -40,7 +41,7 @@ pub(super) fn by_series<'a>(all: &[&'a Saved]) -> Vec<Vec<&'a Saved>> {
 
 impl History {
     /// The role of a series' newest snapshot. A job is retired once the record of its file lacks it.
-    fn role(&self, head: &Saved) -> Role {
+    pub(super) fn role(&self, head: &Saved) -> Role {
         let Some(job) = head.job() else { return Role::Manual };
         let Some(own) = &head.record else { return Role::Job };
         let is_related =
@@ -58,6 +59,10 @@ impl History {
             if head.scope.kind == SourceKind::Files && !head.scope.origin.is_listed {
                 roles
                     .extend(last_with_a_path(series).iter().map(|(one, _)| (one.snapshot.id, Role::Retired)));
+            } else if head.scope.origin.is_listed {
+                // A wildcard matches nothing on a disk that is away, which fails the run.
+                let good = series.iter().find(|one| one.info().result() != BackupResult::Failed);
+                roles.extend(good.map(|one| (one.snapshot.id, Role::Retired)));
             }
             roles.insert(head.snapshot.id, self.role(head));
         }

@@ -93,6 +93,10 @@ pub fn plan_history(
         plan.hold(History::dropped(&series).into_iter().collect());
     }
     plan.hold(history.holds(all.iter().map(|one| &*one.machine).collect(), selection.recovered_ms, now_ms));
+    // Only a user who has confirmed it can empty a group.
+    if plan.check().is_ok() {
+        plan.hold(history.last_of_jobs(&plan.removed()));
+    }
     Ok(plan)
 }
 

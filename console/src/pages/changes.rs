@@ -55,6 +55,13 @@ async fn differences(
     let totals = repository.diff((side(from), side(to)), query.has("metadata"), &mut each).await?;
     let link = query.link("changes").with("from", from.id.to_string()).with("to", to.id.to_string());
     Ok(html! {
+        @for snapshot in [from, to] {
+            @if snapshot.info.stats.unreadable > 0 {
+                p.notice.warn {
+                    "Snapshot " (snapshot.id.short()) " has " a href=(link_to("files", snapshot, b"/")) { "gaps" } ". Files in them appear here as added or removed."
+                }
+            }
+        }
         @if total == 0 {
             (empty(Icon::Check, "No differences", html! { "Both snapshots have the same files with the same contents." }))
         } @else {

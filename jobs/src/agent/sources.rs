@@ -5,6 +5,7 @@
 use super::config::Job;
 use super::gaps::Gap;
 use super::state::Store;
+use crate::input::path_lists::named_dirs;
 use farshore_client::files::real_source::list_names;
 use farshore_core::id::SnapshotId;
 use serde::Deserialize;
@@ -100,8 +101,12 @@ fn emptied(source: &str) -> String {
 /// Returns the paths that have data.
 fn check_paths(job: &Job, had_errors: bool, had_data: &BTreeSet<String>) -> Result<BTreeSet<String>, String> {
     check_kinds(job)?;
-    let with_data = paths_with_data(&job.paths, had_errors, list_names)?;
-    let is_current = |source: &&String| job.paths.iter().any(|path| path == Path::new(source));
+    let listed = job.backup().map(|args| named_dirs(&args)).unwrap_or_default();
+    let mut with_data = paths_with_data(&job.paths, had_errors, list_names)?;
+    // The backup records an unreadable one as a gap.
+    let may_have_data = listed.iter().filter(|dir| has_data(dir, list_names) != Ok(false));
+    with_data.extend(may_have_data.map(|dir| dir.display().to_string()));
+    let is_current = |source: &&String| job.paths.iter().chain(&listed).any(|path| path == Path::new(source));
     match had_data.difference(&with_data).find(is_current) {
         Some(source) if !job.may_be_empty => Err(emptied(source)),
         _ => Ok(with_data),

@@ -6,7 +6,7 @@ use super::read::Read;
 use super::stored_live;
 use super::tables::{LiveSets, Trash};
 use super::view::View;
-use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed};
+use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE, has_failed, is_of_job};
 use farshore_core::catalogue::{JobFailed, JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -71,11 +71,11 @@ impl View {
         &self,
         repo: RepoId,
         readable: Option<&LiveSet>,
-        is_wanted: impl Fn(&Candidate) -> bool,
+        is_wanted: impl Fn(&SnapshotRecord) -> bool,
     ) -> Result<Option<JobSaved>, CatalogueError> {
-        let mut all = self.labels(repo, false, |row| !has_failed(&row.label.tags))?;
+        let mut all = self.labels(repo, false, |row| !has_failed(&row.label.tags) && is_wanted(row))?;
         all.sort_by_key(|row| Reverse(row.committed_ms));
-        for row in all.into_iter().filter(is_wanted) {
+        for row in all {
             if self.needs_only(repo, row.id, readable)? {
                 return Ok(Some(JobSaved { at_ms: row.committed_ms, snapshot: row.id }));
             }
@@ -98,11 +98,8 @@ impl View {
             None => self.get::<Trash>(&(repo, snapshot))?,
             listed => listed,
         };
-        let group = reported.map(|row| row.group);
-        let is_own = |row: &Candidate| {
-            Lineage::of(&row.tags).is_of_job(job.name.as_str()).unwrap_or(Some(row.group) == group)
-        };
-        let saved = self.last_good(repo, readable, is_own)?;
+        let saved =
+            self.last_good(repo, readable, |row| is_of_job(row, job.name.as_str(), reported.as_ref()))?;
         let code = if readable.is_some() { BACKUPS_UNREADABLE } else { BACKUPS_GONE };
         Ok(JobRecord {
             saved,

@@ -8,6 +8,7 @@ pub mod layout;
 pub mod nodes;
 pub mod offline;
 pub mod passphrase;
+pub mod path_lists;
 pub mod paths;
 pub mod patterns;
 pub mod profile;

@@ -1,12 +1,12 @@
 //! `farshore backup`: saves a snapshot of the given paths, of a stream or of a machine's disks.
 
 mod disks;
-mod path_lists;
 mod summary;
 
 use crate::args::{BackupArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::backup_options::options;
+use crate::input::path_lists::{self, Expanded};
 use crate::input::paths::absolute;
 use crate::input::signals::run_with_progress;
 use crate::input::{patterns, profile, secret};
@@ -28,7 +28,6 @@ use farshore_core::policy::Policy;
 use farshore_core::retention::BackupResult;
 use farshore_sdk::health::status::until_full;
 use farshore_sdk::local_cluster;
-use path_lists::Expanded;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;

@@ -102,6 +102,11 @@ async fn plan(
         .map_or(0, |own| own.recovered_ms);
     if let Some(name) = &args.series_of {
         let id = *selection.series_of.insert(pick(&history.snapshots(), name)?.id);
+        if history.get(id).is_some_and(|member| history.is_forked(member))
+            && let Some(file) = JobsFile::of_agent()
+        {
+            Identity::update(&file.config.state, |own| own.is_forked = true)?;
+        }
         history
             .get(id)
             .and_then(|member| doubt(&history, member))
@@ -113,8 +118,8 @@ async fn plan(
 /// Why a job's retention keeps snapshots that look like its own.
 fn doubt(history: &History, member: &Saved) -> Option<String> {
     if history.is_forked(member) {
-        return Some("a clone or an old image of this machine has run this job too, so the snapshots of both stay for 30 \
-                     days; on a clone, run: farshore schedule identity --new".into());
+        return Some("a clone or an old image of this machine has run this job too, so all earlier snapshots stay for 30 \
+                     days; to say which it was, see: farshore schedule identity".into());
     }
     let others = history.namesakes(member).count() as u64;
     (others > 0).then(|| format!(

@@ -1,5 +1,6 @@
 //! The lists of `backup --files-from`, `--files-from-verbatim` and `--files-from-raw`.
 
+use crate::args::BackupArgs;
 use crate::exit::Exit;
 use crate::input::paths::{entries, list_bytes, list_text};
 use farshore_client::bucket::ObjectUrl;
@@ -21,6 +22,24 @@ pub struct Expanded {
     pub unmatched: Vec<OsString>,
     /// Directories that could not be listed to expand wildcards.
     pub unlisted: Vec<(PathBuf, io::Error)>,
+    /// The part of each line before its first wildcard.
+    named: Vec<OsString>,
+}
+
+/// A longer list is generated, and its directories come and go.
+const NAMED_MAX: usize = 64;
+
+/// The directories that the lists of a backup name. The backup itself reports a list that cannot be read.
+pub fn named_dirs(BackupArgs { input, .. }: &BackupArgs) -> Vec<PathBuf> {
+    // A pipe can be read only once.
+    let is_file = |list: &&PathBuf| list.is_file();
+    let mut all = Expanded::default();
+    input.files_from.iter().filter(is_file).for_each(|list| drop(all.read(list)));
+    all.named
+        .extend(input.files_from_verbatim.iter().filter(is_file).flat_map(|list| verbatim(list)).flatten());
+    all.named.extend(input.files_from_raw.iter().filter(is_file).flat_map(|list| raw(list)).flatten());
+    let named = all.named.iter().take_while(|_| all.named.len() <= NAMED_MAX).map(PathBuf::from);
+    named.filter(|path| path.is_absolute() && path.is_dir()).collect()
 }
 
 impl Expanded {
@@ -44,6 +63,7 @@ impl Expanded {
         let is_literal = !has_wildcard(line) || exists(literal);
         let before = (self.paths.len(), self.unlisted.len());
         if is_literal {
+            self.named.push(literal.to_owned());
             self.paths.push(literal.to_owned());
         }
         match has_wildcard(line).then(|| self.expand(&home, line)) {
@@ -79,6 +99,7 @@ impl Expanded {
     /// Lists the matching entries of a directory. A missing directory is an error only if the
     /// pattern names it without wildcards.
     fn matching(&mut self, dir: &Path, name: &PatternList, is_named: bool) -> Vec<PathBuf> {
+        self.named.extend(is_named.then(|| dir.into()));
         let names = list_names(dir).unwrap_or_else(|error| {
             if is_named || !is_absent(&error) {
                 self.unlisted.push((dir.to_owned(), error));
