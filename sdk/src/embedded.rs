@@ -8,7 +8,7 @@ use crate::provision::service::Services;
 use crate::up::state::State;
 use crate::up::supervisor::{self, Supervisor};
 use crate::up::{change, layout, line, plan};
-use crate::{files, on_demand};
+use crate::{files, on_demand, recovery};
 use farshore_client::Client;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -23,6 +23,7 @@ pub struct EmbeddedOptions {
     dir: PathBuf,
     stores: Vec<OsString>,
     settings: Vec<String>,
+    recovers: bool,
 }
 
 /// A cluster whose nodes run on threads of this program. It needs no `farshore` program.
@@ -76,6 +77,14 @@ impl EmbeddedOptions {
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self.settings.push(format!("{key}={value}"));
         self
+    }
+
+    /// Continues a lost cluster from its stores, if the directory holds none. That locks the old cluster out,
+    /// should it still run. Stores that lack data or hold several histories are refused, and stay as they are.
+    ///
+    /// A directory that holds a cluster is resumed, so the call can be repeated, also after a kill.
+    pub fn recover(self) -> Self {
+        EmbeddedOptions { recovers: true, ..self }
     }
 
     /// Creates the cluster or resumes it, and returns once it is ready.
@@ -152,7 +161,7 @@ impl EmbeddedOptions {
         Some(lock)
     }
 
-    /// Locks the directory, tests the stores and writes the nodes' files.
+    /// Locks the directory, tests the stores and writes the nodes' files. Then finishes any recovery.
     async fn prepare(&self) -> Result<(PathBuf, File, State)> {
         let given = change::parse_stores(&self.stores)?;
         if on_demand::is_enabled(&self.dir) {
@@ -162,18 +171,30 @@ impl EmbeddedOptions {
             )));
         }
         let (dir, lock) = directory::lock(&self.dir, "cluster").await?;
-        let mut state = match State::load(&dir)? {
-            Some(state) if state.recovery.is_some() => {
+        let request = recovery::Request::new(|text| tracing::info!("{text}"));
+        let configure = |state: &mut State| state.apply_settings(&self.settings);
+        let saved = State::load(&dir)?;
+        if saved.is_none() {
+            plan::check_unused(&dir, given.is_empty())?;
+        }
+        let mut state = match saved {
+            Some(state) if state.recovery.is_some() && !self.recovers => {
                 let next = format!("farshore up --dir {}", files::shell_word(&dir));
-                return Err(Error::failure(format!("a recovery has not finished; finish it with: {next}")));
+                return Err(Error::failure(format!(
+                    "a recovery has not finished; finish it with `recover`, or with: {next}"
+                )));
             }
-            Some(state) => state,
-            None => plan::check_unused(&dir, given.is_empty()).map(|()| State::new())?,
+            None if self.recovers => recovery::plan(&dir, given, None, &configure, &request).await?,
+            saved => {
+                let mut state = saved.unwrap_or_else(State::new);
+                configure(&mut state)?;
+                plan::apply(&dir, &mut state, given, &[]).await?;
+                state
+            }
         };
-        state.apply_settings(&self.settings)?;
-        plan::apply(&dir, &mut state, given, &[]).await?;
         line::configure(&state)?;
         layout::write(&dir, &mut state)?;
+        Box::pin(recovery::finish(&dir, &mut state, &request)).await?;
         Ok((dir, lock, state))
     }
 }
@@ -181,7 +202,7 @@ impl EmbeddedOptions {
 impl Embedded {
     /// Begins to describe the cluster whose keys and catalogue are in `dir`, or will be.
     pub fn at(dir: impl Into<PathBuf>) -> EmbeddedOptions {
-        EmbeddedOptions { dir: dir.into(), stores: Vec::new(), settings: Vec::new() }
+        EmbeddedOptions { dir: dir.into(), stores: Vec::new(), settings: Vec::new(), recovers: false }
     }
 
     /// A client with an administrator's rights.

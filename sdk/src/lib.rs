@@ -30,6 +30,7 @@
 mod embedded;
 
 mod connector;
+mod recovery;
 
 #[doc(hidden)]
 pub mod assessment;
@@ -94,3 +95,11 @@ pub use farshore_client as client;
 pub use farshore_client::{Backup, Client, CreateOptions, MachineRestore, Repository, Restore, SavedFile};
 #[doc(inline)]
 pub use stores::Stores;
+
+/// What the command's crates use. It is not offered to users, and may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub mod recovery {
+        pub use crate::recovery::{Request, finish, is_taken_over, plan, serve_node};
+    }
+}

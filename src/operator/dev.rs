@@ -3,9 +3,9 @@
 use crate::args::DevArgs;
 use crate::exit::{self, Exit};
 use crate::input::signals;
-use crate::install::node::process::Child;
 use crate::output::table::{Table, left, right};
 use crate::sandbox::cluster::{DevCluster, Shape};
+use crate::sandbox::process::Child;
 use farshore_sdk::provision::directory::{POLL, shell_quoted};
 
 /// `farshore dev`.

@@ -9,7 +9,7 @@ use crate::harness::{farshore, temp_dir};
 use farshore_client::keys::KdfParams;
 use farshore_sdk::health::{Code, Subject, Verdict};
 use farshore_sdk::{
-    Backup, Connector, CreateOptions, Embedded, EmbeddedOptions, ErrorKind, Repository, Stores,
+    Backup, Connector, CreateOptions, Embedded, EmbeddedOptions, ErrorKind, Repository, Restore, Stores,
 };
 use std::fs;
 use std::io::{self, Cursor, SeekFrom};
@@ -169,4 +169,31 @@ async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
         }
     }
     cluster.stop().await;
+}
+
+#[tokio::test]
+async fn an_embedded_cluster_recovers_from_the_stores_that_are_left() {
+    let work = temp_dir();
+    let at = |dir: &str, stores: &[&str]| {
+        let empty = Embedded::at(work.path().join(dir));
+        stores.iter().fold(empty, |all, name| all.store(&format!("{name}/x"), work.path().join(name)))
+    };
+    let lost = at("lost", &["a", "b", "c"]).start().await.unwrap();
+    let repository = lost.client().create("main", "a passphrase", Default::default()).await.unwrap();
+    Backup::of_stream(&repository, "/dump", &b"rows"[..]).run().await.unwrap();
+    lost.stop().await;
+
+    assert!(at("new", &["a", "b"]).start().await.is_err(), "no takeover without being asked");
+    assert!(at("new", &["a"]).recover().start().await.is_err(), "one store of three lacks data");
+    for count in [1, 2] {
+        let cluster = at("new", &["a", "b"]).recover().start().await.unwrap();
+        let repository = cluster.client().open_repository("main", "a passphrase").await.unwrap();
+        let all = repository.snapshots(&Default::default()).await.unwrap();
+        assert_eq!(all.len(), count);
+        let back = temp_dir();
+        Restore::new(&repository, &all[0], back.path()).run().await.unwrap();
+        assert_eq!(std::fs::read(back.path().join("dump")).unwrap(), b"rows");
+        Backup::of_stream(&repository, "/dump", &b"more rows"[..]).run().await.unwrap();
+        cluster.stop().await;
+    }
 }

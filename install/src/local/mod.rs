@@ -5,7 +5,6 @@ pub mod run;
 mod host;
 
 mod drain;
-mod recover;
 
 pub mod flags;
 pub mod labels;
@@ -13,4 +12,3 @@ pub mod sheet;
 pub mod unit;
 
 mod inventory;
-mod rollback;

@@ -8,12 +8,14 @@ use crate::input::offline::as_of_ms;
 use crate::input::paths::refuse_address;
 use crate::input::signals::stop_signal;
 use crate::local::host::Host;
-use crate::local::{drain, labels, recover, sheet};
+use crate::local::{drain, labels, sheet};
 use crate::monitor::notify::Target;
 use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
+use crate::output::zone;
 use farshore_client::Client;
 use farshore_node::cohort::ShortRun;
+use farshore_sdk::__private::recovery;
 use farshore_sdk::control::{self, Connection, Reply, Request};
 use farshore_sdk::on_demand;
 use farshore_sdk::process::release_free_memory;
@@ -88,7 +90,7 @@ pub async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result<PathBu
     }
     let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
     let (state, has_new_stores) =
-        if recovers { (recover::plan(args, saved, global).await?, true) } else { plan(args, saved).await? };
+        if recovers { (plan_recovery(args, saved, global).await?, true) } else { plan(args, saved).await? };
     let (dir, _lock) = match claimed {
         Some(claimed) => claimed,
         None => claim_new(&args.dir).await?,
@@ -105,7 +107,7 @@ pub async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result<PathBu
         && global.as_of.is_none()
     {
         print_info(global, &format!("Recovering from the stores, because {why}."));
-        let state = recover::plan(args, State::load(&dir)?, global).await?;
+        let state = plan_recovery(args, State::load(&dir)?, global).await?;
         ended = start(&dir, state, true, args, mode, global).await?;
     }
     match ended {
@@ -196,14 +198,20 @@ async fn start(
             member.store
         )));
     }
-    if let Some(recovery) = &state.recovery {
+    crate::trace::write_logs_in(dir);
+    if let Some(pending) = &state.recovery {
+        if let Some(time) = pending.as_of.map(zone::time) {
+            print_info(
+                global,
+                &format!("Rolling the stores back to {time}. Later backups remain only as old versions."),
+            );
+        }
+        let request = recovery_request(args, global)?;
         tokio::select! {
             biased;
             _ = stop_signal() => return Err(Exit::code(exit::INTERRUPTED, "interrupted; run this command again")),
-            recovered = recover::run(dir, &state, recovery.accept_less || args.accept_less, global) => recovered?,
+            recovered = recovery::finish(dir, &mut state, &request) => recovered?,
         }
-        state.recovery = None;
-        state.save(dir)?;
     }
     let has_work = match mode {
         Mode::Serve | Mode::OnDemand => true,
@@ -235,7 +243,6 @@ async fn supervise(
         }
     };
     let targets = Target::from_saved(&state.notify)?;
-    crate::trace::write_logs_in(dir);
     let (supervisor, first_status) =
         (supervisor::start(dir, state, crate::monitor::http::services())?, OnceCell::new());
     let publish =
@@ -288,7 +295,7 @@ async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) ->
     while !is_trial || began.elapsed() < RESUME_WAIT {
         if supervisor.is_failing()
             && !std::mem::replace(&mut has_read_stores, true)
-            && recover::is_taken_over(state).await
+            && recovery::is_taken_over(state).await
         {
             return "a recovered cluster has taken over the stores of this directory".into();
         }
@@ -303,6 +310,19 @@ async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), E
     flags::configure(&mut state, args)?;
     let has_new_stores = plan::apply(&args.dir, &mut state, given, &args.removed_labels()?).await?;
     Ok((state, has_new_stores))
+}
+
+async fn plan_recovery(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
+    let configure = |state: &mut State| flags::configure(state, args);
+    recovery::plan(&args.dir, args.stores()?, saved, &configure, &recovery_request(args, global)?).await
+}
+
+fn recovery_request<'a>(args: &SetupArgs, global: &'a Global) -> Result<recovery::Request<'a>, Exit> {
+    let mut request = recovery::Request::new(|text| print_info(global, text));
+    request.accept_less = args.accept_less;
+    request.as_of_ms = as_of_ms(global)?;
+    request.history.clone_from(&global.history);
+    Ok(request)
 }
 
 async fn claim_new(dir: &Path) -> Result<(PathBuf, [std::fs::File; 2]), Exit> {

@@ -1,10 +1,9 @@
-//! The files that set up a cluster, a node or a client, and the node processes on this machine.
+//! The files that set up a cluster, a node or a client.
 
 pub mod addresses;
 pub mod enrol;
 pub mod installed;
 pub mod node_config;
-pub mod process;
 pub mod ready;
 pub mod roster;
 pub mod systemd;

@@ -31,8 +31,13 @@ pub struct Prepared {
 
 /// Loads the node's configuration and credentials, and opens its storage.
 pub async fn prepare(path: &Path) -> Result<Prepared, Error> {
+    prepare_in(path, &Environment::of_process()).await
+}
+
+/// Like [`prepare`], with the credentials of the store in `env`.
+pub(crate) async fn prepare_in(path: &Path, env: &Environment) -> Result<Prepared, Error> {
     let mut prepared = prepare_local(path)?;
-    if let Some(bucket) = open_store(path, &Environment::of_process()).await? {
+    if let Some(bucket) = open_store(path, env).await? {
         let bucket = bucket.claimed_by(prepared.owner()?).await.map_err(Error::failure)?;
         prepared.mount(Arc::new(bucket));
     }

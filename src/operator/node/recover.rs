@@ -4,77 +4,15 @@ use crate::args::NodeRecoverArgs;
 use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
 use farshore_bucket::environment::Environment;
-use farshore_core::host::{Host, KvError, KvRole};
-use farshore_node::config::Config;
-use farshore_node::identity::{IDENTITY_FILE, Identity};
-use farshore_node::recovery::{self, RecoveryNode, refuse_foreign_shards};
-use farshore_sdk::provision::local_node::{
-    self, Prepared, credentials, end_with_parent, move_away, prepare, read_config,
-};
-use std::path::Path;
+use farshore_sdk::__private::recovery;
+use farshore_sdk::provision::local_node::end_with_parent;
 
 /// `farshore node recover`.
 pub async fn run(args: NodeRecoverArgs) -> Result<u8, Exit> {
     if args.node.with_parent {
         end_with_parent()?;
     }
-    let path = &args.node.config;
-    let successor = check_shards(path, args.take_over).await?;
-    let Prepared { host, config, credentials, .. } = prepare(path).await?;
-    if args.take_over {
-        recovery::take_over(&host, successor).await.map_err(Exit::failure)?;
-    }
-    let node = RecoveryNode::start(host, config, credentials).await.map_err(Exit::failure)?;
-    tokio::select! {
-        biased;
-        result = stop_signal() => result?,
-        () = node.finished() => {}
-    }
-    node.stop().await;
+    recovery::serve_node(&args.node.config, &Environment::of_process(), args.take_over, stop_signal())
+        .await?;
     Ok(exit::OK)
-}
-
-/// Refuses the shards of another cluster. With `take_over`, then removes the previous node's claim
-/// to the data directory and the bucket. Returns this node's identity.
-async fn check_shards(path: &Path, take_over: bool) -> Result<Identity, Exit> {
-    let config = read_config(path)?;
-    let local = local_node::host(&config)?;
-    let own = farshore_node::run::owner(&config, &credentials(path, &config)?, local.clock.clone());
-    let own = own.map_err(Exit::failure)?;
-    let bucket = local_node::open_store(path, &Environment::of_process()).await?;
-    let shards = bucket.as_ref().map_or(local.disk.as_ref(), |bucket| bucket);
-    refuse_foreign_shards(shards, config.cluster).await.map_err(Exit::failure)?;
-    if take_over {
-        vacate(&local, &config, own).await?;
-        if let Some(bucket) = bucket {
-            bucket.take_over(own.to_string()).await.map_err(Exit::failure)?;
-        }
-    }
-    // The node has found that the stores are ahead of its replica, which would block the rebuild.
-    if config.data_dir.join(recovery::OUTDATED_FILE).exists() {
-        move_replica_away(&local, &config, recovery::OUTDATED_FILE).await?;
-    }
-    Ok(own)
-}
-
-/// Moves another node's replica and identity away. Its votes are void under a new key.
-async fn vacate(local: &Host, config: &Config, own: Identity) -> Result<(), Exit> {
-    let disk = local.disk.as_ref();
-    let is_claimed = Identity::is_claimed(disk).await.map_err(Exit::failure)?;
-    if !is_claimed || own.claim(disk, local.entropy.as_ref()).await.is_ok() {
-        return Ok(());
-    }
-    move_replica_away(local, config, IDENTITY_FILE).await
-}
-
-/// Renames the replica's directories, and then the file `last`.
-async fn move_replica_away(local: &Host, config: &Config, last: &str) -> Result<(), Exit> {
-    if let Err(KvError::InUse) = local.kv.open(KvRole::Catalogue).await {
-        let dir = config.data_dir.display();
-        return Err(Exit::failure(format!("a node is running in {dir}; stop it first")));
-    }
-    for name in ["catalogue", "raft", last] {
-        move_away(&config.data_dir, name)?;
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! A real cluster on this machine: child processes, mTLS, loopback and real files.
 
+use super::process::{Child, stop_all};
 use crate::exit::Exit;
-use crate::install::node::process::{Child, stop_all};
 use farshore_client::api::ClusterStatus;
 use farshore_client::{Client, Error};
 use farshore_core::host::real;

@@ -2,4 +2,5 @@
 
 pub mod cluster;
 pub mod dataset;
+pub(crate) mod process;
 pub mod scratch;

@@ -29,11 +29,6 @@ impl Child {
     ///
     /// Must be called on the main thread: the child ends with the thread that started it.
     pub fn start(&mut self) -> Result<(), Exit> {
-        self.start_as(&["run"], |_| {})
-    }
-
-    /// Like [`Child::start`], with another `farshore node` command and a change to its environment.
-    pub fn start_as(&mut self, command: &[&str], configure: impl FnOnce(&mut Command)) -> Result<(), Exit> {
         let program =
             std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
         // An upgrade unlinks the running program, and a node may have to be restarted after it.
@@ -42,13 +37,9 @@ impl Child {
         let log = File::options().create(true).append(true).open(&log_path);
         let log = log.map_err(|e| Exit::failure(format!("cannot write {}: {e}", log_path.display())))?;
         let errors = log.try_clone().map_err(|e| Exit::failure(format!("cannot share the log: {e}")))?;
-        let mut child = Command::new(program);
-        configure(&mut child);
-        let child = child
+        let child = Command::new(program)
             .env(farshore_sdk::provision::local_node::PARENT_VARIABLE, std::process::id().to_string())
-            .arg("node")
-            .args(command)
-            .args(["--with-parent", "--config"])
+            .args(["node", "run", "--with-parent", "--config"])
             .arg(self.dir.join("node.toml"))
             .stdin(Stdio::null())
             .stdout(log)

@@ -1,0 +1,122 @@
+//! Founds a cluster with new keys on the stores of a lost one, for `up`, `setup` and `Embedded`. It runs the
+//! steps of docs/runbooks/lost-keys.md in this process: first [`plan`], and after the layout is written, [`finish`].
+
+mod node;
+mod plan;
+mod rollback;
+
+pub use node::serve_node;
+pub use plan::{is_taken_over, plan};
+
+use crate::error::{Error, Result};
+use crate::process::warn;
+use crate::provision::directory::POLL;
+use crate::provision::setup::node_dir;
+use crate::text::{ago, count};
+use crate::up::layout;
+use crate::up::state::{Member, Node, State};
+use crate::up::supervisor::environment_of;
+use farshore_client::transport::Recovery;
+use farshore_client::transport::recovery::{Found, Order};
+use farshore_core::host::task::Scope;
+use farshore_core::host::{WallClock, random, real};
+use farshore_node::cohort::STOP_WAIT;
+use farshore_proto::wire::RebuildResult;
+use futures_util::future::{Either, try_join_all, try_select};
+use std::path::Path;
+use std::pin::pin;
+
+/// The user's choices.
+#[non_exhaustive]
+pub struct Request<'a> {
+    /// Whether data that the stores cannot supply may be given up.
+    pub accept_less: bool,
+    /// The time to roll the stores back to, in Unix milliseconds.
+    pub as_of_ms: Option<u64>,
+    /// The history to continue, if the stores hold several.
+    pub history: Option<String>,
+    inform: Box<dyn Fn(&str) + 'a>,
+}
+
+impl<'a> Request<'a> {
+    /// Asks for the latest state, whole. `inform` gets a line for each step.
+    pub fn new(inform: impl Fn(&str) + 'a) -> Self {
+        Request { accept_less: false, as_of_ms: None, history: None, inform: Box::new(inform) }
+    }
+}
+
+/// Takes over the stores and rebuilds the catalogue, if `state` has a pending recovery. It starts from empty
+/// data directories, so it can be repeated after an interruption.
+pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Result<()> {
+    let Some(pending) = state.recovery.clone() else { return Ok(()) };
+    rollback::run(state).await?;
+    (request.inform)("Taking over the stores. The original cluster can no longer change them.");
+    let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
+    let result = with_nodes(dir, state, rebuild(dir, pending.history, order)).await?;
+    result.passed_over.iter().for_each(|skipped| warn(skipped));
+    let age = ago(real::SystemClock.now_ms().saturating_sub(result.catalogue_ms));
+    (request.inform)(&format!(
+        "Recovered {}. The catalogue last changed {age}.",
+        count(result.snapshots, "snapshot")
+    ));
+    state.recovery = None;
+    state.save(dir)
+}
+
+/// Keeps the nodes in recovery mode during `work`.
+async fn with_nodes<T>(dir: &Path, state: &State, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let nodes = try_join_all(state.nodes().map(|(member, node)| take_over(dir, member, node)));
+    match try_select(pin!(nodes), pin!(work)).await.map_err(|failed| failed.factor_first().0)? {
+        Either::Left((_, work)) => work.await,
+        Either::Right((done, nodes)) => {
+            // The result is durable, so a node that hangs now is simply aborted.
+            let _ = tokio::time::timeout(STOP_WAIT, nodes).await;
+            Ok(done)
+        }
+    }
+}
+
+/// Ends all tasks of a node, as the exit of its process would.
+struct KillOnDrop(Scope);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}
+
+async fn take_over(dir: &Path, member: Option<&Member>, node: &Node) -> Result<()> {
+    layout::reset_data_dir(dir, member, node)?;
+    let config = node_dir(dir, &node.name).join("node.toml");
+    let env = environment_of(member.map(|member| &member.store))?;
+    let scope = KillOnDrop(Scope::named(node.name.as_str()));
+    let serving = async move { serve_node(&config, &env, true, std::future::pending()).await };
+    let ended = scope.0.spawn(u64::from_le_bytes(random(&real::OsEntropy)), serving).await;
+    ended.map_err(Error::failure).flatten().map_err(|why| {
+        Error::failure(format!(
+            "node {} cannot take over its shards: {why}; run this command again",
+            node.name
+        ))
+    })
+}
+
+async fn rebuild(dir: &Path, history: Option<String>, order: Order) -> Result<RebuildResult> {
+    let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
+    let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(history);
+    let found = wait_for_all(&recovery).await;
+    let result = recovery.rebuild(&found[0], &found, order, |doing| tracing::info!("{doing}")).await?;
+    for node in found.iter().rev() {
+        recovery.finish(node).await?;
+    }
+    Ok(result)
+}
+
+/// Waits until every node has indexed its shards, which takes a request for each.
+async fn wait_for_all(recovery: &Recovery) -> Vec<Found> {
+    loop {
+        if let Ok(found) = recovery.probe().await.into_iter().map(|(_, answer)| answer).collect() {
+            return found;
+        }
+        tokio::time::sleep(5 * POLL).await;
+    }
+}
