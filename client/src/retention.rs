@@ -9,6 +9,7 @@ pub(crate) mod plan;
 pub use {
     crate::api::{Dates, GarbageReport},
     farshore_core::catalogue::{Lock, LockMode, RepoLock},
+    farshore_core::retention::{End, Policy, Reason, TagHash, Verdict},
 };
 
 use crate::crypto::RepoKeys;
@@ -17,7 +18,6 @@ use crate::history::{History, Hold, Saved};
 use crate::list::Snapshot;
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{End, Policy, Reason, TagHash, Verdict};
 use plan::{Selection, plan_history};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,10 @@
 //! Saves a stream, kills a region of the cluster, and restores: the whole file, and then a part of it.
 #![allow(clippy::disallowed_methods)]
 
-use farshore_sdk::health::Verdict;
+use farshore_sdk::health::{Code, Finding};
 use farshore_sdk::{Backup, CreateOptions, Embedded, Restore};
 use std::io::{Cursor, SeekFrom};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 #[tokio::main]
@@ -17,12 +18,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let repository = cluster.client().create("main", "a passphrase", CreateOptions::default()).await?;
 
     let dump: String = (0..500_000).map(|row| format!("row {row:06}\n")).collect();
-    Backup::of_stream(&repository, "/dump.sql", Cursor::new(dump.clone())).run().await?;
+    Backup::of_stream(&repository, "/dump.sql", Cursor::new(dump.clone())).run_strict().await?;
 
+    let connector = cluster.connector().repository("main");
+    let is_outage = |finding: &Finding| [Code::StoreDown, Code::NodeDown].contains(&finding.code);
+    assert!(!connector.health().await?.findings.iter().any(is_outage));
     cluster.kill("aws/eu").await?;
 
     let (latest, back) = (repository.latest().await?, temp.path().join("back"));
-    Restore::new(&repository, &latest, &back).run().await?;
+    Restore::new(&repository, &latest, &back).run_strict().await?;
     assert!(std::fs::read_to_string(back.join("dump.sql"))? == dump);
 
     let (mut file, mut last_row) = (repository.open_file(&latest, "/dump.sql").await?, String::new());
@@ -30,9 +34,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     file.read_to_string(&mut last_row).await?;
     assert_eq!(last_row, "row 499999\n");
 
-    let health = cluster.connector().repository("main").health().await?;
-    println!("{}", health.summary);
-    assert_ne!(health.verdict, Verdict::Safe);
+    // The other nodes notice an outage by its missing heartbeats.
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !connector.health().await?.findings.iter().any(is_outage) {
+        assert!(Instant::now() < deadline, "the outage is not reported");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    println!("{}", connector.health().await?.summary);
     cluster.stop().await;
     Ok(())
 }

@@ -1,15 +1,16 @@
 //! The error of this crate, which is also that of the command.
 
 use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a call failed. It displays as one line with the cause and the next step.
 ///
-/// `?` converts the [client's errors](farshore_client::Error) to it.
-#[derive(Clone, thiserror::Error)]
-#[error("{message}")]
+/// `?` converts the [client's errors](farshore_client::Error) to it, and keeps them as its `source`.
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Error {
     /// The command's exit code.
@@ -17,6 +18,7 @@ pub struct Error {
     pub code: u8,
     #[doc(hidden)]
     pub message: String,
+    source: Option<Arc<AssertUnwindSafe<farshore_client::Error>>>,
 }
 
 /// The cases of an [`Error`] that a program may handle differently.
@@ -35,16 +37,32 @@ pub enum ErrorKind {
     Refused,
     /// Any other failure.
     Other,
+    /// A repository of this name exists already.
+    RepositoryExists,
 }
 
 impl ErrorKind {
     const ALL: [ErrorKind; 5] =
         [Self::RepositoryMissing, Self::WrongCredential, Self::Unavailable, Self::CheckFailed, Self::Refused];
 
+    /// The kind of any error of Farshore, also if a program's own error has it as a source.
+    pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        match (error.downcast_ref::<farshore_client::Error>(), error.downcast_ref::<Error>()) {
+            (Some(farshore_client::Error::RepositoryExists(_)), _) => Self::RepositoryExists,
+            (Some(error), _) => Self::of_code(error.exit_code()),
+            (_, Some(error)) if error.code != Self::Other.exit_code() => Self::of_code(error.code),
+            _ => error.source().map_or(Self::Other, Self::of),
+        }
+    }
+
+    fn of_code(code: u8) -> Self {
+        Self::ALL.into_iter().find(|kind| kind.exit_code() == code).unwrap_or(Self::Other)
+    }
+
     /// The code with which the `farshore` command exits after such an error.
     pub const fn exit_code(self) -> u8 {
         match self {
-            ErrorKind::Other => 1,
+            ErrorKind::Other | ErrorKind::RepositoryExists => 1,
             ErrorKind::RepositoryMissing => 10,
             ErrorKind::WrongCredential => 12,
             ErrorKind::Unavailable => 13,
@@ -57,13 +75,13 @@ impl ErrorKind {
 impl Error {
     /// What kind of failure it is.
     pub fn kind(&self) -> ErrorKind {
-        ErrorKind::ALL.into_iter().find(|kind| kind.exit_code() == self.code).unwrap_or(ErrorKind::Other)
+        ErrorKind::of(self)
     }
 
     /// A failure with a specific exit code.
     #[doc(hidden)]
     pub fn code(code: u8, message: impl fmt::Display) -> Self {
-        Error { code, message: message.to_string() }
+        Error { code, message: message.to_string(), source: None }
     }
 
     /// A failure of no particular kind.
@@ -77,6 +95,18 @@ impl Error {
     }
 }
 
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.source.as_ref()?.0)
+    }
+}
+
 /// This is what a user sees if `main` returns the error.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,6 +116,10 @@ impl fmt::Debug for Error {
 
 impl From<farshore_client::Error> for Error {
     fn from(error: farshore_client::Error) -> Self {
-        Error::code(error.exit_code(), error)
+        Error {
+            code: error.exit_code(),
+            message: error.to_string(),
+            source: Some(Arc::new(AssertUnwindSafe(error))),
+        }
     }
 }

@@ -237,7 +237,7 @@ pub fn note_cause(
     let repo = repo.and_then(|name| name.parse::<Name>().ok());
     let Some((dir, repo)) = causes_dir(profile).zip(repo) else { return };
     let path = dir.join(format!("{repo}+{job}.json"));
-    let Some(Error { code, message }) = failure else { return drop(std::fs::remove_file(path)) };
+    let Some(Error { code, message, .. }) = failure else { return drop(std::fs::remove_file(path)) };
     let cause = JobCause {
         repo: repo.into(),
         job: job.to_string(),

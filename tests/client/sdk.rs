@@ -197,3 +197,29 @@ async fn an_embedded_cluster_recovers_from_the_stores_that_are_left() {
         cluster.stop().await;
     }
 }
+
+#[tokio::test]
+async fn strict_calls_fail_for_one_path_and_every_error_has_a_kind() {
+    let work = temp_dir();
+    let [state, a, b, file, typo, back] =
+        ["state", "a", "b", "file", "typo", "back"].map(|name| work.path().join(name));
+    let cluster = Embedded::at(state).store("a/x", a).store("b/x", b).start().await.unwrap();
+    let open = |secret| cluster.client().open_or_create("main", secret, Default::default());
+    let (repository, rival) = tokio::try_join!(open("a passphrase"), open("a passphrase")).unwrap();
+    assert_eq!(repository.id(), rival.id());
+    assert_eq!(ErrorKind::of(&open("a typo").await.err().unwrap()), ErrorKind::WrongCredential);
+    let exists = cluster.client().create("main", "another", Default::default()).await.err().unwrap();
+    let exists: Box<dyn std::error::Error> = farshore_sdk::Error::from(exists).into();
+    assert_eq!(ErrorKind::of(&*exists), ErrorKind::RepositoryExists);
+    assert!(exists.source().unwrap().is::<farshore_client::Error>());
+
+    fs::write(&file, "x").unwrap();
+    let error = Backup::new(&repository, [&file, &typo]).run_strict().await.unwrap_err();
+    assert!(ErrorKind::of(&error) == ErrorKind::CheckFailed && error.to_string().contains("typo"), "{error}");
+    Backup::new(&repository, [&file]).run_strict().await.unwrap();
+    fs::create_dir_all(back.join(file.strip_prefix("/").unwrap()).join("in the way")).unwrap();
+    let error =
+        Restore::new(&repository, &repository.latest().await.unwrap(), back).run_strict().await.unwrap_err();
+    assert_eq!(ErrorKind::of(&error), ErrorKind::CheckFailed);
+    cluster.stop().await;
+}

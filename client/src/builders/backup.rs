@@ -21,6 +21,7 @@ use crate::progress::{Progress, Silent};
 use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
+use farshore_core::retention::BackupResult;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -299,6 +300,24 @@ impl Backup {
     /// returns. Dropping a runtime waits for such threads; `Runtime::shutdown_timeout` does not.
     pub async fn run(self) -> Result<Summary> {
         Ok(Box::pin(self.run_with_report()).await?.summary)
+    }
+
+    /// Like [`Backup::run`], but fails with [`Error::CheckFailed`] if a path was missing, unreadable or changing.
+    /// The snapshot of the other paths is saved all the same.
+    pub async fn run_strict(self) -> Result<Summary> {
+        let BackupReport { summary, missing_sources, freeze_error, .. } =
+            Box::pin(self.run_with_report()).await?;
+        let info = &summary.info;
+        if missing_sources == 0 && freeze_error.is_none() && info.result() == BackupResult::Good {
+            return Ok(summary);
+        }
+        let gap =
+            info.unreadable.first().map(|gap| format!("{}: {}", String::from_utf8_lossy(&gap.path), gap.why));
+        let cause = gap.or(freeze_error).map(|cause| format!("; {cause}")).unwrap_or_default();
+        Err(Error::CheckFailed(format!(
+            "the backup is incomplete, with {} unreadable and {} changing paths{cause}",
+            info.stats.unreadable, info.stats.inconsistent
+        )))
     }
 
     /// Like [`Backup::run`], and also returns what was found out about the sources.

@@ -153,6 +153,18 @@ impl Restore {
         Box::pin(Box::pin(self.open()).await?.run()).await
     }
 
+    /// Like [`Restore::run`], but after restoring all that it can, fails with [`Error::CheckFailed`] if a path
+    /// has failed.
+    pub async fn run_strict(self) -> Result<Summary> {
+        let summary = self.run().await?;
+        match summary.problems {
+            0 => Ok(summary),
+            failed => Err(Error::CheckFailed(format!(
+                "{failed} paths could not be restored; `Restore::progress` reports each"
+            ))),
+        }
+    }
+
     /// Checks and opens the target, for a restore that is also to be verified. Refuses a device, and a
     /// directory that another user has put into a shared one such as `/tmp`.
     pub async fn open(self) -> Result<OpenRestore> {

@@ -38,6 +38,25 @@ impl CreateOptions {
 }
 
 impl Client {
+    /// Opens a repository, and first [creates](Self::create) it with `options` if it does not exist.
+    pub async fn open_or_create(
+        &self,
+        name: &str,
+        secret: impl Into<Secret>,
+        options: CreateOptions,
+    ) -> Result<Repository> {
+        let secret = secret.into();
+        let sealed = match self.find_repository(name).await {
+            Err(Error::RepositoryMissing(_)) => match self.create(name, secret.clone(), options).await {
+                // Another program was faster.
+                Err(Error::RepositoryExists(_)) => self.find_repository(name).await?,
+                created => return created,
+            },
+            found => found?,
+        };
+        self.unlock_with(sealed, secret).await
+    }
+
     /// Creates a repository with a passphrase or another [`Secret`]. If the cluster cannot meet the policy,
     /// the error names the closest one that it can.
     pub async fn create(
