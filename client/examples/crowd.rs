@@ -2,7 +2,7 @@
 //! The shards are never stored, so use a disposable cluster. After `. DIR/env` and `farshore init`,
 //! run:
 //!
-//! `cargo run --release -p farshore-client --example crowd -- 10000000`
+//! `cargo run --release -p farshore-client --features benchmarks --example crowd -- 10000000`
 
 use farshore_client::{Client, Result};
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, ShardRecord};

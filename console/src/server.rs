@@ -10,6 +10,7 @@ use crate::routes;
 use axum::Router;
 use axum::extract::Request;
 use axum::serve::ListenerExt;
+use futures_util::future::LocalBoxFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -43,19 +44,21 @@ impl Server {
     }
 
     /// Serves requests until the future is dropped.
-    pub async fn run(self) -> Result<(), Exit> {
-        let Server { listener, guard, console, .. } = self;
-        tokio::spawn(open_early(console.clone()));
-        let answer = move |request: Request| async move {
-            let response = match guard.admit(&request) {
-                Ok(route) => routes::answer(&console, &route, request).await,
-                Err(refusal) => refusal.into(),
+    pub fn run(self) -> LocalBoxFuture<'static, Result<(), Exit>> {
+        Box::pin(async move {
+            let Server { listener, guard, console, .. } = self;
+            tokio::spawn(open_early(console.clone()));
+            let answer = move |request: Request| async move {
+                let response = match guard.admit(&request) {
+                    Ok(route) => routes::answer(&console, &route, request).await,
+                    Err(refusal) => refusal.into(),
+                };
+                guard::with_policies(response)
             };
-            guard::with_policies(response)
-        };
-        let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
-        let served = axum::serve(listener, Router::new().fallback(answer)).await;
-        served.map_err(|e| Exit::failure(format!("the console has stopped: {e}")))
+            let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
+            let served = axum::serve(listener, Router::new().fallback(answer)).await;
+            served.map_err(|e| Exit::failure(format!("the console has stopped: {e}")))
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use crate::sandbox::cluster::{DevCluster, Shape};
 use crate::sandbox::dataset::{self, TreeSize};
 use crate::sandbox::scratch::Scratch;
 use farshore_client::{Backup, Client, KdfParams, Policy, Restore};
+use futures_util::future::LocalBoxFuture;
 use rustix::fs::syncfs;
 use rustix::time::{ClockId, clock_gettime};
 use schemars::JsonSchema;
@@ -124,13 +125,15 @@ fn format_ratio(ratio: Option<f64>) -> String {
 }
 
 /// `farshore bench`.
-pub async fn run(args: BenchArgs, global: &Global) -> Result<u8, Exit> {
-    let work = Scratch::new("bench", None)?;
-    tokio::select! {
-        biased;
-        _ = signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
-        done = measure(&args, global, &work.path) => done,
-    }
+pub fn run(args: BenchArgs, global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
+    Box::pin(async move {
+        let work = Scratch::new("bench", None)?;
+        tokio::select! {
+            biased;
+            _ = signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
+            done = measure(&args, global, &work.path) => done,
+        }
+    })
 }
 
 async fn measure(args: &BenchArgs, global: &Global, work: &Path) -> Result<u8, Exit> {

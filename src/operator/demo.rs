@@ -15,6 +15,7 @@ use farshore_core::catalogue::SnapshotKind;
 use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_core::units::Bytes;
+use futures_util::future::LocalBoxFuture;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,39 +46,43 @@ impl Steps {
 }
 
 /// Runs the demo. The exit code is 0 only if every step passed.
-pub async fn run(args: DemoArgs) -> Result<u8, Exit> {
-    let start = Instant::now();
-    let work = Scratch::new("demo", args.dir)?;
-    let source = match args.path {
-        Some(path) => path.canonicalize().map_err(|e| Exit::failure(format!("{}: {e}", path.display())))?,
-        None => {
-            let tree = work.path.join("source");
-            std::fs::create_dir_all(&tree).map_err(Exit::failure)?;
-            dataset::generate(&tree)?;
-            dataset::settle().await;
-            tree
+pub fn run(args: DemoArgs) -> LocalBoxFuture<'static, Result<u8, Exit>> {
+    Box::pin(async move {
+        let start = Instant::now();
+        let work = Scratch::new("demo", args.dir)?;
+        let source = match args.path {
+            Some(path) => {
+                path.canonicalize().map_err(|e| Exit::failure(format!("{}: {e}", path.display())))?
+            }
+            None => {
+                let tree = work.path.join("source");
+                std::fs::create_dir_all(&tree).map_err(Exit::failure)?;
+                dataset::generate(&tree)?;
+                dataset::settle().await;
+                tree
+            }
+        };
+        println!("Six nodes in three regions on this machine, working in {}\n", work.path.display());
+        let mut steps = Steps { all_passed: true, begun: Instant::now() };
+        let result = tokio::select! {
+            biased;
+            _ = signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
+            result = run_steps(&mut steps, &work.path, &source) => result,
+        };
+        if let Err(Exit { code: exit::INTERRUPTED, .. }) = &result {
+            return result.map(|()| exit::OK);
         }
-    };
-    println!("Six nodes in three regions on this machine, working in {}\n", work.path.display());
-    let mut steps = Steps { all_passed: true, begun: Instant::now() };
-    let result = tokio::select! {
-        biased;
-        _ = signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
-        result = run_steps(&mut steps, &work.path, &source) => result,
-    };
-    if let Err(Exit { code: exit::INTERRUPTED, .. }) = &result {
-        return result.map(|()| exit::OK);
-    }
-    let passed = result.is_ok() && steps.all_passed;
-    println!(
-        "\n{} in {:.1} s",
-        if passed { "All steps passed" } else { "The demo FAILED" },
-        start.elapsed().as_secs_f64()
-    );
-    if !passed && work.temporary {
-        println!("The logs are kept in {}", work.keep().display());
-    }
-    result.map(|()| if passed { exit::OK } else { exit::FAILURE })
+        let passed = result.is_ok() && steps.all_passed;
+        println!(
+            "\n{} in {:.1} s",
+            if passed { "All steps passed" } else { "The demo FAILED" },
+            start.elapsed().as_secs_f64()
+        );
+        if !passed && work.temporary {
+            println!("The logs are kept in {}", work.keep().display());
+        }
+        result.map(|()| if passed { exit::OK } else { exit::FAILURE })
+    })
 }
 
 async fn run_steps(steps: &mut Steps, work: &Path, source: &Path) -> Result<(), Exit> {

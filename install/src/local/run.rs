@@ -25,6 +25,7 @@ use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};
 use farshore_sdk::up::{layout, line, local, note, plan, update};
+use futures_util::future::LocalBoxFuture;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -65,62 +66,71 @@ enum Ended {
 }
 
 /// Returns the cluster's absolute directory, once it has stopped.
-pub async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result<PathBuf, Exit> {
-    refuse_address("--dir", &args.dir)?;
-    if mode != Mode::OnDemand {
-        check_owner(&args.dir)?;
-    }
-    let has_limits = global.limit_upload.is_some() || global.limit_download.is_some();
-    if matches!(mode, Mode::Serve | Mode::Setup) && !has_limits && change_notifications(args).await? {
-        print_info(global, "The running cluster has changed its notifications.");
-        return args.dir.canonicalize().map_err(Exit::failure);
-    }
-    let no_starts = if mode == Mode::OnDemand { None } else { on_demand::displace(&args.dir).await? };
-    // An existing cluster is locked before its state is read. A new directory is created only after
-    // its stores have passed their tests.
-    let claimed = match State::load(&args.dir)? {
-        Some(_) => Some(directory::claim(&args.dir, "up").await?),
-        None => None,
-    };
-    drop(no_starts);
-    let saved = State::load(&args.dir)?;
-    let (args, is_new) = (&labels::complete(args, saved.as_ref(), global).await?, saved.is_none());
-    if is_new {
-        plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
-    }
-    let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
-    let (state, has_new_stores) =
-        if recovers { (plan_recovery(args, saved, global).await?, true) } else { plan(args, saved).await? };
-    let (dir, _lock) = match claimed {
-        Some(claimed) => claimed,
-        None => claim_new(&args.dir).await?,
-    };
-    if recovers && is_new && mode != (Mode::Prepare { is_silent: true }) {
-        let more = if mode == Mode::Setup { "" } else { AFTER_RECOVERY_BY_UP };
-        print_info(global, &format!("{AFTER_RECOVERY}{more}\n"));
-    }
-    let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
-    if let Ended::NeedsRecovery(why) = &ended
+pub fn run<'a>(
+    args: &'a SetupArgs,
+    mode: Mode,
+    global: &'a Global,
+) -> LocalBoxFuture<'a, Result<PathBuf, Exit>> {
+    Box::pin(async move {
+        refuse_address("--dir", &args.dir)?;
+        if mode != Mode::OnDemand {
+            check_owner(&args.dir)?;
+        }
+        let has_limits = global.limit_upload.is_some() || global.limit_download.is_some();
+        if matches!(mode, Mode::Serve | Mode::Setup) && !has_limits && change_notifications(args).await? {
+            print_info(global, "The running cluster has changed its notifications.");
+            return args.dir.canonicalize().map_err(Exit::failure);
+        }
+        let no_starts = if mode == Mode::OnDemand { None } else { on_demand::displace(&args.dir).await? };
+        // An existing cluster is locked before its state is read. A new directory is created only after
+        // its stores have passed their tests.
+        let claimed = match State::load(&args.dir)? {
+            Some(_) => Some(directory::claim(&args.dir, "up").await?),
+            None => None,
+        };
+        drop(no_starts);
+        let saved = State::load(&args.dir)?;
+        let (args, is_new) = (&labels::complete(args, saved.as_ref(), global).await?, saved.is_none());
+        if is_new {
+            plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
+        }
+        let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
+        let (state, has_new_stores) = if recovers {
+            (plan_recovery(args, saved, global).await?, true)
+        } else {
+            plan(args, saved).await?
+        };
+        let (dir, _lock) = match claimed {
+            Some(claimed) => claimed,
+            None => claim_new(&args.dir).await?,
+        };
+        if recovers && is_new && mode != (Mode::Prepare { is_silent: true }) {
+            let more = if mode == Mode::Setup { "" } else { AFTER_RECOVERY_BY_UP };
+            print_info(global, &format!("{AFTER_RECOVERY}{more}\n"));
+        }
+        let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
+        if let Ended::NeedsRecovery(why) = &ended
         && args.recover
         && !recovers
         // A second rollback would hide the backups since the first.
         && global.as_of.is_none()
-    {
-        print_info(global, &format!("Recovering from the stores, because {why}."));
-        let state = plan_recovery(args, State::load(&dir)?, global).await?;
-        ended = start(&dir, state, true, args, mode, global).await?;
-    }
-    match ended {
-        Ended::Stopped => Ok(dir),
-        Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
-            "{why}. Start the current directory if you still have it. If another machine runs the cluster now, \
+        {
+            print_info(global, &format!("Recovering from the stores, because {why}."));
+            let state = plan_recovery(args, State::load(&dir)?, global).await?;
+            ended = start(&dir, state, true, args, mode, global).await?;
+        }
+        match ended {
+            Ended::Stopped => Ok(dir),
+            Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
+                "{why}. Start the current directory if you still have it. If another machine runs the cluster now, \
              `farshore invite` there lets this one use it. Otherwise continue from the stores, which locks any \
              other machine out, with: \
              farshore {} --dir {} --recover",
-            if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
-            shell_quoted(&dir)
-        ))),
-    }
+                if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
+                shell_quoted(&dir)
+            ))),
+        }
+    })
 }
 
 /// Files that another user created would keep the owner's commands from starting the cluster.

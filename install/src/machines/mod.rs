@@ -26,6 +26,7 @@ use crate::ssh::GivenNode;
 use farshore_client::Client;
 use farshore_sdk::files;
 use farshore_sdk::provision::directory::UP_FILE;
+use futures_util::future::LocalBoxFuture;
 use plan::Plan;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -48,36 +49,43 @@ pub fn is_meant(args: &SetupArgs, flags: &MachinesArgs) -> Result<bool, Exit> {
 }
 
 /// Brings the cluster in line with the arguments. Returns false after a dry run.
-pub async fn setup(args: &SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<bool, Exit> {
-    let (dir, given) = (&args.dir, parse(&args.labelled_stores)?);
-    if args.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some() {
-        return Err(Exit::failure(
-            "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",
-        ));
-    }
-    let mut survey = Survey::new(flags.upgrade, global);
-    if args.recover {
-        survey = recover::run(dir, &given, survey, flags, global).await?;
-    }
-    let mut roster = Roster::load(dir)?;
-    configure(&mut roster, args)?;
-    // A recovery adds no machine, because the sheet's command also names the lost ones.
-    let given = if args.recover { Vec::new() } else { given };
-    survey.visit_all(&given, &roster).await?;
-    let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
-    let plan = Plan::new(dir, &roster, &given, &args.remove, &mut survey, client.as_ref()).await?;
-    let text = plan.describe(&survey, client.as_ref()).await?;
-    if !text.is_empty() || flags.dry_run {
-        print_info(global, if text.is_empty() { "Nothing is to be done." } else { &text });
-        if flags.dry_run {
-            survey.close().await;
-            return Ok(false);
+pub fn setup<'a>(
+    args: &'a SetupArgs,
+    flags: &'a MachinesArgs,
+    global: &'a Global,
+) -> LocalBoxFuture<'a, Result<bool, Exit>> {
+    Box::pin(async move {
+        let (dir, given) = (&args.dir, parse(&args.labelled_stores)?);
+        if args.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
+        {
+            return Err(Exit::failure(
+                "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",
+            ));
         }
-        confirm(flags)?;
-    }
-    apply::run(dir, &mut roster, plan, &mut survey, args, global).await?;
-    survey.close().await;
-    Ok(true)
+        let mut survey = Survey::new(flags.upgrade, global);
+        if args.recover {
+            survey = recover::run(dir, &given, survey, flags, global).await?;
+        }
+        let mut roster = Roster::load(dir)?;
+        configure(&mut roster, args)?;
+        // A recovery adds no machine, because the sheet's command also names the lost ones.
+        let given = if args.recover { Vec::new() } else { given };
+        survey.visit_all(&given, &roster).await?;
+        let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
+        let plan = Plan::new(dir, &roster, &given, &args.remove, &mut survey, client.as_ref()).await?;
+        let text = plan.describe(&survey, client.as_ref()).await?;
+        if !text.is_empty() || flags.dry_run {
+            print_info(global, if text.is_empty() { "Nothing is to be done." } else { &text });
+            if flags.dry_run {
+                survey.close().await;
+                return Ok(false);
+            }
+            confirm(flags)?;
+        }
+        apply::run(dir, &mut roster, plan, &mut survey, args, global).await?;
+        survey.close().await;
+        Ok(true)
+    })
 }
 
 fn parse(texts: &[String]) -> Result<Vec<GivenNode>, Exit> {

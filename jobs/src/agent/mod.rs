@@ -47,6 +47,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::{hash_parts, hex};
 use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::{files, spawn};
+use futures_util::future::LocalBoxFuture;
 use heartbeat::Heartbeat;
 use requests::Request;
 use scheduler::{REQUEST_POLL, Scheduler};
@@ -69,44 +70,54 @@ pub enum Ended {
 }
 
 /// Runs the jobs of a configuration file.
-pub async fn serve(path: &Path, scope: Scope, global: &Global) -> Result<Ended, Exit> {
-    let Loaded { config, text, error } = Loaded::read(path)?;
-    keep_copy(path, &text, scope == Scope::Due);
-    let (store, state) = (open_state(&config), config.state.clone());
-    let beat = || _ = (scope != Scope::Requested).then(|| Heartbeat::beat(&state));
-    beat();
-    if scope != Scope::Requested {
-        report_state(&config, store.as_ref().err()).await;
-    }
-    let Some(store) = store? else { return Ok(Ended::Busy) };
-    // It notes this boot, after which a new host name is a rename. Each backup tries again.
-    let _ = Identity::update(&state, |_| {});
-    let agent = Agent {
-        scope,
-        file: std::path::absolute(path).map_err(Exit::failure)?,
-        notifier: Notifier::open(config.notify.clone(), state.join(STATE_FILE), hold(scope, &config, global)),
-        config: Sender::new(Arc::new(config)),
-        config_error: error.into(),
-        store,
-        turns: Default::default(),
-        global: global.clone(),
-        program: spawn::program()?,
-        stop: Sender::new(false),
-    };
-    let scheduler = Scheduler { agent, activity: Sender::default() };
-    let mut jobs = pin!(scheduler.run());
-    let ended = tokio::select! {
-        biased;
-        stopped = stop_signal() => stopped.map(|()| Ended::Stopped),
-        () = reload(path, text, &scheduler.agent) => unreachable!("reloading never ends"),
-        () = &mut jobs => unreachable!("the jobs end only when they are told to"),
-        failure = oversight::run(&scheduler) => Ok(Ended::Finished(failure)),
-    };
-    scheduler.agent.stop.send_replace(true);
-    jobs.await;
-    // No timer could call during a long run.
-    beat();
-    ended
+pub fn serve<'a>(
+    path: &'a Path,
+    scope: Scope,
+    global: &'a Global,
+) -> LocalBoxFuture<'a, Result<Ended, Exit>> {
+    Box::pin(async move {
+        let Loaded { config, text, error } = Loaded::read(path)?;
+        keep_copy(path, &text, scope == Scope::Due);
+        let (store, state) = (open_state(&config), config.state.clone());
+        let beat = || _ = (scope != Scope::Requested).then(|| Heartbeat::beat(&state));
+        beat();
+        if scope != Scope::Requested {
+            report_state(&config, store.as_ref().err()).await;
+        }
+        let Some(store) = store? else { return Ok(Ended::Busy) };
+        // It notes this boot, after which a new host name is a rename. Each backup tries again.
+        let _ = Identity::update(&state, |_| {});
+        let agent = Agent {
+            scope,
+            file: std::path::absolute(path).map_err(Exit::failure)?,
+            notifier: Notifier::open(
+                config.notify.clone(),
+                state.join(STATE_FILE),
+                hold(scope, &config, global),
+            ),
+            config: Sender::new(Arc::new(config)),
+            config_error: error.into(),
+            store,
+            turns: Default::default(),
+            global: global.clone(),
+            program: spawn::program()?,
+            stop: Sender::new(false),
+        };
+        let scheduler = Scheduler { agent, activity: Sender::default() };
+        let mut jobs = pin!(scheduler.run());
+        let ended = tokio::select! {
+            biased;
+            stopped = stop_signal() => stopped.map(|()| Ended::Stopped),
+            () = reload(path, text, &scheduler.agent) => unreachable!("reloading never ends"),
+            () = &mut jobs => unreachable!("the jobs end only when they are told to"),
+            failure = oversight::run(&scheduler) => Ok(Ended::Finished(failure)),
+        };
+        scheduler.agent.stop.send_replace(true);
+        jobs.await;
+        // No timer could call during a long run.
+        beat();
+        ended
+    })
 }
 
 /// Locks the state directory, and starts the clocks of new jobs. `None` if an agent has it.

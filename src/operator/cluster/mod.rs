@@ -28,36 +28,39 @@ mod what_if;
 use crate::args::{ClusterCommand, Global};
 use crate::exit::Exit;
 use crate::install::membership::topology;
+use futures_util::future::LocalBoxFuture;
 
 /// Runs the sub-command.
-pub async fn run(command: ClusterCommand, global: &Global) -> Result<u8, Exit> {
-    match command {
-        ClusterCommand::Init(args) => init::run(&args),
-        ClusterCommand::Status(args) => status::run(&args, global).await,
-        ClusterCommand::Nodes(args) => nodes::run(&args, global).await,
-        ClusterCommand::Scrub(args) => scrub::run(&args, global).await,
-        ClusterCommand::Repair(args) => repair::run(&args, global).await,
-        ClusterCommand::Explain(args) => explain::run(&args, global).await,
-        ClusterCommand::Drain(args) => topology::drain(&args, global).await,
-        ClusterCommand::Remove(args) => remove::run(&args, global).await,
-        ClusterCommand::Plan(args) => plan::run(&args, global).await,
-        ClusterCommand::Apply(args) => apply::run(&args, global).await,
-        ClusterCommand::Migrate(args) => migrate::run(&args, global).await,
-        ClusterCommand::Budget(args) => budget::run(&args, global).await,
-        ClusterCommand::Verified(args) => verified::run(&args, global).await,
-        ClusterCommand::WhatIf(args) => what_if::run(&args, global).await,
-        ClusterCommand::Grant(args) => access::grant(&args, global).await,
-        ClusterCommand::Revoke(args) => access::revoke(&args, global).await,
-        ClusterCommand::Invite(args) => invite::run(&args, global).await,
-        ClusterCommand::Join(args) => join::run(&args).await,
-        ClusterCommand::Renew(args) => renew::run(&args, global).await,
-        ClusterCommand::Clients => access::clients(global).await,
-        ClusterCommand::Quota(args) => quota::run(&args, global).await,
-        ClusterCommand::Empty(args) => empty::run(&args, global).await,
-        ClusterCommand::Audit(args) => audit::run(&args, global).await,
-        ClusterCommand::Clock(args) => clock::run(&args, global).await,
-        ClusterCommand::Export => export::run(global).await,
-        ClusterCommand::History(args) => history::run(&args, global).await,
-        ClusterCommand::RebuildCatalogue(args) => rebuild_catalogue::run(&args, global).await,
-    }
+pub fn run(command: ClusterCommand, global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
+    Box::pin(async move {
+        match command {
+            ClusterCommand::Init(args) => init::run(&args),
+            ClusterCommand::Status(args) => status::run(&args, global).await,
+            ClusterCommand::Nodes(args) => nodes::run(&args, global).await,
+            ClusterCommand::Scrub(args) => scrub::run(&args, global).await,
+            ClusterCommand::Repair(args) => repair::run(&args, global).await,
+            ClusterCommand::Explain(args) => explain::run(&args, global).await,
+            ClusterCommand::Drain(args) => topology::drain(&args, global).await,
+            ClusterCommand::Remove(args) => remove::run(&args, global).await,
+            ClusterCommand::Plan(args) => plan::run(&args, global).await,
+            ClusterCommand::Apply(args) => apply::run(&args, global).await,
+            ClusterCommand::Migrate(args) => migrate::run(&args, global).await,
+            ClusterCommand::Budget(args) => budget::run(&args, global).await,
+            ClusterCommand::Verified(args) => verified::run(&args, global).await,
+            ClusterCommand::WhatIf(args) => what_if::run(&args, global).await,
+            ClusterCommand::Grant(args) => access::grant(&args, global).await,
+            ClusterCommand::Revoke(args) => access::revoke(&args, global).await,
+            ClusterCommand::Invite(args) => invite::run(&args, global).await,
+            ClusterCommand::Join(args) => join::run(&args).await,
+            ClusterCommand::Renew(args) => renew::run(&args, global).await,
+            ClusterCommand::Clients => access::clients(global).await,
+            ClusterCommand::Quota(args) => quota::run(&args, global).await,
+            ClusterCommand::Empty(args) => empty::run(&args, global).await,
+            ClusterCommand::Audit(args) => audit::run(&args, global).await,
+            ClusterCommand::Clock(args) => clock::run(&args, global).await,
+            ClusterCommand::Export => export::run(global).await,
+            ClusterCommand::History(args) => history::run(&args, global).await,
+            ClusterCommand::RebuildCatalogue(args) => rebuild_catalogue::run(&args, global).await,
+        }
+    })
 }

@@ -10,20 +10,23 @@ mod serve;
 use crate::args::{Global, NodeCommand};
 use crate::exit::{self, Exit};
 use crate::install::node::ready;
+use futures_util::future::LocalBoxFuture;
 
 /// Runs the sub-command.
-pub async fn run(command: NodeCommand, global: &Global) -> Result<u8, Exit> {
-    match command {
-        NodeCommand::Run(args) => serve::run(args).await,
-        NodeCommand::Join(args) => join::run(&args).await,
-        NodeCommand::Ready(args) => {
-            ready::probe(&args.config).await?;
-            println!("ready");
-            Ok(exit::OK)
+pub fn run(command: NodeCommand, global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
+    Box::pin(async move {
+        match command {
+            NodeCommand::Run(args) => serve::run(args).await,
+            NodeCommand::Join(args) => join::run(&args).await,
+            NodeCommand::Ready(args) => {
+                ready::probe(&args.config).await?;
+                println!("ready");
+                Ok(exit::OK)
+            }
+            NodeCommand::Leave(args) => leave::run(args, global).await,
+            NodeCommand::Recover(args) => recover::run(args).await,
+            NodeCommand::RecoverQuorum(args) => recover_quorum::run(args).await,
+            NodeCommand::Rejoin(args) => rejoin::run(args).await,
         }
-        NodeCommand::Leave(args) => leave::run(args, global).await,
-        NodeCommand::Recover(args) => recover::run(args).await,
-        NodeCommand::RecoverQuorum(args) => recover_quorum::run(args).await,
-        NodeCommand::Rejoin(args) => rejoin::run(args).await,
-    }
+    })
 }

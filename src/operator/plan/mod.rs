@@ -19,6 +19,7 @@ use farshore_client::format::RepoConfig;
 use farshore_core::policy::{Policy, compile};
 use farshore_sdk::files;
 use figures::{Figure, bytes, time, tolerance};
+use futures_util::future::LocalBoxFuture;
 use json::{Candidate, Monthly, Output, Schedule};
 
 use farshore_core::reliability::{Grid, economy};
@@ -32,23 +33,25 @@ use std::fmt::Write as _;
 const GOALS: [&str; 5] = ["1 node", "1 region", "1 region + 1 node", "1 provider", "2 regions"];
 
 /// `farshore plan`.
-pub async fn run(args: SitePlanArgs, global: &Global) -> Result<u8, Exit> {
-    if args.example {
-        print!("{}", site::EXAMPLE);
-        return Ok(exit::OK);
-    }
-    let config = layout::config(&args.layout)?;
-    let site = site(&args, global).await?;
-    let asked: Policy = args.survive.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?;
-    let profiles = profiles(&site, asked)?;
-    let plan = Plan { best: best(&profiles, asked), site, config, asked, profiles };
-    let text = if global.json {
-        format!("{}\n", to_value(&plan.json()?))
-    } else {
-        plan.text(&origin(&args, global))?
-    };
-    print!("{text}");
-    Ok(exit::OK)
+pub fn run(args: SitePlanArgs, global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
+    Box::pin(async move {
+        if args.example {
+            print!("{}", site::EXAMPLE);
+            return Ok(exit::OK);
+        }
+        let config = layout::config(&args.layout)?;
+        let site = site(&args, global).await?;
+        let asked: Policy = args.survive.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?;
+        let profiles = profiles(&site, asked)?;
+        let plan = Plan { best: best(&profiles, asked), site, config, asked, profiles };
+        let text = if global.json {
+            format!("{}\n", to_value(&plan.json()?))
+        } else {
+            plan.text(&origin(&args, global))?
+        };
+        print!("{text}");
+        Ok(exit::OK)
+    })
 }
 
 /// Says where the inputs come from, so that defaults are not mistaken for measurements.

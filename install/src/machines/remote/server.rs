@@ -17,6 +17,7 @@ use farshore_core::topology::Name;
 use farshore_proto::pki::NewKey;
 use farshore_proto::profile::Profile;
 use farshore_sdk::files;
+use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,18 +29,20 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 const DIAL_WAIT: Duration = Duration::from_secs(8);
 
 /// Answers requests until standard input ends.
-pub async fn serve(global: &Global) -> Result<u8, Exit> {
-    println!("{MARK}{}", to_value(&Release::own()));
-    let mut server = Server { global, keys: BTreeMap::new(), ports: Vec::new(), staged: Staged::find() };
-    let mut lines = BufReader::new(tokio::fs::File::from_std(standard_input()?)).lines();
-    while let Some(line) = lines.next_line().await.map_err(Exit::failure)? {
-        let answer = match serde_json::from_str(&line) {
-            Ok(request) => server.answer(request).await.map_err(|exit| exit.message),
-            Err(_) => Err("its Farshore does not know this request; add --upgrade".into()),
-        };
-        println!("{MARK}{}", to_value(&answer));
-    }
-    Ok(exit::OK)
+pub fn serve(global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
+    Box::pin(async move {
+        println!("{MARK}{}", to_value(&Release::own()));
+        let mut server = Server { global, keys: BTreeMap::new(), ports: Vec::new(), staged: Staged::find() };
+        let mut lines = BufReader::new(tokio::fs::File::from_std(standard_input()?)).lines();
+        while let Some(line) = lines.next_line().await.map_err(Exit::failure)? {
+            let answer = match serde_json::from_str(&line) {
+                Ok(request) => server.answer(request).await.map_err(|exit| exit.message),
+                Err(_) => Err("its Farshore does not know this request; add --upgrade".into()),
+            };
+            println!("{MARK}{}", to_value(&answer));
+        }
+        Ok(exit::OK)
+    })
 }
 
 fn standard_input() -> Result<File, Exit> {
