@@ -61,8 +61,9 @@ mod aliases;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::catalogue::job_snapshots::is_of_job;
     pub use crate::retention::lineage::{
-        Lineage, Succession, has_collapsed, has_failed, is_of_job, owners, recovery_hold, split_by_owner,
+        Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
     };
 
     /// Listed in place of a job's exit code if all its good snapshots are gone.

@@ -2,7 +2,6 @@
 //! needs. This is the part of a machine's history that nodes know too, from the tags of a label.
 
 use super::{BackupResult, Candidate, Group, TagHash};
-use crate::catalogue::SnapshotRecord;
 use crate::id::{SnapshotId, sum_parts};
 use crate::limits::{
     COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, RECOVERY_HOLD_MS, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK,
@@ -207,18 +206,6 @@ impl Succession {
             || has_collapsed(was.bytes, now.bytes);
         (is_same_group || is_same_job).then_some([true, is_worse, !is_same_job, !is_same_group])
     }
-}
-
-/// Whether the job with this name in the cluster has made a snapshot. That of an earlier release must have the
-/// paths and a tag of one that the job has `reported`.
-pub fn is_of_job(snapshot: &SnapshotRecord, job: &str, reported: Option<&SnapshotRecord>) -> bool {
-    let tags = Vec::from_iter(snapshot.label.tags.iter().copied().map(TagHash));
-    let is_alike = |reported: &SnapshotRecord| {
-        let mut own =
-            reported.label.tags.iter().copied().map(TagHash).filter(|tag| !tag.is_reserved()).peekable();
-        reported.group == snapshot.group && (own.peek().is_none() || own.any(|tag| tags.contains(&tag)))
-    };
-    Lineage::of(&tags).job.map_or_else(|| reported.is_some_and(is_alike), |key| key == Lineage::job_key(job))
 }
 
 /// Whether the tags of a label are those of a failed run.

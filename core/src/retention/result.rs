@@ -49,7 +49,7 @@ impl TagHash {
         RESERVED.iter().find(|(name, _)| *name == tag).map(|(_, hash)| *hash)
     }
 
-    pub(super) fn is_reserved(&self) -> bool {
+    pub(crate) fn is_reserved(&self) -> bool {
         RESERVED.iter().any(|(_, hash)| hash == self) || super::is_lineage(self)
     }
 }

@@ -1,0 +1,17 @@
+//! Tells the snapshots of a job by their labels.
+
+use super::SnapshotRecord;
+use crate::retention::TagHash;
+use crate::retention::lineage::Lineage;
+
+/// Whether the job with this name in the cluster has made a snapshot. That of an earlier release must have the
+/// paths and a tag of one that the job has `reported`.
+pub fn is_of_job(snapshot: &SnapshotRecord, job: &str, reported: Option<&SnapshotRecord>) -> bool {
+    let tags = Vec::from_iter(snapshot.label.tags.iter().copied().map(TagHash));
+    let is_alike = |reported: &SnapshotRecord| {
+        let mut own =
+            reported.label.tags.iter().copied().map(TagHash).filter(|tag| !tag.is_reserved()).peekable();
+        reported.group == snapshot.group && (own.peek().is_none() || own.any(|tag| tags.contains(&tag)))
+    };
+    Lineage::of(&tags).job.map_or_else(|| reported.is_some_and(is_alike), |key| key == Lineage::job_key(job))
+}
