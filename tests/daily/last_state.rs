@@ -117,7 +117,7 @@ fn an_emptied_directory_of_a_list_is_a_gap() {
         home.ok(&["schedule", "--name=listed", "--files-from=list", "--keep-last=1"]);
         home.ok(&["schedule", "run"]);
         fs::remove_file(home.path("disk/photo")).unwrap();
-        failed(home.run(&["schedule", "run"]), 3, "had data and is empty now");
+        failed(home.run(&["schedule", "run"]), 1, "had data and is empty now");
         failed(restore_all(&home, &[]), 3, "not restored whole");
         assert!(back(&home, "disk/photo").exists(), "{line}");
     }
