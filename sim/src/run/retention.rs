@@ -210,11 +210,13 @@ fn lock(
     });
     Box::pin(async move {
         let (until_ms, said_ms, locked) = locks.await?;
+        let shortened = farshore_core::catalogue::Refusal::LockShortened(LockMode::Compliance).to_string();
         match locked {
             Ok(()) => Ok(Completed::Locked(id, until_ms, began_ms.saturating_sub(said_ms))),
-            // The snapshot was just forgotten, or a call whose reply was lost locked it for longer.
+            // The snapshot was just forgotten.
             Err(Error::Invalid(_)) => Ok(Completed::Done),
-            Err(Error::Refused(why)) if why.contains("locked") => Ok(Completed::Done),
+            // Another client, or a call whose reply was lost, has locked it for longer.
+            Err(Error::Refused(why)) if why == shortened || why.contains("locked") => Ok(Completed::Done),
             Err(other) => Err(Failure::Refused(other.to_string())),
         }
     })
