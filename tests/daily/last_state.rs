@@ -110,15 +110,16 @@ fn a_mount_that_went_with_its_parent_directory_is_a_gap() {
 
 #[test]
 fn an_emptied_directory_of_a_list_is_a_gap() {
-    for line in ["disk", "disk/*"] {
+    for (line, others) in [("disk", 1), ("disk/*", 70)] {
         let home = Home::set_up(&STORES);
         home.write("disk/photo", "x");
-        home.write("list", format!("{}\n{}\n", home.path("source").display(), home.path(line).display()));
+        let others = format!("{}\n", home.path("source").display()).repeat(others);
+        home.write("list", format!("{others}{}\n", home.path(line).display()));
         home.ok(&["schedule", "--name=listed", "--files-from=list", "--keep-last=1"]);
         home.ok(&["schedule", "run"]);
         fs::remove_file(home.path("disk/photo")).unwrap();
         failed(home.run(&["schedule", "run"]), 1, "had data and is empty now");
-        failed(restore_all(&home, &[]), 3, "not restored whole");
+        failed(restore_all(&home, &[]), 3, &format!("older: {}", home.path("disk").display()));
         assert!(back(&home, "disk/photo").exists(), "{line}");
     }
 }

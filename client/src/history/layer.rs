@@ -25,6 +25,8 @@ pub enum Role {
     Manual,
     /// The newest of a job that was removed, or the last with a path that its job has dropped.
     Retired,
+    /// The last good run of a list, whose later runs have failed and may lack some of its paths.
+    LastGood,
     /// Any other. It supplies only what one of those asks for.
     Earlier,
 }

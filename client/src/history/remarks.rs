@@ -6,7 +6,7 @@ use super::merge::node_at;
 use super::stack::{Choice, OpenGap, by_series, last_with_a_path};
 use super::{History, Saved, machine_of, source_of};
 use crate::format::{ChunkSource, Node};
-use crate::paths::overlap;
+use crate::paths::{PathMap, overlap};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use farshore_core::units::Bytes;
@@ -139,6 +139,14 @@ pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
         );
         remarks.extend(about(RemarkKind::Suspect, saved, &text));
         remarks.retain(|remark| !matches!(layer.view(&remark.path), View::Gap(_)));
+    }
+    if layer.role == Role::LastGood
+        && let Some(head) = stack.iter().find(|one| one.series() == saved.series())
+    {
+        let listed = PathMap::of(&head.info().paths);
+        let older =
+            about(RemarkKind::Older, saved, "supplies it, because later runs have failed and lack it");
+        remarks.extend(older.into_iter().filter(|remark| listed.holder(&remark.path).is_none()));
     }
     if let Some(fork) = fork(stack, saved) {
         let text = format!(

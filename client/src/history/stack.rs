@@ -62,7 +62,7 @@ impl History {
             } else if head.scope.origin.is_listed {
                 // A wildcard matches nothing on a disk that is away, which fails the run.
                 let good = series.iter().find(|one| one.info().result() != BackupResult::Failed);
-                roles.extend(good.map(|one| (one.snapshot.id, Role::Retired)));
+                roles.extend(good.map(|one| (one.snapshot.id, Role::LastGood)));
             }
             roles.insert(head.snapshot.id, self.role(head));
         }

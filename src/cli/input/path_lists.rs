@@ -8,6 +8,7 @@ use farshore_client::files::real_source::list_names;
 use farshore_client::local::split_home;
 use farshore_client::pattern::{Case, Pattern, PatternList};
 use farshore_core::text;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -22,24 +23,65 @@ pub struct Expanded {
     pub unmatched: Vec<OsString>,
     /// Directories that could not be listed to expand wildcards.
     pub unlisted: Vec<(PathBuf, io::Error)>,
-    /// The part of each line before its first wildcard.
-    named: Vec<OsString>,
 }
 
-/// A longer list is generated, and its directories come and go.
-const NAMED_MAX: usize = 64;
+/// A list with more literal paths is generated, and its directories come and go.
+const LITERALS_MAX: usize = 64;
 
-/// The directories that the lists of a backup name. The backup itself reports a list that cannot be read.
-pub fn named_dirs(BackupArgs { input, .. }: &BackupArgs) -> Vec<PathBuf> {
+/// The directories that the lists of a backup name, literally or before a wildcard. The backup itself reports
+/// a list that cannot be read.
+pub fn named_dirs(BackupArgs { input, .. }: &BackupArgs) -> BTreeSet<PathBuf> {
     // A pipe can be read only once.
     let is_file = |list: &&PathBuf| list.is_file();
-    let mut all = Expanded::default();
-    input.files_from.iter().filter(is_file).for_each(|list| drop(all.read(list)));
-    all.named
+    let mut literals = Vec::new();
+    let mut named = BTreeSet::new();
+    for text in input.files_from.iter().filter(is_file).flat_map(|list| list_text(list)) {
+        for line in entries(&text).map(Line::parse) {
+            match line.is_literal() {
+                true => literals.push(line.literal()),
+                false => _ = named.insert(line.before_wildcard()),
+            }
+        }
+    }
+    literals
         .extend(input.files_from_verbatim.iter().filter(is_file).flat_map(|list| verbatim(list)).flatten());
-    all.named.extend(input.files_from_raw.iter().filter(is_file).flat_map(|list| raw(list)).flatten());
-    let named = all.named.iter().take_while(|_| all.named.len() <= NAMED_MAX).map(PathBuf::from);
-    named.filter(|path| path.is_absolute() && path.is_dir()).collect()
+    literals.extend(input.files_from_raw.iter().filter(is_file).flat_map(|list| raw(list)).flatten());
+    if literals.len() <= LITERALS_MAX {
+        named.extend(literals.into_iter().map(PathBuf::from));
+    }
+    named.retain(|path| path.is_absolute() && path.is_dir());
+    named
+}
+
+/// A line of `--files-from`.
+struct Line<'a> {
+    /// What its leading `~` stands for, or empty.
+    home: PathBuf,
+    pattern: &'a [u8],
+}
+
+impl<'a> Line<'a> {
+    fn parse(line: &'a [u8]) -> Self {
+        match split_home(line) {
+            Some((Some(home), pattern)) if !exists(OsStr::from_bytes(line)) => Line { home, pattern },
+            _ => Line { home: PathBuf::new(), pattern: line },
+        }
+    }
+
+    fn literal(&self) -> OsString {
+        OsStr::from_bytes(&[self.home.as_os_str().as_bytes(), self.pattern].concat()).into()
+    }
+
+    /// A name such as `photo [1].jpg` is also taken literally if that file exists.
+    fn is_literal(&self) -> bool {
+        !has_wildcard(self.pattern) || exists(&self.literal())
+    }
+
+    fn before_wildcard(self) -> PathBuf {
+        let fixed = self.pattern.split_inclusive(|byte| *byte == b'/').take_while(|part| !has_wildcard(part));
+        let pattern = &self.pattern[..fixed.map(<[u8]>::len).sum()];
+        Path::new(&Line { pattern, ..self }.literal()).components().collect()
+    }
 }
 
 impl Expanded {
@@ -54,21 +96,13 @@ impl Expanded {
             self.paths.push(literal.to_owned());
             return Ok(());
         }
-        let in_home =
-            split_home(line).filter(|_| !exists(literal)).and_then(|(home, rest)| Some((home?, rest)));
-        let (home, line) = in_home.unwrap_or((PathBuf::new(), line));
-        let literal = [home.as_os_str().as_bytes(), line].concat();
-        let literal = OsStr::from_bytes(&literal);
-        // A name such as `photo [1].jpg` is also taken literally if that file exists.
-        let is_literal = !has_wildcard(line) || exists(literal);
+        let line = Line::parse(line);
+        let is_literal = line.is_literal();
         let before = (self.paths.len(), self.unlisted.len());
-        if is_literal {
-            self.named.push(literal.to_owned());
-            self.paths.push(literal.to_owned());
-        }
-        match has_wildcard(line).then(|| self.expand(&home, line)) {
+        self.paths.extend(is_literal.then(|| line.literal()));
+        match has_wildcard(line.pattern).then(|| self.expand(&line.home, line.pattern)) {
             Some(Err(bad)) if !is_literal => return Err(bad),
-            _ if before == (self.paths.len(), self.unlisted.len()) => self.unmatched.push(literal.to_owned()),
+            _ if before == (self.paths.len(), self.unlisted.len()) => self.unmatched.push(line.literal()),
             _ => {}
         }
         Ok(())
@@ -99,7 +133,6 @@ impl Expanded {
     /// Lists the matching entries of a directory. A missing directory is an error only if the
     /// pattern names it without wildcards.
     fn matching(&mut self, dir: &Path, name: &PatternList, is_named: bool) -> Vec<PathBuf> {
-        self.named.extend(is_named.then(|| dir.into()));
         let names = list_names(dir).unwrap_or_else(|error| {
             if is_named || !is_absent(&error) {
                 self.unlisted.push((dir.to_owned(), error));

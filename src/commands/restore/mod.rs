@@ -234,8 +234,9 @@ async fn restore(
             format!("{wrong} restored paths differ from the snapshot; they are listed above"),
         )),
         _ if summary.problems > 0 => Err(Exit::failure(format!(
-            "{} paths could not be restored; they are listed above",
-            summary.problems
+            "{} could not be restored from snapshot {}, as listed above",
+            count(summary.problems, "path"),
+            snapshot.id.short()
         ))),
         _ if summary.unreadable_packs > 0 => {
             let packs = count(summary.unreadable_packs, "pack");
