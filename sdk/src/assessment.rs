@@ -13,9 +13,13 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Short runs that have not finished the maintenance for this long do not keep up with it.
 const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
+/// After damage, the search for the last good backup probes one snapshot after another.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Assessment {
     pub report: Report,
@@ -45,7 +49,15 @@ impl Assessment {
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
         let last = match report.status().stale {
             true => Err(Error::unavailable("there is no quorum")),
-            false => last_backup(client, repository, &report, listed.as_mut().ok()).await,
+            false => {
+                let search = last_backup(client, repository, &report, listed.as_mut().ok());
+                timeout(SEARCH_TIMEOUT, search).await.unwrap_or_else(|_| {
+                    let late = Error::unavailable("the search for readable snapshots has timed out");
+                    // The jobs may name snapshots that were not probed.
+                    listed = Err(late.clone());
+                    Err(late)
+                })
+            }
         };
         if let Ok(Some(saved)) = &last
             && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
