@@ -202,22 +202,22 @@ fn lock(
     for_ms: u64,
     began_ms: u64,
 ) -> Operation {
-    let locks = agent.begin_call(async move {
+    agent.begin_call(async move {
         let (_, said_ms) = repository.settings().await?;
         let until_ms = least_ms.max(said_ms.saturating_add(for_ms));
         let lock = Lock { mode: LockMode::Compliance, until_ms };
-        Ok((until_ms, said_ms, repository.lock_snapshot(id, lock, false).await))
-    });
-    Box::pin(async move {
-        let (until_ms, said_ms, locked) = locks.await?;
-        let shortened = farshore_core::catalogue::Refusal::LockShortened(LockMode::Compliance).to_string();
-        match locked {
+        match repository.lock_snapshot(id, lock, false).await {
             Ok(()) => Ok(Completed::Locked(id, until_ms, began_ms.saturating_sub(said_ms))),
             // The snapshot was just forgotten.
             Err(Error::Invalid(_)) => Ok(Completed::Done),
-            // Another client, or a call whose reply was lost, has locked it for longer.
-            Err(Error::Refused(why)) if why == shortened || why.contains("locked") => Ok(Completed::Done),
-            Err(other) => Err(Failure::Refused(other.to_string())),
+            // Another client, or a call whose reply was lost, may have locked it for longer.
+            Err(refusal @ Error::Refused(_)) => {
+                let listed = repository.list(&Default::default()).await?.snapshots;
+                let held = listed.iter().find(|one| one.id == id).map(|one| one.marks.lock);
+                let is_due = held.is_none_or(|lock| lock.is_some_and(|lock| lock.until_ms > until_ms));
+                if is_due { Ok(Completed::Done) } else { Err(refusal) }
+            }
+            Err(other) => Err(other),
         }
     })
 }
