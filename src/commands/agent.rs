@@ -48,7 +48,7 @@ async fn check(path: &Path, global: &Global) -> Result<u8, Exit> {
 
 /// An agent that is still at work also runs what has become due.
 async fn run_due(path: &Path, global: &Global) -> Result<u8, Exit> {
-    match Box::pin(agent::serve(path, Scope::Due, global)).await? {
+    match agent::serve(path, Scope::Due, global).await? {
         Ended::Finished(Some(failure)) => Err(failure),
         _ => Ok(exit::OK),
     }
@@ -69,7 +69,7 @@ async fn serve(path: &Path, global: &Global) -> Result<u8, Exit> {
     for job in config.jobs.iter().filter(|job| job.keep.is_empty()) {
         tracing::warn!(job = %job.name, "no `keep`: only the repository's retention policy removes snapshots");
     }
-    if let Ended::Busy = Box::pin(agent::serve(path, Scope::Service, global)).await? {
+    if let Ended::Busy = agent::serve(path, Scope::Service, global).await? {
         return Err(Exit::failure(format!(
             "another agent is using the state directory {}",
             config.state.display()

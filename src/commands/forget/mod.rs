@@ -104,8 +104,9 @@ async fn plan(
         let id = *selection.series_of.insert(pick(&history.snapshots(), name)?.id);
         if history.get(id).is_some_and(|member| history.is_forked(member))
             && let Some(file) = JobsFile::of_agent()
+            && let Err(error) = Identity::update(&file.config.state, |own| own.is_forked = true)
         {
-            Identity::update(&file.config.state, |own| own.is_forked = true)?;
+            terminal::warn(global, &format!("the status will not show the following: {}", error.message));
         }
         history
             .get(id)

@@ -69,7 +69,7 @@ async fn serve_until(file: &JobsFile, is_over: impl Fn() -> bool, global: &Globa
     let interrupted = || Err(Exit::code(exit::INTERRUPTED, "interrupted"));
     let mut stop = std::pin::pin!(stop_signal());
     while !is_over() {
-        match Box::pin(agent::serve(&file.path, Scope::Requested, global)).await? {
+        match agent::serve(&file.path, Scope::Requested, global).await? {
             Ended::Stopped => return interrupted(),
             Ended::Finished(undelivered) => undelivered.iter().for_each(|exit| warn(global, &exit.message)),
             Ended::Busy => {}
