@@ -151,10 +151,12 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        let describe = |reason: &Reason| match reason {
-            _ if let Some(hold) = self.hold_of(verdict, reason) => hold.describe(),
-            Reason::Suspect { .. } if verdict.suspicion.is_none() => "around a suspected encryption".into(),
-            reason => reason.describe(&self.policy, &|tag| self.tag(tag)),
+        let describe = |reason: &Reason| match (self.hold_of(verdict, reason), reason) {
+            (Some(hold), _) => hold.describe(),
+            (_, Reason::Suspect { .. }) if verdict.suspicion.is_none() => {
+                "around a suspected encryption".into()
+            }
+            _ => reason.describe(&self.policy, &|tag| self.tag(tag)),
         };
         verdict.reasons.iter().map(describe).collect()
     }

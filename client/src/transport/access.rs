@@ -1,5 +1,6 @@
 //! Administration of clients and their grants.
 
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::{Grants, Role};
@@ -29,10 +30,7 @@ impl Operator {
     pub async fn grant(&self, client: &Name, role: Role, repo: Option<RepoId>) -> Result<bool> {
         let request =
             wire::GrantRequest { client: client.to_string(), role: role.to_string(), repo: repo_bytes(repo) };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { access(channel).grant(request).await }
-        });
+        let reply = rpc!(self, Short, access.grant, request);
         Ok(reply.await?.first)
     }
 
@@ -40,10 +38,7 @@ impl Operator {
     /// roles and the nodes that may not have applied the change yet.
     pub async fn revoke(&self, client: &Name, repo: Option<RepoId>) -> Result<(u32, Vec<NodeId>)> {
         let request = wire::RevokeRequest { client: client.to_string(), repo: repo_bytes(repo) };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { access(channel).revoke(request).await }
-        });
+        let reply = rpc!(self, Short, access.revoke, request);
         let reply = reply.await?;
         Ok((reply.count, reply.behind.into_iter().map(NodeId).collect()))
     }
@@ -51,9 +46,7 @@ impl Operator {
     /// Lists the clients that have grants, by name. If there are none, every client has full
     /// access.
     pub async fn clients(&self) -> Result<Vec<KnownClient>> {
-        let reply = self
-            .connection
-            .call(|channel| async move { access(channel).list_clients(wire::ListClientsRequest {}).await });
+        let reply = rpc!(self, Short, access.list_clients, wire::ListClientsRequest {});
         let clients = list(reply.await?.clients, CLIENTS_MAX, "clients", known_client);
         clients.map_err(|e| Error::Protocol(e.to_string()))
     }

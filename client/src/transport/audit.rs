@@ -1,6 +1,7 @@
 //! Reads the audit log and verifies its hash chain on the client, because the node that serves it
 //! could have altered it.
 
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::{AuditCheck, AuditFault, AuditHead, AuditRecord};
@@ -25,9 +26,7 @@ pub struct AuditPage {
 impl Operator {
     /// Reads one page of records starting at number `from`. A nonzero `limit` caps the count.
     pub async fn audit(&self, from: u64, limit: u32) -> Result<AuditPage> {
-        let reply = self.connection.call(move |channel| async move {
-            admin(channel).list_audit(wire::ListAuditRequest { from, limit }).await
-        });
+        let reply = rpc!(self, Short, admin.list_audit, wire::ListAuditRequest { from, limit });
         let reply = reply.await?;
         let hash = AuditHash::from_slice(&reply.head_hash).map_err(|e| Error::Protocol(e.to_string()))?;
         Ok(AuditPage {

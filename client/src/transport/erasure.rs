@@ -1,6 +1,7 @@
 //! The calls that erase removed data. They need feature level 11.
 
 use super::grpc::garbage_of;
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::api::GarbageReport;
 use crate::error::Result;
@@ -15,8 +16,7 @@ use std::time::Duration;
 impl Operator {
     /// Collects garbage for a bounded time, and compacts every pack that has any.
     pub(crate) async fn compact_all(&self, repo: RepoId) -> Result<GarbageReport> {
-        let call = move |channel| async move { rewrite(channel).compact_all(request(repo)).await };
-        Ok(garbage_of(self.connection.call_long(call).await?))
+        Ok(garbage_of(rpc!(self, Scan, rewrite.compact_all, request(repo)).await?))
     }
 }
 

@@ -49,6 +49,15 @@ pub struct FailoverConnection {
     elsewhere: Mutex<Option<(NodeId, Arc<FailoverConnection>)>>,
 }
 
+/// How long one attempt may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timeout {
+    Short,
+    Rows,
+    HedgedRows,
+    Scan,
+}
+
 /// The endpoints in failover order, starting at `current`.
 struct Ring {
     endpoints: Vec<Endpoint>,
@@ -176,7 +185,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_with_timeout(CATALOGUE_CALL_MS, None, ask).await
+        self.call_with_timeout(Timeout::Short, ask).await
     }
 
     /// Like [`Self::call`], with a timeout for a full catalogue scan. With the normal timeout, the
@@ -185,7 +194,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_with_timeout(SCAN_CALL_MS, None, ask).await
+        self.call_with_timeout(Timeout::Scan, ask).await
     }
 
     /// Like [`Self::call`], with a timeout for looking up hundreds of rows.
@@ -193,7 +202,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_with_timeout(ROWS_CALL_MS, None, ask).await
+        self.call_with_timeout(Timeout::Rows, ask).await
     }
 
     /// Like [`Self::call_patiently`], but a second node is asked too if the first is late.
@@ -201,7 +210,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_with_timeout(ROWS_CALL_MS, Some(LOCATE_HEDGE_MS), ask).await
+        self.call_with_timeout(Timeout::HedgedRows, ask).await
     }
 
     /// The channel to the node that the next call will try first.
@@ -209,15 +218,20 @@ impl FailoverConnection {
         self.current().2
     }
 
-    async fn call_with_timeout<T, F>(
+    pub(super) async fn call_with_timeout<T, F>(
         &self,
-        limit_ms: u64,
-        hedge_ms: Option<u64>,
+        timeout: Timeout,
         ask: impl Fn(Channel) -> F,
     ) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let hedge_ms = (timeout == Timeout::HedgedRows).then_some(LOCATE_HEDGE_MS);
+        let limit_ms = match timeout {
+            Timeout::Short => CATALOGUE_CALL_MS,
+            Timeout::Rows | Timeout::HedgedRows => ROWS_CALL_MS,
+            Timeout::Scan => SCAN_CALL_MS,
+        };
         let (began, mut budget) = (Instant::now(), Budget::new(self.retry_budget()));
         // A busy node may be waiting for a throttled store.
         let mut while_busy = Budget::new(Duration::from_millis(RETRY_BUDGET_MS));

@@ -1,9 +1,10 @@
 //! `CatalogueApi` over gRPC. Every reply is converted and validated here, so a reply that does not
 //! match its request is a protocol error instead of a later panic.
 
-use super::failover::{FailoverConnection, Failure};
+use super::failover::{FailoverConnection, Failure, Timeout};
 use super::live_parts::{PartSizes, split};
 use super::observer;
+use super::rpc::rpc;
 use crate::api::*;
 use crate::error::{Error, Result};
 use crate::outage::OutageGuard;
@@ -98,15 +99,14 @@ impl GrpcCatalogue {
     }
 }
 
-/// Makes one call with failover. The request is cloned per attempt; its blobs are shared, not
-/// copied.
+/// Like `rpc!`, with this catalogue's freshness.
 macro_rules! ask {
     ($self:ident, $client:ident . $method:ident, $request:expr) => {
-        ask!($self, call, $client.$method, $request)
+        ask!($self, Short, $client.$method, $request)
     };
     ($self:ident, $how:ident, $client:ident . $method:ident, $request:expr) => {{
         let (request, freshness) = ($request, $self.freshness);
-        $self.connection.$how(move |channel| {
+        $self.connection.send(Timeout::$how, move |channel| {
             let request = GrpcCatalogue::ask(request.clone(), freshness);
             async move { $client(channel).$method(request).await }
         })
@@ -161,7 +161,7 @@ impl GrpcCatalogue {
             repo: bytes(repo.as_bytes()),
             ids: ids.iter().map(|id| bytes(id.as_bytes())).collect(),
         };
-        let reply = self.connection.call_patiently(move |channel| {
+        let reply = self.connection.send(Timeout::Rows, move |channel| {
             let mut request = tonic::Request::new(request.clone());
             if only_readable {
                 request.metadata_mut().insert(READABLE_HEADER, 1.into());
@@ -389,7 +389,7 @@ impl CatalogueApi for GrpcCatalogue {
     ) -> Result<BTreeMap<SnapshotId, String>> {
         let mut stronger = BTreeMap::new();
         for ids in snapshots.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
-            let reply = self.connection.call_patiently(|channel| async move {
+            let reply = self.connection.send(Timeout::Rows, |channel| async move {
                 let mut request = wire::CheckRemovalRequest::default();
                 request.repo = bytes(repo.as_bytes());
                 request.snapshots = ids.iter().map(|id| bytes(id.as_bytes())).collect();
@@ -452,10 +452,7 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn collect_garbage(&self, repo: RepoId, dry_run: bool) -> Result<GarbageReport> {
         let request = wire::CollectGarbageRequest { repo: bytes(repo.as_bytes()), dry_run };
-        let reply = self.connection.call_long(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).collect_garbage(request).await }
-        });
+        let reply = rpc!(self, Scan, admin.collect_garbage, request);
         Ok(garbage_of(reply.await?))
     }
 
@@ -464,7 +461,7 @@ impl CatalogueApi for GrpcCatalogue {
         let ids: Vec<_> = ids.iter().map(|id| bytes(id.as_bytes())).collect();
         let asked = ids.len();
         let request = wire::LocateChunksRequest { repo: bytes(repo.as_bytes()), ids };
-        let reply = ask!(self, call_hedged, catalogue.locate_chunks, request).await?;
+        let reply = ask!(self, HedgedRows, catalogue.locate_chunks, request).await?;
         check_reply_len("chunks", asked, reply.places.len())?;
         let packs = packs_of(reply.packs, LOOKUP_CHUNKS_MAX, repo)?;
         let packs: std::collections::BTreeMap<_, _> = packs.into_iter().map(|p| (p.no, p)).collect();

@@ -1,5 +1,6 @@
 //! Reports and lists agent jobs.
 
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::{JobRecord, JobReport};
@@ -33,10 +34,7 @@ impl Operator {
             job: job.to_string(),
             report: Some(report.into()),
         };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { catalogue(channel).report_job(request).await }
-        });
+        let reply = rpc!(self, Short, catalogue.report_job, request);
         Ok(Some(reply.await?.taken_until_ms).filter(|until| *until > 0))
     }
 
@@ -44,10 +42,7 @@ impl Operator {
     pub async fn jobs(&self, repo: Option<RepoId>) -> Result<Vec<KnownJob>> {
         let repo = repo.map(|repo| bytes::Bytes::copy_from_slice(repo.as_bytes())).unwrap_or_default();
         let request = wire::ListJobsRequest { repo };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { catalogue(channel).list_jobs(request).await }
-        });
+        let reply = rpc!(self, Short, catalogue.list_jobs, request);
         jobs_of(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 }

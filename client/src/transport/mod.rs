@@ -16,6 +16,7 @@ mod operations;
 pub mod queries;
 pub mod quota;
 pub mod recovery;
+mod rpc;
 pub mod scrub;
 pub mod topology;
 

@@ -1,6 +1,6 @@
 //! Calls of the Observer service, which nodes of earlier releases lack.
 
-use super::failover::FailoverConnection;
+use super::failover::{FailoverConnection, Timeout};
 use super::topology::Operator;
 use crate::api::{NodeFacts, SnapshotProbe};
 use crate::error::{Error, Result};
@@ -21,7 +21,7 @@ impl Operator {
         changes: &[Change],
         added: &[NodeRecord],
     ) -> Result<Option<wire::RecodingPlan>> {
-        let reply = self.connection.call_long(|channel| async move {
+        let reply = self.connection.send(Timeout::Scan, |channel| async move {
             let mut request = wire::PlanRecodingRequest::default();
             request.changes = changes.iter().copied().map(Into::into).collect();
             request.added = added.iter().cloned().map(Into::into).collect();
@@ -33,7 +33,7 @@ impl Operator {
     /// Lists the last good backup of each job, and of each repository without jobs. `None` if the node that
     /// answers runs an earlier release.
     pub async fn last_backups(&self) -> Result<Option<Vec<wire::LastBackup>>> {
-        let reply = self.connection.call(|channel| async move {
+        let reply = self.connection.send(Timeout::Short, |channel| async move {
             if_served(
                 LEVEL_FIRST,
                 observer(channel).list_last_backups(wire::GetFactsRequest::default()).await,
@@ -48,7 +48,7 @@ pub(super) async fn facts(
     connection: &FailoverConnection,
     level: u32,
 ) -> Result<BTreeMap<NodeId, NodeFacts>> {
-    let reply = connection.call(|channel| async move {
+    let reply = connection.send(Timeout::Short, |channel| async move {
         if_served(level, observer(channel).get_facts(wire::GetFactsRequest::default()).await)
     });
     Ok(reply.await?.map(facts_of).unwrap_or_default())
@@ -60,7 +60,7 @@ pub(super) async fn probe_snapshot(
     repo: RepoId,
     snapshot: SnapshotId,
 ) -> Result<Option<SnapshotProbe>> {
-    let reply = connection.call_patiently(|channel| async move {
+    let reply = connection.send(Timeout::Rows, |channel| async move {
         let mut request = wire::ProbeSnapshotRequest::default();
         request.repo = Bytes::copy_from_slice(repo.as_bytes());
         request.snapshot = Bytes::copy_from_slice(snapshot.as_bytes());

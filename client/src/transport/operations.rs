@@ -1,5 +1,7 @@
 //! Administration of the cluster's clock and of default policies. It needs feature level 10.
 
+use super::failover::Timeout;
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::Result;
 use farshore_core::id::RepoId;
@@ -12,16 +14,14 @@ impl Operator {
     pub async fn confirm_time(&self, now_ms: u64) -> Result<()> {
         let mut request = wire::ConfirmTimeRequest::default();
         request.now_ms = now_ms;
-        self.connection
-            .call(move |channel| async move { catalogue(channel).confirm_time(request).await })
-            .await?;
+        rpc!(self, Short, catalogue.confirm_time, request).await?;
         Ok(())
     }
 
     /// Lets a repository's policy follow the topology until a policy is set. Its current policy
     /// must be one of [`farshore_core::policy::DEFAULTS`], and it never gets weaker than that.
     pub async fn use_default_policy(&self, repo: RepoId) -> Result<()> {
-        let reply = self.connection.call(move |channel| {
+        let reply = self.connection.send(Timeout::Short, move |channel| {
             let mut request = wire::UseDefaultPolicyRequest::default();
             request.repo = bytes::Bytes::copy_from_slice(repo.as_bytes());
             async move { catalogue(channel).use_default_policy(request).await }

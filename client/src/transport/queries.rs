@@ -2,6 +2,7 @@
 //! stream their progress, and the last message carries the result.
 
 use super::failover::{Attempt, Failure};
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::Upkeep;
@@ -23,10 +24,7 @@ impl Operator {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<wire::WhatIfReply> {
         let request = wire::WhatIfRequest { nodes: nodes.iter().map(|node| node.0).collect() };
-        let answers = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).what_if(request).await }
-        });
+        let answers = rpc!(self, Short, admin.what_if, request);
         let last = last(answers.await?, |so_far| progress(so_far.looked, so_far.total)).await?;
         last.reply.ok_or_else(cut_short)
     }
@@ -34,18 +32,14 @@ impl Operator {
     /// Explains a node's state.
     pub async fn explain_node(&self, node: NodeId) -> Result<wire::NodeExplained> {
         let request = wire::ExplainNodeRequest { node: node.0 };
-        let answers =
-            self.connection.call(move |channel| async move { admin(channel).explain_node(request).await });
+        let answers = rpc!(self, Short, admin.explain_node, request);
         last(answers.await?, |_| {}).await?.found.ok_or_else(cut_short)
     }
 
     /// Explains the stripes whose id, or whose pack's id, starts with `prefix`.
     pub async fn explain_stripe(&self, prefix: &str, verify: bool) -> Result<wire::ExplainStripeReply> {
         let request = wire::ExplainStripeRequest { prefix: prefix.into(), verify };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).explain_stripe(request).await }
-        });
+        let reply = rpc!(self, Short, admin.explain_stripe, request);
         Ok(reply.await?)
     }
 }
@@ -53,27 +47,20 @@ impl Operator {
 impl Operator {
     /// Returns the maintenance settings.
     pub async fn upkeep(&self) -> Result<Upkeep> {
-        let reply = self
-            .connection
-            .call(|channel| async move { admin(channel).get_upkeep(wire::GetUpkeepRequest {}).await });
+        let reply = rpc!(self, Short, admin.get_upkeep, wire::GetUpkeepRequest {});
         Upkeep::try_from(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
     /// Replaces the maintenance settings.
     pub async fn set_upkeep(&self, upkeep: Upkeep) -> Result<Upkeep> {
         let request = wire::Upkeep::from(upkeep);
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).set_upkeep(request).await }
-        });
+        let reply = rpc!(self, Short, admin.set_upkeep, request);
         Upkeep::try_from(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
     /// Lists the records of data that was re-read after a move, oldest first.
     pub async fn verifications(&self) -> Result<wire::ListVerificationsReply> {
-        let reply = self.connection.call(|channel| async move {
-            admin(channel).list_verifications(wire::ListVerificationsRequest {}).await
-        });
+        let reply = rpc!(self, Short, admin.list_verifications, wire::ListVerificationsRequest {});
         Ok(reply.await?)
     }
 
@@ -86,9 +73,7 @@ impl Operator {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<wire::VerificationCheck> {
         let request = wire::CheckVerificationRequest { number, read };
-        let answers = self
-            .connection
-            .call(move |channel| async move { admin(channel).check_verification(request).await });
+        let answers = rpc!(self, Short, admin.check_verification, request);
         let last = last(answers.await?, |so_far| progress(so_far.looked, so_far.total)).await?;
         last.found.ok_or_else(cut_short)
     }

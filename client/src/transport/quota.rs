@@ -1,5 +1,6 @@
 //! Administration of repository quotas.
 
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::{Quota, RepoChange};
@@ -27,10 +28,7 @@ impl Operator {
         let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
         loop {
             let request = wire::ListRepositoriesRequest { after: after.clone() };
-            let reply = self.connection.call(move |channel| {
-                let request = request.clone();
-                async move { catalogue(channel).list_repositories(request).await }
-            });
+            let reply = rpc!(self, Short, catalogue.list_repositories, request);
             let page = reply.await?;
             for repo in &page.repos {
                 let of = page.quotas.iter().find(|of| of.repo == repo.id);
@@ -54,10 +52,7 @@ impl Operator {
         let change = Some(RepoChange::SetQuota { quota }.into());
         let request =
             wire::ChangeRepositoryRequest { repo: bytes::Bytes::copy_from_slice(repo.as_bytes()), change };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { catalogue(channel).change_repository(request).await }
-        });
+        let reply = rpc!(self, Short, catalogue.change_repository, request);
         reply.await?;
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! epoch that it was planned for, so one of two concurrent changes is rejected.
 
 use super::failover::FailoverConnection;
+use super::rpc::rpc;
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use farshore_core::erasure::Scheme;
@@ -110,20 +111,14 @@ impl Operator {
     }
 
     async fn planned(&self, request: wire::PlanTopologyRequest) -> Result<TopologyPlan> {
-        let reply = self.connection.call_long(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).plan_topology(request).await }
-        });
+        let reply = rpc!(self, Scan, admin.plan_topology, request);
         plan_of(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
     /// Replaces the staged changes and returns the new epoch.
     pub async fn stage(&self, epoch: u64, changes: &[Change]) -> Result<u64> {
         let request = wire::StageTopologyRequest { request: self.token(), epoch, changes: to_wire(changes)? };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).stage_topology(request).await }
-        });
+        let reply = rpc!(self, Short, admin.stage_topology, request);
         Ok(reply.await?.epoch)
     }
 
@@ -145,10 +140,7 @@ impl Operator {
             accept_loss,
             recode,
         };
-        let reply = self.connection.call_long(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).apply_topology(request).await }
-        });
+        let reply = rpc!(self, Scan, admin.apply_topology, request);
         Ok(reply.await?.epoch)
     }
 
@@ -157,20 +149,14 @@ impl Operator {
     pub async fn migrate(&self, epoch: u64, from: &Region, to: &Region, cold: bool) -> Result<u64> {
         let (from, to) = (from.to_string(), to.to_string());
         let request = wire::MigrateRequest { request: self.token(), epoch, from, to, cold };
-        let reply = self.connection.call_long(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).migrate(request).await }
-        });
+        let reply = rpc!(self, Scan, admin.migrate, request);
         Ok(reply.await?.epoch)
     }
 
     /// Cancels a region's migration. Shards that have already moved are not moved back.
     pub async fn cancel_migration(&self, epoch: u64, from: &Region) -> Result<u64> {
         let request = wire::CancelMigrationRequest { request: self.token(), epoch, from: from.to_string() };
-        let reply = self.connection.call(move |channel| {
-            let request = request.clone();
-            async move { admin(channel).cancel_migration(request).await }
-        });
+        let reply = rpc!(self, Short, admin.cancel_migration, request);
         Ok(reply.await?.epoch)
     }
 
