@@ -1,11 +1,9 @@
 //! Pauses, resumes, cancels and removes a job, and accepts its incomplete paths.
 
+use crate::agent;
 use crate::agent::config::{ConfigFile, Job};
-use crate::agent::history::History;
-use crate::agent::hold::Hold;
 use crate::agent::lease::{cluster_name, send_report};
-use crate::agent::requests::Request;
-use crate::agent::{self, state};
+use crate::agent::state::{Hold, Memory, Request};
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::edit::{self, ACCEPT};
 use crate::exit::Exit;
@@ -55,17 +53,13 @@ pub fn is_running(config: &ConfigFile, job: &Job) -> bool {
 
 /// The number of the job's current run.
 fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
-    History::of(&config.state, &job.name)
-        .runs()
-        .next()
-        .filter(|run| run.exit_code.is_none())
-        .map(|run| run.number)
+    config.state_of(job).history().runs().next().filter(|run| run.exit_code.is_none()).map(|run| run.number)
 }
 
 /// Lifts a hold. A job that has no other then backs up at the timer's next call.
 pub fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
-    if hold.is_on(&config.state, job.id()) {
-        hold.lift(&config.state, job.id())?;
+    if config.state_of(job).has(hold) {
+        config.state_of(job).lift(hold)?;
         make_due(config, job)?;
     }
     Ok(())
@@ -73,13 +67,13 @@ pub fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
 
 /// Has a job that is neither held nor paused back up at the timer's next call.
 pub(crate) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
-    if job.paused || Hold::of(&config.state, job.id()).is_some() {
+    if job.paused || config.state_of(job).hold().is_some() {
         return Ok(());
     }
     let Some(store) = agent::open_state(config)? else {
-        return Request::run(&config.state, &job.name).submit();
+        return config.state_of(job).run_request().submit();
     };
-    store.put(&job.name, state::Memory { retry_ms: Some(SystemClock.now_ms()), ..store.get(&job.name) });
+    store.put(&job.name, Memory { retry_ms: Some(SystemClock.now_ms()), ..store.get(&job.name) });
     Ok(())
 }
 
@@ -87,8 +81,8 @@ pub(crate) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
 pub fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
     let (mut document, job) = (file.document()?, file.config.job(name)?);
     if !is_paused {
-        if Hold::Commands.is_on(&file.config.state, job.id()) {
-            job.refuse_if_held(&file.config.state)?;
+        if file.config.state_of(job).has(Hold::Commands) {
+            file.config.state_of(job).refuse_if_held()?;
         }
         lift(&file.config, job, Hold::Source)?;
     }
@@ -98,9 +92,9 @@ pub fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<()
 
 /// Ends a job's run, and waits for its last hook. Returns whether it was running or about to.
 pub async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
-    let was_requested = Request::run(&config.state, &job.name).take();
+    let was_requested = config.state_of(job).run_request().take();
     let Some(number) = running(config, job) else { return Ok(was_requested) };
-    let (request, began) = (Request::cancel(&config.state, &job.name), Instant::now());
+    let (request, began) = (config.state_of(job).cancel_request(), Instant::now());
     request.submit()?;
     while running(config, job) == Some(number) {
         if request.is_pending() && began.elapsed() > CANCEL_WAIT {
@@ -119,8 +113,8 @@ pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<S
     let stored =
         |path: &PathBuf| path_text(Path::new(OsStr::from_bytes(&paths::in_snapshot(path.as_os_str())?)));
     let mut new: Vec<String> = given.iter().map(stored).collect::<Result<_, _>>()?;
-    if let Some(record) = state::peek(&file.config.state).get(&job.name).filter(|_| given.is_empty()) {
-        new.extend(record.results(&file.config.state, &job.name, 0).gaps.paths().cloned());
+    if given.is_empty() {
+        new.extend(file.config.state_of(job).results().gaps.paths().cloned());
     }
     if new.is_empty() {
         return Err(Exit::failure(format!(
@@ -152,15 +146,14 @@ fn literal(path: &str) -> String {
 /// Removes a job, and the timer with the last one.
 pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<Notes, Exit> {
     let (job, mut document, mut notes) = (file.config.job(name)?.clone(), file.document()?, Notes::default());
-    let was_killed =
-        state::peek(&file.config.state).get(&job.name).is_some_and(|record| record.memory.running);
+    let was_killed = file.config.state_of(&job).record().memory.running;
     if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
         notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
     }
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
-    Hold::ALL.into_iter().try_for_each(|hold| hold.lift(&file.config.state, job.id()))?;
+    Hold::ALL.into_iter().try_for_each(|hold| file.config.state_of(&job).lift(hold))?;
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {

@@ -1,7 +1,7 @@
 //! Renames a job, and takes the user's word on which machine this is.
 
+use crate::agent;
 use crate::agent::lease::{Lease, cluster_name};
-use crate::agent::{self, history};
 use crate::args::Global;
 use crate::control::{announce, is_running};
 use crate::exit::Exit;
@@ -28,15 +28,8 @@ pub async fn rename(file: &mut JobsFile, old: &str, new: &Name, global: &Global)
     let store = agent::open_state(&file.config)?;
     file.write(&document)?;
     // Under a running service, the job's results and logs start again.
-    if let Some(store) = store {
-        store.rename(&job.name, new);
-        let runs = file.config.state.join(history::DIR);
-        let logs = runs.join(old);
-        if logs.exists()
-            && let Err(why) = std::fs::rename(&logs, runs.join(new.as_str()))
-        {
-            warn(global, &format!("the job's earlier logs stay in {}: {why}", logs.display()));
-        }
+    if let Some(Err(why)) = store.map(|store| store.rename(&job.name, new)) {
+        warn(global, &why);
     }
     announce(&file.config)?;
     record::update(file, &file.config.global(global, &job)).await;

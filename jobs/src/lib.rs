@@ -38,7 +38,7 @@ use farshore_monitor::__private as monitor;
 pub mod __private {
     pub mod agent {
         pub use crate::agent::{
-            Ended, Scope, check, config, config_source, due, history, lease, origin, requests, serve, state,
+            Ended, Scope, check, config, config_source, due, lease, origin, serve, state,
         };
     }
     pub mod assessment {

@@ -2,7 +2,7 @@
 //! password and no value of a variable.
 
 use crate::agent::config::{ConfigFile, Job};
-use crate::agent::{lease, state};
+use crate::agent::lease;
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
@@ -96,8 +96,7 @@ pub fn for_backup(global: &Global) -> Option<Vec<u8>> {
 
 /// Whether a job has made a backup on this machine.
 pub fn has_saved(config: &ConfigFile, job: &Job) -> bool {
-    let record = state::peek(&config.state).remove(&job.name);
-    record.is_some_and(|record| record.results(&config.state, &job.name, 0).saved_ms.is_some())
+    config.state_of(job).results().saved_ms.is_some()
 }
 
 /// The records in a repository, newest first.

@@ -2,7 +2,7 @@
 
 use crate::agent::config::{ConfigFile, Job, backup_args};
 use crate::agent::lease::send_report;
-use crate::agent::{check, shell, sources, state};
+use crate::agent::{check, shell, sources};
 use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
 use crate::control::{Notes, announce};
 use crate::edit::GROUP_BY;
@@ -155,10 +155,7 @@ fn set_notifications(
 
 /// What a change of paths means for the job's snapshots.
 fn path_notes(config: &ConfigFile, old: &Job, new: &Job) -> Vec<String> {
-    let results = state::peek(&config.state)
-        .remove(&old.name)
-        .map(|record| record.results(&config.state, &old.name, 0));
-    if results.is_none_or(|results| results.saved_ms.is_none()) || old.paths == new.paths {
+    if config.state_of(old).results().saved_ms.is_none() || old.paths == new.paths {
         return Vec::new();
     }
     if !GROUP_BY.values(&new.keep).is_empty() {

@@ -3,9 +3,7 @@
 
 use crate::agent::check::upcoming;
 use crate::agent::config::ConfigFile;
-use crate::agent::heartbeat::Heartbeat;
-use crate::agent::requests::Request;
-use crate::agent::state::is_claimed;
+use crate::agent::state::{Heartbeat, Request, is_claimed};
 use crate::exit::Exit;
 use crate::file::suffix;
 use crate::install::local::unit::{quoted, variables};

@@ -2,13 +2,10 @@
 
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
-use crate::agent::heartbeat::Heartbeat;
-use crate::agent::history::{History, Kind, Run};
 use crate::agent::lease::cluster_name;
-use crate::agent::requests::Request;
 use crate::agent::schedule::local_offset_minutes as offset;
 use crate::agent::shared::{is_shared, subject};
-use crate::agent::state::{self, Record};
+use crate::agent::state::{self, Heartbeat, Kind, Run};
 use crate::args::Global;
 use crate::file::JobsFile;
 use crate::input::profile::read_profile;
@@ -69,9 +66,9 @@ pub struct JobView {
 
 impl JobView {
     pub fn new(config: &ConfigFile, job: &Job, global: &Global) -> Self {
-        let is_requested = Request::run(&config.state, &job.name).is_pending();
-        let (now, history) = (SystemClock.now_ms(), History::of(&config.state, &job.name));
-        let record = state::peek(&config.state).remove(&job.name).unwrap_or_else(|| Record::new(now));
+        let is_requested = config.state_of(job).run_request().is_pending();
+        let (now, history) = (SystemClock.now_ms(), config.state_of(job).history());
+        let record = config.state_of(job).record();
         let (last_run, mut served) = (history.last(Kind::Backup), record.memory.served_ms);
         let scheduled =
             job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
@@ -83,13 +80,13 @@ impl JobView {
             });
         let is_running = last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
         let retry = record.memory.retry_ms.filter(|_| !is_running);
-        let hold = job.hold(&config.state);
+        let hold = config.state_of(job).describe_hold();
         let paused = job.paused || hold.is_some();
         let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !paused);
         let (global, has_agent) = (config.global(global, job), state::is_claimed(&config.state));
         let overdue = next_ms
             .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
-        let (mut results, subject) = (record.results(&config.state, &job.name, now), subject(job, &global));
+        let (mut results, subject) = (config.state_of(job).results(), subject(job, &global));
         if record.memory.running && !has_agent {
             results.note_killed();
         }

@@ -4,7 +4,7 @@ use super::job_actions::buttons;
 use super::jobs::{link, notes, run_button, tone};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
-use crate::jobs::agent::history::{History, Kind, Run, RunResult};
+use crate::jobs::agent::state::{Kind, Run, RunResult};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
@@ -23,8 +23,7 @@ const START_POLL: Duration = Duration::from_millis(50);
 pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let job = config.job(&query.text("job"))?;
-    let (view, history) =
-        (JobView::new(&config, job, &console.global), History::of(&config.state, &job.name));
+    let (view, history) = (JobView::new(&config, job, &console.global), config.state_of(job).history());
     let runs = Vec::from_iter(history.runs());
     let shown = runs.iter().find(|run| run.number == query.number("run")).or(runs.first());
     let body = html! {
@@ -36,7 +35,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         }
         @if query.has("saved") { (notes(console)) }
         div #state data-live aria-live="polite" {
-            @if let Some((what, next)) = job.hold(&config.state) { p.notice.warn { "This recovered job " (what) ". Next: " (next) } }
+            @if let Some((what, next)) = config.state_of(job).describe_hold() { p.notice.warn { "This recovered job " (what) ". Next: " (next) } }
             @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
             @else if let Some(run) = shown { (state(run)) }
         }
@@ -112,7 +111,7 @@ fn runs_card(runs: &[Run]) -> Markup {
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let file = JobsFile::read(None)?;
     let job = file.config.job(&form.text("job"))?;
-    job.refuse_if_held(&file.config.state)?;
+    file.config.state_of(job).refuse_if_held()?;
     let state = || {
         let view = JobView::new(&file.config, job, &console.global);
         (view.is_requested, view.last_run.map(|run| run.number))

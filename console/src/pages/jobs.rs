@@ -2,7 +2,7 @@
 
 use crate::console::Console;
 use crate::failure::Result;
-use crate::jobs::agent::history::{Run, RunResult};
+use crate::jobs::agent::state::{Run, RunResult};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;

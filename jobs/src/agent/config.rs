@@ -3,7 +3,6 @@
 //! The doc comments of the fields become `docs/reference/agent-config.md`.
 
 use super::due::Plan;
-use super::hold::Hold;
 use super::schedule::Schedule;
 use crate::args::{BackupArgs, ForgetArgs, Global, has_drill_target, parse_backup, parse_forget, validate};
 use crate::exit::Exit;
@@ -458,16 +457,6 @@ impl Job {
         let is_files =
             |args: BackupArgs| !args.input.stdin_from_command && args.disks.qmp.is_none() && !args.image;
         self.paths.iter().all(|path| path.is_absolute()) && self.backup().is_some_and(is_files)
-    }
-
-    /// What it waits for after a recovery, and the next step.
-    pub fn hold(&self, state: &Path) -> Option<(&'static str, String)> {
-        Some(Hold::of(state, self.id())?.describe(&self.name, self.has_files()))
-    }
-
-    pub fn refuse_if_held(&self, state: &Path) -> Result<(), Exit> {
-        let refusal = |(what, next)| Err(Exit::failure(format!("job {} {what}; {next}", self.name)));
-        self.hold(state).map_or(Ok(()), refusal)
     }
 
     /// The flags with which it applies its retention after making this snapshot.

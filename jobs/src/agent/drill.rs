@@ -1,11 +1,10 @@
 //! Runs a job's restore drill, or the small restore test of the summary.
 
 use super::config::{Drill, Hook, drill_args};
-use super::history::{History, Kind, Run};
 use super::lease::{cluster_name, send_report};
-use super::results::Failure;
 use super::run::{Outcome, finish};
 use super::runner::{Active, Runner};
+use super::state::{Failure, Kind, Run};
 use super::turns::Turn;
 use crate::exit::{self, Exit};
 use farshore_core::catalogue::JobReport;
@@ -31,7 +30,7 @@ struct Line {
 pub(super) async fn run<'a>(runner: &Runner<'a>, turn: Turn<'a>, drill: &Drill) -> Option<Outcome> {
     let job = runner.job;
     let flags = match drill.is_small {
-        true => vec![sample(&History::of(&runner.config.state, &job.name).last(Kind::Backup)?)?],
+        true => vec![sample(&runner.config.state_of(job).history().last(Kind::Backup)?)?],
         false => drill.flags.clone(),
     };
     let (run, has_hooks) = (runner.begin(Kind::Drill, turn), runner.attaches_stores());

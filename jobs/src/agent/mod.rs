@@ -19,14 +19,8 @@ pub mod shared;
 pub mod config;
 pub mod config_source;
 pub mod due;
-mod gaps;
-pub mod heartbeat;
-pub mod history;
-pub mod hold;
 mod power;
 mod process;
-pub mod requests;
-pub mod results;
 pub mod schedule;
 pub mod shell;
 pub mod sources;
@@ -48,11 +42,9 @@ use farshore_core::id::{hash_parts, hex};
 use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::{files, spawn};
 use futures_util::future::LocalBoxFuture;
-use heartbeat::Heartbeat;
-use requests::Request;
 use scheduler::{REQUEST_POLL, Scheduler};
 use shared::{Agent, hold};
-use state::Store;
+use state::{Heartbeat, Request, Store};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -172,6 +164,7 @@ fn take_up(path: &Path, Loaded { mut config, text, .. }: Loaded, agent: &Agent) 
     if config.state != agent.config().state {
         tracing::warn!("the new state directory is used from the next start on");
         config.state = agent.config().state.clone();
+        config.jobs.iter_mut().for_each(|job| job.state.clone_from(&config.state));
     }
     keep_copy(path, &text, false);
     agent.store.set_jobs(config.jobs.iter().map(|job| job.name.clone()), SystemClock.now_ms());

@@ -1,7 +1,7 @@
 //! The machine and the job that a backup records. The agent passes them to its backups in a variable.
 
 use super::config::{ConfigFile, Job};
-use super::hold::Hold;
+use super::state::Hold;
 use crate::install::identity::Identity;
 use farshore_client::__private::Origin;
 use farshore_core::topology::Name;
@@ -22,7 +22,7 @@ pub fn of_machine(config: &ConfigFile) -> Origin {
         origin.recovered_ms = own.recovered_ms;
         origin.installation = Some(own.installation);
     }
-    let waiting = config.jobs.iter().filter(|job| Hold::Source.is_on(&config.state, job.id()));
+    let waiting = config.jobs.iter().filter(|job| config.state_of(job).has(Hold::Source));
     origin.unrestored =
         waiting.flat_map(|job| &job.paths).map(|path| path.as_os_str().as_bytes().into()).collect();
     origin

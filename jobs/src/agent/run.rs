@@ -2,13 +2,11 @@
 //! `farshore backup` child process, so its memory is released and its crash cannot kill the agent.
 
 use super::config::{Hook, backup_args, forget_args, tag};
-use super::history::Kind;
 use super::lease::Lease;
-use super::requests::Request;
-use super::results::Failure;
 use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
+use super::state::{Failure, Kind};
 use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
 use crate::exit::{self, Exit};
@@ -92,7 +90,7 @@ pub(super) async fn back_up<'a>(
     let (job, store) = (runner.job, &runner.agent.store);
     let (run, lease) = (runner.begin(Kind::Backup, turn), Lease::new(job, &runner.global));
     // Only now, so that a reader sees either the request or its run.
-    Request::run(&runner.config.state, &job.name).take();
+    runner.config.state_of(job).run_request().take();
     let mut backup = Backup { runner, run: &run, lease: &lease, snapshot: None };
     let outcome = match condition {
         Ok(()) => Box::pin(lease.renew_during(backup.with_hooks(further))).await,

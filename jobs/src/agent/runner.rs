@@ -1,10 +1,9 @@
 //! Starts the hooks and the `farshore` commands of one job, in the job's directory and environment.
 
 use super::config::{ConfigFile, Hook, Job};
-use super::history::{History, Kind, Recorder};
 use super::process::{self, Ended};
-use super::requests::Request;
 use super::shared::{Agent, Scope};
+use super::state::{Kind, Recorder};
 use super::turns::Turn;
 use super::{lease, origin, power, shell};
 use crate::args::Global;
@@ -61,15 +60,15 @@ impl<'a> Runner<'a> {
 
     pub fn begin(&self, kind: Kind, turn: Turn<'a>) -> Active<'a> {
         let echoes = self.agent.scope == Scope::Service || !self.global.quiet && !self.global.json;
-        Request::cancel(&self.config.state, &self.job.name).take();
-        let log = History::of(&self.config.state, &self.job.name).begin(kind, echoes);
+        self.config.state_of(self.job).cancel_request().take();
+        let log = self.config.state_of(self.job).history().begin(kind, echoes);
         Active { log, turn, was_cancelled: Cell::new(false) }
     }
 
     /// Resolves when the agent stops, or the run is cancelled.
     pub async fn stopped(&self, run: Option<&Active<'_>>) {
         let cancelled = async {
-            let (run, request) = (run?, Request::cancel(&self.config.state, &self.job.name));
+            let (run, request) = (run?, self.config.state_of(self.job).cancel_request());
             while !run.was_cancelled.get() && !request.take() {
                 tokio::time::sleep(CANCEL_POLL).await;
             }
@@ -88,7 +87,7 @@ impl<'a> Runner<'a> {
 
     /// Gives a command the job's directory and environment.
     fn enter(&self, mut command: Command) -> Result<Command, Exit> {
-        self.job.refuse_if_held(&self.config.state)?;
+        self.config.state_of(self.job).refuse_if_held()?;
         self.environment_error.clone().map_or(Ok(()), Err)?;
         if let Some(environment) = &self.global.job_environment {
             command.env_clear().envs(&environment.0).current_dir("/");

@@ -3,13 +3,11 @@
 use super::config::{ConfigFile, Job};
 use super::drill;
 use super::due::{Due, Plan};
-use super::hold::Hold;
-use super::requests::Request;
 use super::run::{self, Outcome};
 use super::runner::Runner;
 use super::schedule::local_offset_minutes as offset;
 use super::shared::{Agent, Scope};
-use super::state::{self, Memory};
+use super::state::{self, Memory, Request};
 use super::turns::Turn;
 use super::watch::Changes;
 use crate::exit::{self, Exit};
@@ -170,9 +168,9 @@ impl Scheduler {
 
     /// Applies requests and conditions to what is `due`. The error is that of a broken condition.
     async fn decide(&self, runner: &Runner<'_>, due: Action) -> (Action, Result<(), Exit>) {
-        let (state, name) = (&runner.config.state, &runner.job.name);
-        if Hold::of(state, runner.job.id()).is_some() {
-            Request::run(state, name).take();
+        let state = runner.config.state_of(runner.job);
+        if state.hold().is_some() {
+            state.run_request().take();
             return (Action::Postpone, Ok(()));
         }
         let (action, waits_for) = match due {
@@ -313,7 +311,7 @@ impl Scheduler {
 
 /// A request is for the newest configuration, so it waits for a reload.
 fn is_requested(config: &ConfigFile, job: &Job) -> bool {
-    Request::run(&config.state, &job.name).is_pending() && !Request::reload(&config.state).is_pending()
+    config.state_of(job).run_request().is_pending() && !Request::reload(&config.state).is_pending()
 }
 
 /// Whether `last_ms` is at least `every` in the past, or in the future because the clock was wrong.

@@ -3,8 +3,7 @@
 //! is without its file system.
 
 use super::config::Job;
-use super::gaps::Gap;
-use super::state::Store;
+use super::state::{Gap, Store};
 use crate::input::path_lists::named_dirs;
 use farshore_client::files::real_source::list_names;
 use farshore_core::id::SnapshotId;

@@ -1,13 +1,12 @@
 //! The periodic summary, by which silence can be told from a dead machine.
 
-use super::config::Job;
-use super::history::{History, Kind, Run};
+use super::config::{ConfigFile, Job};
 use super::schedule::local_offset_minutes as offset;
 use super::shared::Agent;
+use super::state::{Kind, Run};
 use crate::output::text::{ago, count};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::Bytes;
-use std::path::Path;
 use std::time::Duration;
 
 /// Owes the targets a summary if one has been due for this long.
@@ -17,14 +16,12 @@ pub(super) fn prepare(agent: &Agent, delay: Duration) {
     let is_due = |last| {
         schedule.after(last, &offset).is_some_and(|at| at.saturating_add(delay.as_millis() as u64) <= now)
     };
-    agent
-        .notifier
-        .summarize(is_due, || config.jobs.iter().map(|job| describe(&config.state, job, now)).collect());
+    agent.notifier.summarize(is_due, || config.jobs.iter().map(|job| describe(&config, job, now)).collect());
 }
 
-fn describe(state: &Path, job: &Job, now_ms: u64) -> String {
+fn describe(config: &ConfigFile, job: &Job, now_ms: u64) -> String {
     let (history, since) =
-        (History::of(state, &job.name), |run: &Run| ago(now_ms.saturating_sub(run.started_ms)));
+        (config.state_of(job).history(), |run: &Run| ago(now_ms.saturating_sub(run.started_ms)));
     let backup = history.last(Kind::Backup).map_or("none yet".into(), |run| {
         format!("{}, {}, {}, {}", run.result(), since(&run), count(run.files, "file"), Bytes(run.bytes))
     });

@@ -5,8 +5,8 @@ mod merge;
 pub mod source;
 
 use crate::agent::config::{ConfigFile, Hook, Job};
-use crate::agent::hold::Hold;
 use crate::agent::lease::send_report;
+use crate::agent::state::Hold;
 use crate::args::Global;
 use crate::control::{self, Notes, announce};
 use crate::exit::{self, Exit};
@@ -74,7 +74,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
         added.contains(&job.name) || !has_saved(&config, job) && missing_secret(&config, job).is_some()
     };
     for job in jobs.iter().filter(is_foreign).filter(|job| !commands(job, file).is_empty()) {
-        Hold::Commands.place(&config.state, job.id())?;
+        config.state_of(job).place(Hold::Commands)?;
     }
     if let Some(first) = jobs.first() {
         notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
@@ -87,7 +87,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
         missing.extend(save_variables(&mut document, file, (&config, job), record.as_ref(), global)?);
         // The holds come first, so that a job is never without them.
         if !has_saved(&config, job) {
-            Hold::Source.place(&config.state, job.id())?;
+            config.state_of(job).place(Hold::Source)?;
         }
     }
     if config.jobs.is_empty() {
@@ -96,7 +96,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     }
     file.write(&document)?;
     announce(&file.config)?;
-    for job in file.config.jobs.iter().filter(|job| Hold::of(&file.config.state, job.id()).is_some()) {
+    for job in file.config.jobs.iter().filter(|job| file.config.state_of(job).hold().is_some()) {
         print_info(global, &describe(job, file));
         ask_for_commands(job, file, choices, global).await?;
     }
@@ -249,7 +249,7 @@ async fn ask_for_commands(
     choices: &Choices,
     global: &Global,
 ) -> Result<(), Exit> {
-    if !Hold::Commands.is_on(&file.config.state, job.id()) {
+    if !file.config.state_of(job).has(Hold::Commands) {
         return Ok(());
     }
     let asks = !choices.enables_commands && prompt::is_possible();

@@ -1,10 +1,9 @@
 //! Releases recovered jobs once their files are back.
 
 use crate::agent::config::{ConfigFile, Job};
-use crate::agent::history::History;
-use crate::agent::hold::Hold;
 use crate::agent::lease;
 use crate::agent::shared::is_shared;
+use crate::agent::state::Hold;
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
@@ -28,7 +27,7 @@ use tokio::sync::Notify;
 /// The jobs that wait for their source, and back up to this repository.
 fn held<'a>(config: &'a ConfigFile, repository: &Repository, global: &Global) -> Vec<&'a Job> {
     let is_its = |job: &&Job| config.global(global, job).repo.as_deref() == Some(repository.name().as_str());
-    config.jobs.iter().filter(|job| Hold::Source.is_on(&config.state, job.id())).filter(is_its).collect()
+    config.jobs.iter().filter(|job| config.state_of(job).has(Hold::Source)).filter(is_its).collect()
 }
 
 /// Whether a job's source is back once its files are. A single file after a hook is most likely a dump, which the
@@ -52,12 +51,14 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
             .find(|known| known.job.name == lease::cluster_name(job, global))
             .and_then(|known| known.job.saved);
         let is_known = |last: JobSaved| {
-            History::of(&config.state, &job.name)
+            config
+                .state_of(job)
+                .history()
                 .runs()
                 .any(|run| run.snapshot_id == Some(last.snapshot.to_string()))
         };
         if !last.is_none_or(is_known) {
-            Hold::Source.place(&config.state, job.id())?;
+            config.state_of(job).place(Hold::Source)?;
         }
     }
     Ok(())
@@ -139,14 +140,16 @@ pub fn release_restored(
     for job in held(config, repository, global) {
         if is_back_with_files(job) && restored.is_some_and(|state| is_settled(state, job)) {
             control::lift(config, job, Hold::Source)?;
-            released.extend((!job.paused && job.hold(&config.state).is_none()).then(|| job.name.as_str()));
+            released.extend(
+                (!job.paused && config.state_of(job).describe_hold().is_none()).then(|| job.name.as_str()),
+            );
         }
     }
     let released = (!released.is_empty()).then(|| {
         format!("These jobs are resumed, and back up at the timer's next call: {}", released.join(", "))
     });
-    let advice = |job: &Job| match job.hold(&config.state)? {
-        _ if job.has_files() && Hold::of(&config.state, job.id()) == Some(Hold::Source) => Some(format!(
+    let advice = |job: &Job| match config.state_of(job).describe_hold()? {
+        _ if job.has_files() && config.state_of(job).hold() == Some(Hold::Source) => Some(format!(
             "Job {0} stays paused, because {1}: farshore schedule resume {0}",
             job.name,
             match is_back_with_files(job) {
@@ -163,8 +166,8 @@ pub fn release_restored(
 pub(super) fn describe_holds(config: &ConfigFile) -> Vec<String> {
     let mut waiting = BTreeMap::<_, Vec<&str>>::new();
     for job in &config.jobs {
-        let Some((what, next)) = job.hold(&config.state) else { continue };
-        let is_shared = job.has_files() && Hold::of(&config.state, job.id()) == Some(Hold::Source);
+        let Some((what, next)) = config.state_of(job).describe_hold() else { continue };
+        let is_shared = job.has_files() && config.state_of(job).hold() == Some(Hold::Source);
         waiting.entry((!is_shared).then_some((what, next, &job.name))).or_default().push(job.name.as_str());
     }
     let describe = |(own, names): (_, Vec<&str>)| match own {

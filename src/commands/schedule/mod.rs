@@ -6,7 +6,7 @@ use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
 use crate::install::identity::Identity;
 use crate::jobs::agent::config::{Hook, Job};
-use crate::jobs::agent::history::{History, Run};
+use crate::jobs::agent::state::Run;
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::{self, JobView};
@@ -34,7 +34,7 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
         (Some(ScheduleCommand::Run { job }), _) => run_now::run(&file, choose(&file, job)?, global).await?,
         (Some(ScheduleCommand::History { job }), _) => history(&file, job, global)?,
         (Some(ScheduleCommand::Log { job, run }), _) => {
-            let history = History::of(&file.config.state, &choose(&file, job)?.name);
+            let history = file.config.state_of(choose(&file, job)?).history();
             let number = run.or(history.runs().next().map(|run| run.number));
             print!("{}", history.log(number.ok_or_else(|| Exit::failure("this job has not run yet"))?)?);
         }
@@ -170,8 +170,8 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
     notes.print(global);
     let hold = file
         .config
-        .job(name.as_str())?
-        .hold(&file.config.state)
+        .state_of(file.config.job(name.as_str())?)
+        .describe_hold()
         .map(|(what, next)| format!("It {what}; {next}"));
     print_info(global, &hold.unwrap_or(format!("Try it now: farshore schedule run {name}")));
     Ok(())
@@ -194,10 +194,8 @@ fn list(file: &JobsFile, global: &Global) {
 fn history(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(), Exit> {
     let jobs =
         name.map_or(Ok(&file.config.jobs[..]), |name| file.config.job(&name).map(std::slice::from_ref))?;
-    let mut runs: Vec<Run> = jobs
-        .iter()
-        .flat_map(|job| Vec::from_iter(History::of(&file.config.state, &job.name).runs()))
-        .collect();
+    let mut runs: Vec<Run> =
+        jobs.iter().flat_map(|job| Vec::from_iter(file.config.state_of(job).history().runs())).collect();
     runs.sort_by_key(|run| run.started_ms);
     if global.json {
         json::print(&Runs(runs));

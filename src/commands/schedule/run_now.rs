@@ -4,9 +4,7 @@ use crate::args::{Global, SECRET_FLAGS, TRANSFER_FLAGS};
 use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
 use crate::jobs::agent::config::Job;
-use crate::jobs::agent::history::{History, Kind, Run, RunResult};
-use crate::jobs::agent::requests::Request;
-use crate::jobs::agent::state::is_claimed;
+use crate::jobs::agent::state::{Kind, Request, Run, RunResult, is_claimed};
 use crate::jobs::agent::{self, Ended, Scope};
 use crate::jobs::environment;
 use crate::jobs::file::JobsFile;
@@ -21,9 +19,10 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(), Exit> {
-    job.refuse_if_held(&file.config.state)?;
+    file.config.state_of(job).refuse_if_held()?;
     let (state, line) = (&file.config.state, Line::new(global));
-    let (history, request) = (History::of(state, &job.name), Request::run(state, &job.name));
+    let history = file.config.state_of(job).history();
+    let request = file.config.state_of(job).run_request();
     let before = history.runs().next().map_or(0, |run| run.number);
     let own =
         || history.runs().take_while(|run| run.number > before).filter(|run| run.kind == Kind::Backup).last();

@@ -15,7 +15,7 @@ const SHARED_DIRS: [(&str, usize); 4] = [(".cache", 1), (".config", 1), (".local
 
 /// A path as the summary of a backup lists it.
 #[derive(Deserialize, Clone)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     pub path: String,
     /// `None` if it changed while it was read.
     pub error: Option<String>,
@@ -33,7 +33,7 @@ pub struct Gaps {
 }
 
 /// One problem.
-pub(super) struct Group {
+pub(crate) struct Group {
     pub name: String,
     pub text: String,
     pub is_intermittent: bool,
@@ -41,7 +41,7 @@ pub(super) struct Group {
 
 impl Gaps {
     /// The gaps after a backup of these `sources`.
-    pub(super) fn after(&self, found: &[Gap], sources: &[PathBuf], now_ms: u64) -> Gaps {
+    pub(crate) fn after(&self, found: &[Gap], sources: &[PathBuf], now_ms: u64) -> Gaps {
         let mut gaps = Gaps::default();
         let since = |path: &String| {
             self.unreadable.iter().find(|(_, paths)| paths.contains_key(path)).map(|(since, _)| *since)
@@ -63,7 +63,7 @@ impl Gaps {
         gaps
     }
 
-    pub(super) fn add(&mut self, name: &str, text: String) {
+    pub(crate) fn add(&mut self, name: &str, text: String) {
         self.other.insert(name.into(), text);
     }
 
@@ -73,7 +73,7 @@ impl Gaps {
         unreadable.chain(self.changed.keys().filter(|area| !area.is_empty()))
     }
 
-    pub(super) fn groups(&self) -> impl Iterator<Item = Group> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = Group> {
         let group = |name: &dyn ToString, text, is_intermittent| Group {
             name: name.to_string(),
             text,
@@ -92,7 +92,7 @@ impl Gaps {
     }
 
     /// Why the backup is incomplete, if it is.
-    pub(super) fn describe(&self) -> Option<String> {
+    pub(crate) fn describe(&self) -> Option<String> {
         let texts: Vec<String> = self.groups().map(|group| group.text).collect();
         let more = if texts.len() > NAMED_MAX { "; and more" } else { "" };
         (!texts.is_empty()).then(|| texts[..texts.len().min(NAMED_MAX)].join("; ") + more)

@@ -2,28 +2,21 @@
 //! that starts later.
 
 use crate::exit::Exit;
-use farshore_core::topology::Name;
 use farshore_sdk::files;
 use std::path::{Path, PathBuf};
 
-pub(super) const DIR: &str = "requests";
+pub(crate) const DIR: &str = "requests";
 
 pub struct Request(PathBuf);
 
 impl Request {
-    /// A request to back up now, whatever the job's schedule and conditions say.
-    pub fn run(state: &Path, job: &Name) -> Self {
-        Request(state.join(DIR).join(format!("run-{job}")))
-    }
-
-    /// A request to end the job's present run.
-    pub fn cancel(state: &Path, job: &Name) -> Self {
-        Request(state.join(DIR).join(format!("cancel-{job}")))
+    pub(super) fn named(state: &Path, name: &str) -> Self {
+        Request(state.join(DIR).join(name))
     }
 
     /// A request to read the configuration again.
     pub fn reload(state: &Path) -> Self {
-        Request(state.join(DIR).join("reload"))
+        Request::named(state, "reload")
     }
 
     pub fn submit(&self) -> Result<(), Exit> {

@@ -1,9 +1,9 @@
 //! What a job's runs have shown, and the findings that follow. The status and the notifications both take
 //! them from here.
 
-use super::config::Job;
 use super::gaps::Gaps;
 use super::history::{History, KILLED, Kind, Run};
+use crate::agent::config::Job;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
 use farshore_client::__private::COLLAPSED_TAG;
@@ -51,7 +51,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(run: u64, exit: &Exit, was_stopped: bool) -> Self {
+    pub(crate) fn new(run: u64, exit: &Exit, was_stopped: bool) -> Self {
         Failure { run: Some(run), code: exit.code, cause: exit.message.clone(), was_stopped }
     }
 
@@ -63,12 +63,12 @@ impl Failure {
 }
 
 impl Results {
-    pub(super) fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         Results { since_ms: now_ms, ..Results::default() }
     }
 
     /// For a job whose state a release has written.
-    pub(super) fn from_history(history: &History, now_ms: u64) -> Self {
+    pub(crate) fn from_history(history: &History, now_ms: u64) -> Self {
         let failure = |kind| {
             let Run { number, exit_code, cause, .. } = history.last(kind).filter(Run::has_failed)?;
             Some(Failure { run: Some(number), code: exit_code?, cause: cause?, was_stopped: false })

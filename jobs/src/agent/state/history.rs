@@ -13,8 +13,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) const DIR: &str = "runs";
-pub(super) const KILLED: &str = "it was killed, or the machine stopped";
+pub(super) const DIR: &str = "runs";
+pub(crate) const KILLED: &str = "it was killed, or the machine stopped";
 const RUNS_KEPT: usize = 200;
 /// Further output is left out of a log. The cause of a failure is still added.
 const LOG_BYTES_MAX: usize = 256 << 10;
@@ -94,8 +94,17 @@ pub struct History {
 }
 
 impl History {
-    pub fn of(state: &Path, job: &Name) -> Self {
+    pub(super) fn of(state: &Path, job: &Name) -> Self {
         History { dir: state.join(DIR).join(job.as_str()), job: job.clone() }
+    }
+
+    pub(super) fn rename(self, new: &Name) -> Result<(), String> {
+        match fs::rename(&self.dir, self.dir.with_file_name(new.as_str())) {
+            Err(why) if self.dir.exists() => {
+                Err(format!("the job's earlier logs stay in {}: {why}", self.dir.display()))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn path(&self, number: u64, extension: &str) -> PathBuf {
@@ -147,7 +156,7 @@ impl History {
     }
 
     /// Records the start of a run. With `echoes`, its output also goes to standard error.
-    pub(super) fn begin(self, kind: Kind, echoes: bool) -> Recorder {
+    pub(crate) fn begin(self, kind: Kind, echoes: bool) -> Recorder {
         let numbers = self.numbers();
         for old in numbers.iter().skip(RUNS_KEPT - 1) {
             ["log", "json"].iter().for_each(|extension| drop(fs::remove_file(self.path(*old, extension))));
@@ -173,7 +182,7 @@ impl History {
 }
 
 /// Records a run that is in progress.
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     history: History,
     run: RefCell<Run>,
     log: Option<File>,

@@ -1,12 +1,10 @@
 //! Keeps a recovered job from running. A hold is an empty file in the state directory, which no restore
 //! overwrites, so an old copy of the file of jobs cannot lift it.
 
-use crate::exit::Exit;
 use farshore_core::topology::Name;
-use farshore_sdk::files;
 use std::path::{Path, PathBuf};
 
-const DIR: &str = "holds";
+pub(super) const DIR: &str = "holds";
 
 /// What a recovered job waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,29 +17,6 @@ pub(crate) enum Hold {
 
 impl Hold {
     pub const ALL: [Hold; 2] = [Hold::Commands, Hold::Source];
-
-    /// The first hold on a job.
-    pub fn of(state: &Path, job: &Name) -> Option<Hold> {
-        Hold::ALL.into_iter().find(|hold| hold.is_on(state, job))
-    }
-
-    pub fn is_on(self, state: &Path, job: &Name) -> bool {
-        self.path(state, job).exists()
-    }
-
-    pub fn place(self, state: &Path, job: &Name) -> Result<(), Exit> {
-        files::make_dir(&state.join(DIR)).and_then(|()| files::write(&self.path(state, job), "", false))
-    }
-
-    pub fn lift(self, state: &Path, job: &Name) -> Result<(), Exit> {
-        let path = self.path(state, job);
-        match std::fs::remove_file(&path) {
-            Err(why) if path.exists() => {
-                Err(Exit::failure(format!("cannot remove {}: {why}", path.display())))
-            }
-            _ => Ok(()),
-        }
-    }
 
     /// What the job waits for, and the next step. `has_files` is false for a dump, a bucket or a machine.
     pub fn describe(self, job: &Name, has_files: bool) -> (&'static str, String) {
@@ -61,7 +36,7 @@ impl Hold {
         }
     }
 
-    fn path(self, state: &Path, job: &Name) -> PathBuf {
+    pub(super) fn path(self, state: &Path, job: &Name) -> PathBuf {
         state.join(DIR).join(format!("{}-{job}", ["commands", "source"][self as usize]))
     }
 }

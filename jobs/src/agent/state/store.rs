@@ -13,23 +13,6 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// Its mtime is when `agent run --once` last checked the cluster.
-pub(crate) const CHECKED_FILE: &str = "checked";
-/// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 11] = [
-    crate::install::identity::FILE,
-    "machine.new",
-    "agent.json",
-    "agent.new",
-    "lock",
-    crate::monitor::notify::STATE_FILE,
-    super::heartbeat::FILE,
-    "notify.new",
-    CHECKED_FILE,
-    super::history::DIR,
-    super::requests::DIR,
-];
-
 /// The scheduling state of one job. Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
@@ -80,7 +63,7 @@ impl Record {
         Record { memory, results: Some(Results::new(now_ms)), ..Record::default() }
     }
 
-    pub fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
+    pub(super) fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
         self.results.clone().unwrap_or_else(|| Results::from_history(&History::of(dir, job), now_ms))
     }
 }
@@ -91,7 +74,7 @@ pub fn is_claimed(dir: &Path) -> bool {
 }
 
 /// Reads the records without the lock.
-pub fn peek(dir: &Path) -> BTreeMap<Name, Record> {
+pub(super) fn peek(dir: &Path) -> BTreeMap<Name, Record> {
     std::fs::read(dir.join("agent.json"))
         .ok()
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
@@ -147,7 +130,7 @@ impl Store {
     }
 
     /// Drops the state of other jobs, and starts the clocks of new ones.
-    pub(super) fn set_jobs(&self, names: impl Iterator<Item = Name>, now_ms: u64) {
+    pub(crate) fn set_jobs(&self, names: impl Iterator<Item = Name>, now_ms: u64) {
         let (mut known, dir) = (self.jobs.lock().expect("lock poisoned"), self.file.with_file_name(""));
         let record = |name: Name| {
             let record = known.get(&name).cloned().unwrap_or_else(|| Record::new(now_ms));
@@ -162,19 +145,21 @@ impl Store {
         }
     }
 
-    pub fn rename(&self, old: &Name, new: &Name) {
+    /// Fails if the logs stay behind.
+    pub fn rename(&self, old: &Name, new: &Name) -> Result<(), String> {
         let mut jobs = self.jobs.lock().expect("lock poisoned");
         if let Some(record) = jobs.remove(old) {
             jobs.insert(new.clone(), record);
             save(&self.file, &jobs);
         }
+        History::of(&self.file.with_file_name(""), old).rename(new)
     }
 
-    pub(super) fn results(&self, job: &Name) -> Results {
+    pub(crate) fn results(&self, job: &Name) -> Results {
         self.record(job).results.unwrap_or_default()
     }
 
-    pub(super) fn update_results(&self, job: &Name, change: impl FnOnce(&mut Results)) {
+    pub(crate) fn update_results(&self, job: &Name, change: impl FnOnce(&mut Results)) {
         let mut results = self.results(job);
         change(&mut results);
         self.replace(job, Record { results: Some(results), ..self.record(job) });

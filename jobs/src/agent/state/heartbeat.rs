@@ -4,7 +4,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files;
 use std::path::Path;
 
-pub(super) const FILE: &str = "called";
+pub(crate) const FILE: &str = "called";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Heartbeat {
@@ -30,7 +30,7 @@ impl Heartbeat {
         }
     }
 
-    pub(super) fn beat(state: &Path) {
+    pub(crate) fn beat(state: &Path) {
         write(state, SystemClock.now_ms());
     }
 }

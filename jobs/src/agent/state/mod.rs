@@ -1,0 +1,119 @@
+//! The owner of the state directory. Anybody reaches one job's state through [`JobState`]. Only the process that
+//! has opened the [`Store`] changes its schedule and its results.
+
+mod store;
+
+mod results;
+
+mod gaps;
+mod heartbeat;
+mod history;
+mod hold;
+mod requests;
+
+pub(crate) use gaps::Gap;
+pub(crate) use heartbeat::Heartbeat;
+pub(crate) use history::Recorder;
+pub use history::{History, Kind, Run, RunResult};
+pub(crate) use hold::Hold;
+pub use requests::Request;
+pub(crate) use results::Failure;
+pub use store::{Memory, Store, is_claimed};
+
+use super::config::{ConfigFile, Job};
+use crate::exit::Exit;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::files;
+use results::Results;
+use std::path::Path;
+use store::Record;
+
+/// Its mtime is when `agent run --once` last checked the cluster.
+pub(crate) const CHECKED_FILE: &str = "checked";
+/// Every file that the agent writes into its state directory.
+pub const FILES: [&str; 11] = [
+    crate::install::identity::FILE,
+    "machine.new",
+    "agent.json",
+    "agent.new",
+    "lock",
+    crate::monitor::notify::STATE_FILE,
+    heartbeat::FILE,
+    "notify.new",
+    CHECKED_FILE,
+    history::DIR,
+    requests::DIR,
+];
+
+/// The state of one job.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct JobState<'a> {
+    dir: &'a Path,
+    job: &'a Job,
+}
+
+impl ConfigFile {
+    pub fn state_of<'a>(&'a self, job: &'a Job) -> JobState<'a> {
+        JobState { dir: &self.state, job }
+    }
+}
+
+impl JobState<'_> {
+    pub fn history(self) -> History {
+        History::of(self.dir, &self.job.name)
+    }
+
+    /// What was last saved, without waiting for a running agent.
+    pub(crate) fn record(self) -> Record {
+        store::peek(self.dir).remove(&self.job.name).unwrap_or_else(|| Record::new(SystemClock.now_ms()))
+    }
+
+    pub(crate) fn results(self) -> Results {
+        self.record().results(self.dir, &self.job.name, SystemClock.now_ms())
+    }
+
+    /// A request to back up now, whatever the job's schedule and conditions say.
+    pub fn run_request(self) -> Request {
+        Request::named(self.dir, &format!("run-{}", self.job.name))
+    }
+
+    /// A request to end the job's present run.
+    pub(crate) fn cancel_request(self) -> Request {
+        Request::named(self.dir, &format!("cancel-{}", self.job.name))
+    }
+
+    /// The first hold on it.
+    pub(crate) fn hold(self) -> Option<Hold> {
+        Hold::ALL.into_iter().find(|hold| self.has(*hold))
+    }
+
+    pub(crate) fn has(self, hold: Hold) -> bool {
+        hold.path(self.dir, self.job.id()).exists()
+    }
+
+    pub(crate) fn place(self, hold: Hold) -> Result<(), Exit> {
+        files::make_dir(&self.dir.join(hold::DIR))?;
+        files::write(&hold.path(self.dir, self.job.id()), "", false)
+    }
+
+    pub(crate) fn lift(self, hold: Hold) -> Result<(), Exit> {
+        let path = hold.path(self.dir, self.job.id());
+        match std::fs::remove_file(&path) {
+            Err(why) if path.exists() => {
+                Err(Exit::failure(format!("cannot remove {}: {why}", path.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What it waits for after a recovery, and the next step.
+    pub fn describe_hold(self) -> Option<(&'static str, String)> {
+        Some(self.hold()?.describe(&self.job.name, self.job.has_files()))
+    }
+
+    pub fn refuse_if_held(self) -> Result<(), Exit> {
+        let refusal = |(what, next)| Err(Exit::failure(format!("job {} {what}; {next}", self.job.name)));
+        self.describe_hold().map_or(Ok(()), refusal)
+    }
+}
