@@ -5,11 +5,13 @@ use crate::error::{Error, Result};
 use crate::process::{cluster_runtime, release_free_memory};
 use crate::provision::directory;
 use crate::provision::service::Services;
+use crate::up::lifecycle::{Ended, Lifecycle};
 use crate::up::state::State;
 use crate::up::supervisor::{self, Supervisor};
 use crate::up::{change, layout, line, plan};
 use crate::{files, on_demand, recovery};
 use farshore_client::Client;
+use futures_util::FutureExt;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::path::PathBuf;
@@ -118,7 +120,7 @@ impl EmbeddedOptions {
     }
 
     /// Runs the nodes until `stopped` closes. Returns the lock, which must outlast the runtime.
-    async fn run(self, ready: Ready, mut stopped: oneshot::Receiver<()>) -> Option<File> {
+    async fn run(self, ready: Ready, stopped: oneshot::Receiver<()>) -> Option<File> {
         let prepared = self.prepare().await;
         let started = prepared.and_then(|(dir, lock, state)| {
             Ok((Arc::new(supervisor::start(&dir, &state, Services::default())?), dir, lock, state))
@@ -128,36 +130,30 @@ impl EmbeddedOptions {
             Err(error) => return ready.send(Err(error)).ok().and(None),
         };
         let mut ready = Some(ready);
-        let serve = async {
-            let levelled = async {
-                let (client, status) = supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
-                if status.packs == 0 { supervisor::await_level(&client).await } else { Ok(()) }
-            };
-            let started = tokio::select! {
-                biased;
-                started = levelled => started,
-                why = supervisor::stalled(&supervisor) => Err(Error::unavailable(why)),
-            };
-            supervisor.set_ready();
-            ready.take().map(|ready| ready.send(started.map(|()| (dir.clone(), supervisor.clone()))));
+        let levelled = async {
+            let (client, status) = supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
+            if status.packs == 0 { supervisor::await_level(&client).await } else { Ok(()) }
+        };
+        let serve = async |()| {
+            ready.take().map(|ready| ready.send(Ok((dir.clone(), supervisor.clone()))));
             std::future::pending().await
         };
-        let outdated = tokio::select! {
-            biased;
-            _ = &mut stopped => None,
-            why = supervisor.run(|| (), release_free_memory) => Some(why),
-            never = serve => never,
+        let mut lifecycle = Lifecycle::new(&supervisor);
+        lifecycle.on_sleep = release_free_memory;
+        lifecycle.give_up =
+            Box::pin(supervisor::stalled(&supervisor).map(|why| Err(Error::unavailable(why))));
+        let error = match Box::pin(lifecycle.run(levelled, serve, stopped.map(|_| Ok(())))).await {
+            Ok(Ended::Stopped) => return Some(lock),
+            Ok(Ended::NeedsRecovery(why)) => Error::failure(format!(
+                "{why}; continue with: farshore up --recover --dir {}",
+                files::shell_word(&dir)
+            )),
+            Err(error) => error,
         };
-        if let Some(why) = outdated {
-            let next = format!("farshore up --recover --dir {}", files::shell_word(&dir));
-            let text =
-                format!("the cluster's directory is older than its stores: {why}; continue with: {next}");
-            match ready {
-                Some(ready) => drop(ready.send(Err(Error::failure(text)))),
-                None => crate::process::warn(&text),
-            }
+        match ready {
+            Some(ready) => drop(ready.send(Err(error))),
+            None => crate::process::warn(&error.message),
         }
-        supervisor.stop().await;
         Some(lock)
     }
 

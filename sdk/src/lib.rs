@@ -99,7 +99,10 @@ pub use stores::Stores;
 /// What the command's crates use. It is not offered to users, and may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::provision::node_config::NodeConfig;
+    pub use crate::up::lifecycle::{Ended, Lifecycle, settle};
+
     pub mod recovery {
-        pub use crate::recovery::{Request, finish, is_taken_over, plan, serve_node};
+        pub use crate::recovery::{Request, finish, is_taken_over, plan, rebuild, serve_node};
     }
 }

@@ -15,7 +15,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::zone;
 use farshore_client::Client;
 use farshore_node::cohort::ShortRun;
-use farshore_sdk::__private::recovery;
+use farshore_sdk::__private::{Ended, Lifecycle, recovery};
 use farshore_sdk::control::{self, Connection, Reply, Request};
 use farshore_sdk::on_demand;
 use farshore_sdk::process::release_free_memory;
@@ -55,14 +55,6 @@ pub enum Mode {
     Setup,
     /// Only to see whether it needs a recovery. `is_silent` keeps standard output free for a unit.
     Prepare { is_silent: bool },
-}
-
-/// Why a cluster has stopped.
-enum Ended {
-    /// As the operator wished.
-    Stopped,
-    /// It cannot go on from its directory, for this reason.
-    NeedsRecovery(String),
 }
 
 /// Returns the cluster's absolute directory, once it has stopped.
@@ -110,17 +102,16 @@ pub fn run<'a>(
         }
         let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
         if let Ended::NeedsRecovery(why) = &ended
-        && args.recover
-        && !recovers
-        // A second rollback would hide the backups since the first.
-        && global.as_of.is_none()
+            && args.recover
+            && !recovers
+            // A second rollback would hide the backups since the first.
+            && global.as_of.is_none()
         {
             print_info(global, &format!("Recovering from the stores, because {why}."));
             let state = plan_recovery(args, State::load(&dir)?, global).await?;
             ended = start(&dir, state, true, args, mode, global).await?;
         }
         match ended {
-            Ended::Stopped => Ok(dir),
             Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
                 "{why}. Start the current directory if you still have it. If another machine runs the cluster now, \
              `farshore invite` there lets this one use it. Otherwise continue from the stores, which locks any \
@@ -129,6 +120,7 @@ pub fn run<'a>(
                 if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
                 shell_quoted(&dir)
             ))),
+            _ => Ok(dir),
         }
     })
 }
@@ -259,44 +251,52 @@ async fn supervise(
         || first_status.get().map_or(Ok(()), |status| supervisor::publish(dir, &supervisor, status));
     let republish = || publish().unwrap_or_else(|exit| eprintln!("warning: {}", exit.message));
     let host = Host::new(dir, state, targets, &supervisor, mode == Mode::OnDemand, global);
-    let ready_then_serve = async {
-        let (client, status) = tokio::select! {
-            biased;
-            ready = supervisor::wait_until_ready(dir, state, &supervisor, on_demand::is_enabled(dir)) => ready?,
-            why = cannot_start(state, &supervisor, is_trial) => return Ok(Ended::NeedsRecovery(why)),
-            why = supervisor::stalled(&supervisor), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
-                return Err(Exit::code(exit::UNAVAILABLE, why));
-            }
-        };
+    let on_stop = || {
+        if mode == Mode::Serve {
+            print_info(global, "Stopping.");
+        }
+        let _ = std::fs::remove_file(dir.join("cluster.json"));
+    };
+    let ready = async {
+        let (client, status) =
+            supervisor::wait_until_ready(dir, state, &supervisor, on_demand::is_enabled(dir)).await?;
         first_status.get_or_init(|| status);
         publish()?;
-        supervisor.set_ready();
         if is_trial && !matches!(mode, Mode::Prepare { .. }) {
             print_info(
                 global,
                 "The cluster in this directory has started, so it is resumed and not recovered.",
             );
         }
-        serve(dir, state.clone(), &client, &supervisor, args, mode, global).await.map(|()| Ended::Stopped)
+        Ok(client)
     };
-    let ended = tokio::select! {
-        biased;
-        stopped = stop_signal() => stopped.and(match mode {
-            Mode::Setup => Err(Exit::code(exit::INTERRUPTED, "interrupted; run `farshore setup` to continue")),
-            _ => Ok(Ended::Stopped),
-        }),
-        why = supervisor.run(republish, release_free_memory) => Ok(Ended::NeedsRecovery(format!("this directory is older than its stores: {why}"))),
-        () = host.answer(listener) => Ok(Ended::Stopped),
-        () = host.notify(), if mode == Mode::Serve => Ok(Ended::Stopped),
-        idle = host.idle(), if mode == Mode::OnDemand => idle.map(|()| Ended::Stopped),
-        ended = ready_then_serve => ended,
+    let serving = async |client| serve(dir, state.clone(), &client, &supervisor, args, mode, global).await;
+    let stop = async {
+        tokio::select! {
+            biased;
+            stopped = stop_signal() => stopped.and(match mode {
+                Mode::Setup => Err(Exit::code(exit::INTERRUPTED, "interrupted; run `farshore setup` to continue")),
+                _ => Ok(()),
+            }),
+            () = host.answer(listener) => Ok(()),
+            () = host.notify(), if mode == Mode::Serve => Ok(()),
+            idle = host.idle(), if mode == Mode::OnDemand => idle,
+        }
     };
-    if mode == Mode::Serve {
-        print_info(global, "Stopping.");
-    }
-    let _ = std::fs::remove_file(dir.join("cluster.json"));
-    supervisor.stop().await;
-    ended
+    let mut lifecycle = Lifecycle::new(&supervisor);
+    lifecycle.on_change = &republish;
+    lifecycle.on_sleep = release_free_memory;
+    lifecycle.on_stop = &on_stop;
+    lifecycle.give_up = Box::pin(async {
+        tokio::select! {
+            biased;
+            why = cannot_start(state, &supervisor, is_trial) => Ok(Ended::NeedsRecovery(why)),
+            why = supervisor::stalled(&supervisor), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
+                Err(Exit::code(exit::UNAVAILABLE, why))
+            }
+        }
+    });
+    lifecycle.run(Box::pin(ready), serving, Box::pin(stop)).await
 }
 
 /// Resolves with the reason if waiting for the cluster is of no use.

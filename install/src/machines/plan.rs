@@ -9,7 +9,6 @@ use super::survey::Survey;
 use super::trust;
 use crate::exit::Exit;
 use crate::node::installed::Installed;
-use crate::node::node_config::NodeConfig;
 use crate::node::roster::Roster;
 use crate::ssh::{GivenNode, Login, NodeAddress};
 use farshore_client::Client;
@@ -17,6 +16,7 @@ use farshore_client::local::profile;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_node::config::Config;
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::provision::directory::UP_FILE;
 use std::path::Path;
 
@@ -186,7 +186,7 @@ fn find_members(
             )));
         }
         let mut wanted = NodeConfig::parse(&installed.config)?;
-        wanted.configure(roster)?;
+        roster.configure(&mut wanted)?;
         let needs_restart = survey.is_upgrade || differ(&wanted.to_string(), &installed.config)?;
         if members.iter().all(|known| known.id != id) {
             let (address, wanted) = (address.clone(), wanted.to_string());

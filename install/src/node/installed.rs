@@ -1,7 +1,6 @@
 //! The nodes that run as services on this machine: finds them, and installs one.
 
 use super::addresses::HTTP_PORT;
-use super::node_config::NodeConfig;
 use super::systemd::{self, Unit};
 use crate::args::CONFIG_DIR;
 use crate::exit::Exit;
@@ -9,6 +8,7 @@ use farshore_core::id::NodeId;
 use farshore_node::config::Config;
 use farshore_node::identity::IDENTITY_FILE;
 use farshore_proto::tls::{Caller, identify_pem};
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::provision::local_node::{credentials, move_away};
 use farshore_sdk::provision::setup::BOOTSTRAP;

@@ -3,7 +3,6 @@
 pub mod addresses;
 pub mod enrol;
 pub mod installed;
-pub mod node_config;
 pub mod ready;
 pub mod roster;
 pub mod systemd;

@@ -3,6 +3,7 @@
 use crate::exit::Exit;
 use crate::ssh::{Login, NodeAddress};
 use farshore_core::topology::{Name, Region};
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::files::parse_toml;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,13 @@ pub struct RosterNode {
 }
 
 impl Roster {
+    /// Applies the cluster's `--set` and `--notify` to a node, and validates the result.
+    pub fn configure(&self, config: &mut NodeConfig) -> Result<(), Exit> {
+        config.apply(&self.settings)?;
+        self.notify.iter().for_each(|targets| config.set_notify(targets));
+        config.check().map(drop)
+    }
+
     /// The roster in a cluster's directory, or an empty one.
     pub fn load(dir: &Path) -> Result<Self, Exit> {
         let path = dir.join(FILE);

@@ -1,52 +1,19 @@
 //! Lays out a new cluster as files: its CA, a directory for each node, and the operator's profile.
 
+use super::node_config::NodeConfig;
 use crate::error::Error;
 use crate::files::{make_dir, read_pem, write};
-use farshore_bucket::remote::Remote;
 use farshore_core::host::{Entropy, WallClock, random, real};
 use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::topology::{Name, NodeRecord, NodeState, Region};
-use farshore_node::disk::provider::BucketOptions;
+use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_node::raft::voters::choose_voters;
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// A node to be set up.
-#[derive(Clone, Debug)]
-pub struct NewNode {
-    /// The node's name, which is also the name of its directory.
-    pub name: Name,
-    /// The node's failure domain.
-    pub region: Region,
-    /// The `host:port` to listen on.
-    pub listen: String,
-    /// The `host:port` that other machines connect to.
-    pub advertise: String,
-    /// The `host:port` of the HTTP interface.
-    pub http: String,
-    /// Where and how much it stores.
-    pub storage: Storage,
-}
-
-/// A node's storage for shards.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum Storage {
-    /// It stores shards, in its data directory unless it has a bucket.
-    Shards { capacity: String, bucket: Option<Remote> },
-    /// It only votes.
-    Witness,
-}
-
-impl Default for Storage {
-    fn default() -> Self {
-        Storage::Shards { capacity: "1T".into(), bucket: None }
-    }
-}
+pub use super::node_config::{NewNode, OPERATOR, Storage};
 
 /// The paths and extra settings that go into each node's configuration.
 pub struct Layout<'a> {
@@ -71,9 +38,6 @@ pub struct InitialVoter {
 /// The file that lets a node bootstrap the cluster. Exactly one node has it. That node renames it
 /// once the cluster exists, so that an empty disk can never bootstrap a second cluster.
 pub const BOOTSTRAP: &str = "bootstrap.json";
-
-/// The client name of a new cluster's first administrator.
-pub const OPERATOR: &str = "operator";
 
 /// Writes a whole new cluster below `dir`. Returns the ids, in the order given.
 pub fn write_cluster(dir: &Path, nodes: &[NewNode], layout: &Layout<'_>) -> Result<Vec<NodeId>, Error> {
@@ -216,52 +180,18 @@ pub fn configuration(
     ids: &[NodeId],
     layout: &Layout<'_>,
 ) -> String {
-    let config = (layout.config_dir)(&node.name);
-    let file = |name: &str| quoted(&config.join(name).to_string_lossy());
-    let mut text = String::from("# A Farshore node. See docs/reference/node-config.md.\n");
-    let _ = writeln!(text, "cluster = \"{cluster}\"");
-    let _ = writeln!(text, "name = \"{}\"", node.name);
-    let _ = writeln!(text, "region = \"{}\"", node.region);
-    let _ = writeln!(text, "listen = {}", quoted(&node.listen));
-    let _ = writeln!(text, "advertise = {}", quoted(&node.advertise));
-    let _ = writeln!(text, "http = {}", quoted(&node.http));
-    let _ = writeln!(text, "data_dir = {}", quoted(&(layout.data_dir)(&node.name).to_string_lossy()));
-    let _ = writeln!(text, "admins = [\"{OPERATOR}\"]");
-    text += &storage_settings(&node.storage);
-    let (ca, cert, key) = (file("ca.pem"), file("node.pem"), file("node.key"));
-    let _ = writeln!(text, "\n[credentials]\nca = {ca}\ncert = {cert}\nkey = {key}");
-    for (peer, id) in nodes.iter().zip(ids).filter(|(peer, _)| peer.name != node.name) {
-        let _ = writeln!(text, "\n[[peers]]\nid = \"{id}\"\naddr = {}", quoted(&peer.advertise));
-    }
-    let _ = write!(text, "\n{}", layout.extra);
-    text
+    let others = nodes.iter().zip(ids).filter(|(peer, _)| peer.name != node.name);
+    let peers = Vec::from_iter(others.map(|(peer, id)| (*id, peer.advertise.clone())));
+    let mut config = NodeConfig::new(cluster, node, &(layout.data_dir)(&node.name), &peers);
+    config.set_key_dir(&(layout.config_dir)(&node.name));
+    format!("{config}\n{}", layout.extra)
 }
 
 /// The last top-level key of a `node.toml`, and its `[store]` table.
 pub fn storage_settings(storage: &Storage) -> String {
-    let Storage::Shards { capacity, bucket } = storage else { return "role = \"witness\"\n".into() };
-    let mut text = format!("capacity = {}\n", quoted(capacity));
-    text.extend(bucket.as_ref().map(|remote| format!("\n[store]\nurl = {}\n", quoted(&remote.to_string()))));
-    if let Some(Remote::Bucket(BucketOptions { endpoint, region, account, allow_http, .. }, shards)) = bucket
-    {
-        let lock = shards.lock.map(String::from);
-        for (key, value) in [
-            ("endpoint", endpoint),
-            ("region", region),
-            ("account", account),
-            ("class", &shards.class),
-            ("lock", &lock),
-        ] {
-            text.extend(value.as_ref().map(|value| format!("{key} = {}\n", quoted(value))));
-        }
-        text.extend(allow_http.then_some("allow_http = true\n"));
-    }
-    text
-}
-
-/// A TOML basic string.
-fn quoted(text: &str) -> String {
-    toml::Value::String(text.into()).to_string()
+    let mut config = NodeConfig::default();
+    config.set_storage(storage);
+    config.to_string()
 }
 
 /// Ten years from now, but from the year 2000 on. If the clock is ahead, the certificate must still

@@ -52,7 +52,10 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     rollback::run(state).await?;
     (request.inform)("Taking over the stores. The original cluster can no longer change them.");
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
-    let result = with_nodes(dir, state, rebuild(dir, pending.history, order)).await?;
+    let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
+    let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);
+    let work = async { rebuild(&recovery, &wait_for_all(&recovery).await, order).await };
+    let result = with_nodes(dir, state, work).await?;
     result.passed_over.iter().for_each(|skipped| warn(skipped));
     let age = ago(real::SystemClock.now_ms().saturating_sub(result.catalogue_ms));
     (request.inform)(&format!(
@@ -100,11 +103,10 @@ async fn take_over(dir: &Path, member: Option<&Member>, node: &Node) -> Result<(
     })
 }
 
-async fn rebuild(dir: &Path, history: Option<String>, order: Order) -> Result<RebuildResult> {
-    let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
-    let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(history);
-    let found = wait_for_all(&recovery).await;
-    let result = recovery.rebuild(&found[0], &found, order, |doing| tracing::info!("{doing}")).await?;
+/// Rebuilds the catalogue on the first of the nodes, and ends their recovery mode.
+pub async fn rebuild(recovery: &Recovery, found: &[Found], order: Order) -> Result<RebuildResult> {
+    let first = found.first().ok_or_else(|| Error::unavailable("no node is in recovery mode"))?;
+    let result = recovery.rebuild(first, found, order, |doing| tracing::info!("{doing}")).await?;
     for node in found.iter().rev() {
         recovery.finish(node).await?;
     }

@@ -4,6 +4,7 @@ use super::state::{Member, Node, State};
 use crate::error::Error;
 use crate::files::{self, make_dir};
 use crate::provision::local_node::move_away;
+use crate::provision::node_config::NodeConfig;
 use crate::provision::setup::{self, Layout, NewNode, Storage, node_dir};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
@@ -12,7 +13,7 @@ use farshore_node::config::Config;
 use farshore_node::disk::SHARDS_DIR;
 use farshore_proto::profile::{Profile, UP_DIR_KEY};
 use std::path::{Path, PathBuf};
-use toml::{Table, Value};
+use toml::Value;
 
 /// The capacity of a store that states none. A directory is also limited by its free space.
 const CAPACITY_BYTES: u64 = 100 << 40;
@@ -221,14 +222,7 @@ pub fn settings(state: &State, has_bucket: bool) -> Result<String, Error> {
     {
         timing.insert("compact_below".into(), COMPACT_BELOW_IN_DIRECTORIES.into());
     }
-    for (path, text) in &state.settings {
-        let (table, key) = path.split_once('.').unwrap_or((path, ""));
-        if !["timing", "raft", "cache"].contains(&table) {
-            return Err(Error::failure(format!("--set {path}: the tables are timing, raft and cache")));
-        }
-        let value = text.parse().unwrap_or_else(|_| Value::String(text.clone()));
-        let table = tables.entry(table).or_insert_with(|| Table::new().into());
-        table.as_table_mut().map(|table| table.insert(key.into(), value));
-    }
-    Ok(tables.to_string())
+    let mut config = NodeConfig::parse(&tables.to_string())?;
+    config.apply(&state.settings)?;
+    Ok(config.to_string())
 }

@@ -1,5 +1,5 @@
 //! A cluster in one process, over the user's buckets and directories: `plan` changes its `state`, `layout`
-//! writes its files, and the `supervisor` runs its nodes.
+//! writes its files, the `supervisor` starts its nodes, and `lifecycle` runs and stops them.
 
 pub mod plan;
 
@@ -10,6 +10,7 @@ pub mod update;
 pub mod change;
 pub mod label;
 pub mod layout;
+pub(crate) mod lifecycle;
 pub mod line;
 pub mod local;
 pub mod probe;

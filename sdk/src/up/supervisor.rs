@@ -1,7 +1,7 @@
 //! Starts the nodes of a cluster's directory in this process, under the library's supervisor.
 
 use super::state::State;
-use super::{layout, read_prices};
+use super::{layout, lifecycle, read_prices};
 use crate::error::Error;
 use crate::process::warn;
 use crate::provision::directory::{self, NodeFile};
@@ -83,20 +83,15 @@ pub fn start(dir: &Path, state: &State, services: Services) -> Result<Supervisor
     Ok(Supervisor::start(nodes, Arc::new(OsEntropy)))
 }
 
-/// Waits for a quorum, however long the stores are away, and with `awaits_returning` briefly for those that
-/// were down. Then writes `env`.
+/// Lets the nodes settle, and writes `env`.
 pub async fn wait_until_ready(
     dir: &Path,
     state: &State,
     supervisor: &Supervisor,
     awaits_returning: bool,
 ) -> Result<(Client, ClusterStatus), Error> {
-    let ask = async || {
-        let client = Client::from_profile(dir.join("profile.toml")).await.ok()?;
-        let status = client.status().await.ok().filter(|status| !status.stale)?;
-        Some((status.nodes.iter().map(|known| (known.node.clone(), known.heard)).collect(), (client, status)))
-    };
-    let (client, status) = supervisor.settle(awaits_returning, ask).await;
+    let connect = async || Client::from_profile(dir.join("profile.toml")).await.ok();
+    let (client, status) = lifecycle::settle(supervisor, awaits_returning, connect).await;
     if let Err(error) = read_prices::publish(state, &client).await {
         warn(&format!("cannot set the stores' read prices: {error}"));
     }

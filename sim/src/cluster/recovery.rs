@@ -12,6 +12,7 @@ use farshore_core::host::task::{Scope, splitmix};
 use farshore_core::id::NodeId;
 use farshore_node::identity::Identity;
 use farshore_node::recovery::{RecoveryNode, take_over};
+use farshore_sdk::__private::recovery::rebuild;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,12 +117,7 @@ impl Cluster {
             let recovery = Recovery::new(&host, &profile)?;
             let found: Vec<_> =
                 recovery.probe().await.into_iter().filter_map(|(_, node)| node.ok()).collect();
-            let order = Order { confirm: true, accept_less: true };
-            let rebuilt = recovery.rebuild(&found[0], &found, order, |_| {}).await?;
-            for node in found.iter().rev() {
-                recovery.finish(node).await?;
-            }
-            Ok::<_, farshore_client::Error>(rebuilt)
+            rebuild(&recovery, &found, Order { confirm: true, accept_less: true }).await
         });
         let rebuilt =
             tokio::time::timeout(REBUILD_TIMEOUT, rebuilt).await.map_err(|_| "live: a recovery hangs")?;

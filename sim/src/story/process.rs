@@ -1,4 +1,4 @@
-//! The process of `farshore up --on-demand`, on simulated disks. The shipped supervisor takes every decision.
+//! The process of `farshore up --on-demand`, on simulated disks. The shipped lifecycle takes every decision.
 
 use super::bucket::SimBucket;
 use crate::cluster::{Cluster, connect};
@@ -18,6 +18,8 @@ use farshore_node::store::{SHARDS_DIR, TEMP_DIR};
 use farshore_node::{Node, StartError};
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::Credentials;
+use farshore_sdk::__private::{Ended, Lifecycle, settle};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,33 +154,23 @@ pub async fn run<T>(
         clients: watch::Sender::new(0),
     };
     let Process { supervisor, clients } = &process;
-    let ask = async || {
-        let status = connect(host.clone(), profile.clone()).await.ok()?.status().await.ok()?;
-        (!status.stale)
-            .then(|| (status.nodes.into_iter().map(|known| (known.node, known.heard)).collect(), ()))
-    };
-    let serve = async {
+    let ready = async {
         clients.send_replace(1);
-        tokio::select! {
-            biased;
-            () = supervisor.settle(true, ask) => supervisor.set_ready(),
-            () = supervisor.stalled() => return Err("too few stores work".into()),
-        }
-        let done = command.await;
-        clients.send_replace(0);
-        Ok(done)
-    };
-    let idle = async {
-        wait_until_idle(supervisor, &process, linger).await;
+        settle(supervisor, true, async || connect(host.clone(), profile.clone()).await.ok()).await;
         Ok(())
     };
-    let ended = tokio::select! {
-        biased;
-        why = supervisor.run(|| {}, || {}) => Err(why),
-        ended = futures_util::future::try_join(idle, serve) => ended.map(|((), done)| done),
+    let mut done = None;
+    let command = Box::pin(command);
+    let serve = async |()| {
+        done = Some(command.await);
+        clients.send_replace(0);
+        std::future::pending().await
     };
-    supervisor.stop().await;
-    ended
+    let idle = wait_until_idle(supervisor, &process, linger).map(Ok);
+    match Lifecycle::new(supervisor).run(Box::pin(ready), serve, idle).await.map_err(|error| error.message)? {
+        Ended::NeedsRecovery(why) => Err(why),
+        _ => done.ok_or("the cluster stopped during a command".into()),
+    }
 }
 
 #[async_trait(?Send)]

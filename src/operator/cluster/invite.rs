@@ -1,5 +1,6 @@
 //! `farshore cluster invite`: admits a node, or a client with a role.
 
+use crate::args::DATA_DIR;
 use crate::args::{Global, InviteArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
@@ -9,12 +10,12 @@ use crate::install::membership::growth::{self, VOIDS_SHEET};
 use crate::install::membership::invitation::{Invitation, endpoints, refuse_revoked};
 use crate::install::membership::topology::hypothetical_node;
 use crate::install::node::addresses::{HTTP_PORT, host_of, parse_node};
-use crate::install::node::node_config::NodeConfig;
 use crate::install::node::roster::{Roster, RosterNode};
 use farshore_client::Client;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::join::Guest;
 use farshore_proto::tls::Caller;
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::local_cluster::given_or_with_authority;
 use farshore_sdk::provision::setup::NewNode;
 use std::path::Path;
@@ -67,9 +68,9 @@ async fn invite_node(
     }
     let (mut roster, has_sheet) = (Roster::load(dir)?, dir.join(sheet::FILE).exists() && same.is_empty());
     let peers = Vec::from_iter(others.iter().map(|node| (node.id, node.addr.clone())));
-    let mut config = NodeConfig::new(invitation.authority.cluster(), &new, &peers)?;
+    let mut config = NodeConfig::new(invitation.authority.cluster(), &new, DATA_DIR.as_ref(), &peers);
     NodeConfig::of_any_node(dir)?.iter().for_each(|member| config.share_with(member));
-    config.configure(&roster)?;
+    roster.configure(&mut config)?;
     // Other nodes on the same host already use the first ports.
     let is_beside =
         |node: &&NodeRecord| node.addr.rsplit_once(':').is_some_and(|(host, _)| host == host_of(&new));

@@ -4,7 +4,6 @@ use crate::args::{CONFIG_DIR, DATA_DIR, NodeJoinArgs};
 use crate::exit::{self, Exit};
 use crate::install::node::enrol::{check_writable, read_code, redeem};
 use crate::install::node::installed::{self, Installed, NodeFiles, write_for_node};
-use crate::install::node::node_config::NodeConfig;
 use crate::install::node::systemd::{self, Unit};
 use farshore_bucket::environment::Environment;
 use farshore_client::local::{read_bounded, read_text};
@@ -13,6 +12,7 @@ use farshore_core::text::decode_string;
 use farshore_node::config::{Config, parse_store};
 use farshore_proto::join::Joined;
 use farshore_proto::pki::NewKey;
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files::{self, write};
 use farshore_sdk::provision::setup::Storage;
 use farshore_sdk::store::{self, Store};
@@ -137,7 +137,7 @@ fn configure(
 ) -> Result<String, Exit> {
     let mut config = NodeConfig::parse(text)?;
     let Config { mut capacity, data_dir, .. } = config.check()?;
-    config.keep_keys_beside();
+    config.set_key_dir(Path::new(""));
     if let Some(store) = store.filter(|store| store.is_directory()) {
         capacity = installed::check_data_dir(Path::new(&store.location))?.max(1 << 20);
         config.set("data_dir", &store.location);
@@ -145,10 +145,10 @@ fn configure(
         config.set("data_dir", default_dir);
     }
     if is_witness {
-        config.set_storage(&Storage::Witness)?;
+        config.set_storage(&Storage::Witness);
     } else if let Some(store) = store {
         let capacity = store.capacity.unwrap_or(capacity).to_string();
-        config.set_storage(&Storage::Shards { capacity, bucket: store.remote(&Environment::default()) })?;
+        config.set_storage(&Storage::Shards { capacity, bucket: store.remote(&Environment::default()) });
     }
     Ok(config.to_string())
 }

@@ -1,17 +1,18 @@
 //! Gives each new node a name, a port and a capacity, and checks that it can reach and be reached.
 
 use super::{Plan, missing_node};
+use crate::args::DATA_DIR;
 use crate::exit::Exit;
 use crate::machines::remote::{Request, dial};
 use crate::machines::survey::{Machine, Survey};
 use crate::monitor::http::is_loopback;
 use crate::node::addresses::HTTP_PORT;
-use crate::node::node_config::NodeConfig;
 use crate::node::roster::Roster;
 use crate::output::terminal::warn;
 use crate::ssh::{GivenNode, NodeAddress};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, Region};
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::provision::setup::{NewNode, Storage};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -51,11 +52,11 @@ impl Addition {
                 bytes => Storage::Shards { capacity: bytes.to_string(), bucket: None },
             },
         };
-        let mut config = NodeConfig::new(cluster, &node, peers)?;
+        let mut config = NodeConfig::new(cluster, &node, DATA_DIR.as_ref(), peers);
         config.set("data_dir", &self.address.dir);
         config.set("zone", self.zone.as_str());
         plan.template.iter().for_each(|member| config.share_with(member));
-        config.configure(roster).map(|()| config)
+        roster.configure(&mut config).map(|()| config)
     }
 }
 
