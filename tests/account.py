@@ -4,18 +4,9 @@ import contextlib
 import os
 import re
 import subprocess
-import time
 from pathlib import Path
 
-TIMEOUT_S = 300
-
-
-def wait_for(what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.2)
-    return found
+from runner import run, wait_for
 
 
 def private_env(root):
@@ -56,10 +47,7 @@ class Account:
 
     def execute(self, *command, codes=(0,)):
         """Returns standard output and standard error together."""
-        streams = {"stdin": subprocess.DEVNULL, "stderr": subprocess.STDOUT}
-        done = subprocess.run(command, env=self.env, check=False, timeout=TIMEOUT_S, **streams, **self.options)
-        assert done.returncode in codes, f"{command}: exit {done.returncode}\n{done.stdout}"
-        return done.stdout
+        return run(*command, codes=codes, env=self.env, stderr=subprocess.STDOUT, **self.options).stdout
 
     def run(self, *arguments, codes=(0,)):
         return self.execute(self.program, *arguments, codes=codes)

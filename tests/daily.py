@@ -23,9 +23,10 @@ import time
 import urllib.request
 from pathlib import Path
 
-from account import Account, running, wait_for
+from account import Account, running
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
+from runner import wait_for
 
 CAUSE = "pg_dump: connection refused"
 MAILTO = "mailto:me@example.org"

@@ -21,7 +21,8 @@ import threading
 import time
 from pathlib import Path
 
-from account import Account, running, wait_for
+from account import Account, running
+from runner import wait_for
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/how-to/databases.md"
 # Enough for many commits to fall into one dump.

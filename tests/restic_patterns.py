@@ -17,6 +17,8 @@ import tempfile
 import time
 from pathlib import Path
 
+import runner
+
 NAMES = ["a", "b", "ab", "A", "doc", "Doc", "x.txt", "y.TXT", "z.log", "é", "É.txt", "日本", "ж.log", "a b", "[x]", ".hid"]
 WILDCARDS = ["*", "?", "??", "*.txt", "*.log", "?.*", "a*", "*b", "[a-c]", "[^a]", "[à-ÿ]*", "[A-F]*", "É*", ".*", r"\[x\]"]
 LISTS_PER_TREE = 25
@@ -57,10 +59,7 @@ def pattern_list(draw, root, paths):
 
 
 def run(program, *arguments, codes=(0,)):
-    done = subprocess.run([*program, *map(str, arguments)], capture_output=True, text=True, check=False)
-    if done.returncode not in codes:
-        sys.exit(f"{done.args} ended with {done.returncode}: {done.stderr}")
-    return done.stdout
+    return runner.run(*program, *arguments, codes=codes).stdout
 
 
 def backed_up(program, root, flag, listing):

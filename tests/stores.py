@@ -19,7 +19,6 @@ import stat
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 import boto3
@@ -27,6 +26,7 @@ import botocore.config
 import botocore.exceptions
 from buckets import ACCOUNT, BUCKET, KEY, free_port
 from clouds import HEADERS, KEYS, objects_below
+from runner import run, wait_for
 
 FARSHORE = Path(sys.argv[1]).resolve()
 ID, SECRET = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
@@ -36,17 +36,8 @@ START_DIR, START_ENV = Path.cwd(), dict(os.environ)
 FILE_KEYS = ["/a/b", "/a.b", "/%%self", "/ %2F+?#&<> x", "/日本/🦀", "/" + "é" * 100]
 
 
-def wait_for(what, condition):
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.2)
-
-
 def farshore(*args, codes=(0,)):
-    done = subprocess.run([FARSHORE, *args], capture_output=True, text=True, check=False)
-    assert done.returncode in codes, (args, done.returncode, done.stdout, done.stderr)
-    return done
+    return run(FARSHORE, *args, codes=codes, timeout=None)
 
 
 def spawn(stack, *command, **variables):

@@ -1,8 +1,9 @@
 //! Old copies of a cluster, and recoveries that missed a store.
 
 use crate::cluster::up::{bucket, from_stores};
+use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{json_line, temp_dir, wait_for};
 use axum::http::StatusCode;
 use std::path::Path;

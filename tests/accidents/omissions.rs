@@ -1,7 +1,7 @@
 //! Input that could be misread, so that a command succeeds and misses something.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::up::failed;
+use crate::harness::runner::failed;
 use std::fs;
 
 #[test]

@@ -1,8 +1,9 @@
 //! Stores and a cluster's state lie in the tree that is backed up or restored.
 
 use crate::harness::home::{Home, STORES};
+use crate::harness::runner::{failed, passed};
 use crate::harness::temp_dir;
-use crate::harness::up::{Up, failed, passed};
+use crate::harness::up::Up;
 use farshore_client::{Backup, Client, Restore};
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,8 @@
 //! Backups and restores with stores that are gone or damaged.
 
 use crate::harness::attributes::random_bytes;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::runner::{assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{succeed, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;

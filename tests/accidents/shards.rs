@@ -1,7 +1,8 @@
 //! Shard files that vanish.
 
+use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{temp_dir, wait_for};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Clock jumps.
 
-use crate::harness::up::{Up, failed, passed};
+use crate::harness::runner::{failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{bad_machine, json_line, temp_dir, wait_for};
 use farshore_core::units::rfc3339;
 use std::fs;

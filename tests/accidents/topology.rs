@@ -1,6 +1,7 @@
 //! Stores are added, replaced and removed, and default policies follow.
 
-use crate::harness::up::{Up, assert_restores, bare, passed};
+use crate::harness::runner::{assert_restores, bare, passed};
+use crate::harness::up::Up;
 use crate::harness::{json_line, temp_dir, wait_for};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from account import wait_for
+from runner import wait_for
 
 from .markdown import print_table, ratio
 from .tools import FarshoreUp, Restic

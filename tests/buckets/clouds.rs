@@ -1,7 +1,7 @@
 //! Buckets as sources and targets, against a mock. tests/clouds.py uses real servers.
 
 use crate::harness::objects::{Object, Objects, PAGE_KEYS};
-use crate::harness::up::{failed, passed};
+use crate::harness::runner::{failed, passed};
 use crate::harness::{Repo, farshore, json_line, noise, succeed, temp_dir, wait_for};
 use axum::http::Method;
 use std::fs;

@@ -3,9 +3,10 @@
 
 use crate::cluster::up::{bucket, from_stores};
 use crate::harness::objects::{Object, Objects};
+use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
 use crate::harness::temp_dir;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -1,7 +1,8 @@
 //! `import restic`, with a script in place of restic. tests/restic_import.py uses the real one.
 
 use crate::harness::json_line;
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::Scratch;
 use aes::cipher::{KeyIvInit, StreamCipher};
 use farshore_core::id::hex;
 use serde_json::{Value, json};

@@ -1,7 +1,8 @@
 //! Restores onto targets with little free space or few permissions.
 
 use crate::harness::attributes::random_bytes;
-use crate::harness::scratch::{Mount, Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::{Mount, Scratch};
 use farshore_client::testing::skip;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown};

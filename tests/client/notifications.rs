@@ -2,9 +2,10 @@
 
 use crate::client::agent::{agent, job, stop};
 use crate::harness::home::STORES;
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::{Ran, bare, failed, passed};
+use crate::harness::scratch::Scratch;
 use crate::harness::smtp::Mailbox;
-use crate::harness::up::{Up, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{farshore, free_port, noise, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;

@@ -1,7 +1,8 @@
 //! What a user sees: tables that fit 80 columns, and progress until an upload ends.
 
 use crate::harness::attributes::random_bytes;
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::Scratch;
 use serde_json::Value;
 
 #[test]

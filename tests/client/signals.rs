@@ -1,6 +1,7 @@
 //! Behaviour on SIGHUP and on a full standard output.
 
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::Scratch;
 use crate::harness::{Dev, json_line, send_signal, wait_for};
 use rustix::process::Signal;
 use std::fs::{self, File};

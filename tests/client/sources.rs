@@ -2,7 +2,8 @@
 //! what it lacks.
 
 use crate::harness::attributes::random_bytes;
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::Scratch;
 use crate::harness::{json_line, odd_fs};
 use farshore_client::testing::skip;
 use rustix::fs::{Timespec, Timestamps, XattrFlags, futimens, setxattr};

@@ -1,7 +1,8 @@
 //! Files as editors save them, and values as people type them.
 
 use crate::harness::block_on;
-use crate::harness::scratch::{Ran, Scratch};
+use crate::harness::runner::Ran;
+use crate::harness::scratch::Scratch;
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;

@@ -2,7 +2,7 @@
 //! docs/runbooks/lost-keys.md describes.
 
 use crate::harness::cluster::Cluster;
-use crate::harness::up::{failed, passed};
+use crate::harness::runner::{failed, passed};
 use crate::harness::{temp_dir, wait_for};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_proto::profile::Profile;
@@ -65,7 +65,7 @@ fn nodes_with_new_keys_take_over_the_shards() {
 fn nodes_on_one_machine_get_directories_of_their_own() {
     let work = temp_dir();
     let nodes = ["--node=a=p/a=one:1", "--node=b=p/b=one:2", "--node=c=p/c=two:1"];
-    let mut init = crate::harness::up::bare(work.path());
+    let mut init = crate::harness::runner::bare(work.path());
     init.args(["cluster", "init", "--dir", "c", "--store", "c=s3://b/c?region=eu&capacity=1G"]).args(nodes);
     passed(init.output().unwrap());
     let config = |name: &str| {

@@ -1,8 +1,9 @@
 //! The nodes of `up` share a process: they fail alone, and have a local data path.
 
 use super::up::{bucket, source};
+use crate::harness::runner::{assert_restores, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::{Up, assert_restores, passed};
+use crate::harness::up::Up;
 use crate::harness::{temp_dir, wait_for};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;

@@ -1,7 +1,8 @@
 //! `farshore up`, and what its stores are good for once the machine is lost.
 
+use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{temp_dir, wait_for};
 use axum::http::StatusCode;
 use std::fs;

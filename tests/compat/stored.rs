@@ -2,7 +2,8 @@
 
 use super::released::releases;
 use crate::harness::compare::assert_same;
-use crate::harness::up::{Up, assert_restores, failed, passed};
+use crate::harness::runner::{assert_restores, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{Dev, bad_machine, farshore, free_port, json_line, succeed, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;

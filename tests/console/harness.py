@@ -16,6 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from account import Account, private_env, running
+from runner import run
 
 TIMEOUT_S = 90
 
@@ -27,10 +28,7 @@ class Cluster:
         self.env = {**private_env(home), **dict(exports), "FARSHORE_NO_CACHE": "1"}
 
     def run(self, *arguments, codes=(0,)):
-        command = [self.program, *map(str, arguments)]
-        done = subprocess.run(command, env=self.env, capture_output=True, stdin=subprocess.DEVNULL, check=False)
-        assert done.returncode in codes, (arguments, done.returncode, done.stderr)
-        return done.stdout
+        return run(self.program, *arguments, codes=codes, env=self.env, text=False, timeout=None).stdout
 
     def backup(self, *arguments):
         return json.loads(self.run("backup", "--json", *arguments).splitlines()[-1])["snapshot_id"]

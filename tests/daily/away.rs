@@ -2,7 +2,7 @@
 
 use crate::harness::home::{Home, STORES};
 use crate::harness::noise;
-use crate::harness::up::{failed, passed};
+use crate::harness::runner::{failed, passed};
 use rustix::process::Signal;
 use std::fs;
 

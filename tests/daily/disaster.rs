@@ -1,9 +1,9 @@
 //! The machine is lost, and the stores and the passphrase bring back its jobs and files.
 
 use crate::harness::home::{Home, JOBS, STORES};
+use crate::harness::runner::{failed, passed};
 use crate::harness::smtp::Mailbox;
 use crate::harness::terminal::Terminal;
-use crate::harness::up::{failed, passed};
 use crate::harness::{noise, succeed, temp_dir, tree_differences};
 use farshore_client::testing::skip;
 use rustix::process::Signal;

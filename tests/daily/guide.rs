@@ -1,11 +1,11 @@
 //! `setup` without arguments, on a terminal.
 
 use crate::harness::home::Home;
+use crate::harness::runner::passed;
 use crate::harness::s3::{BUCKET, S3};
 use crate::harness::smtp::Mailbox;
 use crate::harness::temp_dir;
 use crate::harness::terminal::Terminal;
-use crate::harness::up::passed;
 
 const PASSPHRASE: &str = "kettle orbit maple thunder saddle";
 

@@ -3,8 +3,8 @@
 use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, JOBS, STORES};
 use crate::harness::objects::{Object, Objects};
+use crate::harness::runner::{failed, passed};
 use crate::harness::smtp::Mailbox;
-use crate::harness::up::{failed, passed};
 use crate::harness::{Repo, wait_up_to};
 use std::fs;
 use std::process::Command;

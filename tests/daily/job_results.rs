@@ -3,7 +3,7 @@
 use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, STORES};
 use crate::harness::noise;
-use crate::harness::up::failed;
+use crate::harness::runner::failed;
 use farshore_client::testing::skip;
 use std::fs::{self, File, Permissions};
 use std::io::Write;

@@ -3,7 +3,7 @@
 use crate::client::console::Console;
 use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, STORES};
-use crate::harness::up::{failed, passed};
+use crate::harness::runner::{failed, passed};
 use crate::harness::{bad_machine, noise, succeed, temp_dir, tree_differences};
 use farshore_client::retention::Keep;
 use farshore_client::testing::skip;

@@ -2,8 +2,8 @@
 
 use crate::harness::home::{Home, STORES};
 use crate::harness::noise;
+use crate::harness::runner::assert_restores;
 use crate::harness::s3::S3;
-use crate::harness::up::assert_restores;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use super::maintenance::data_shards;
 use crate::harness::home::{Home, STORES};
-use crate::harness::up::failed;
+use crate::harness::runner::failed;
 use crate::harness::{noise, wait_for};
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,7 +1,7 @@
 //! Commands start the cluster, and it stops by itself.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::up::{assert_restores, failed, passed};
+use crate::harness::runner::{assert_restores, failed, passed};
 use crate::harness::{noise, tree_differences, wait_for};
 use rustix::process::Signal;
 use std::fs;

@@ -3,8 +3,8 @@
 use crate::client::console::Console;
 use crate::harness::bad_machine;
 use crate::harness::home::{Home, JOBS, STORES};
+use crate::harness::runner::{failed, passed};
 use crate::harness::smtp::Mailbox;
-use crate::harness::up::{failed, passed};
 use std::fs;
 use std::process::Command;
 

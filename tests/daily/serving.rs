@@ -2,7 +2,7 @@
 
 use crate::harness::farshore;
 use crate::harness::home::{Home, STORES};
-use crate::harness::up::{assert_restores, failed, passed};
+use crate::harness::runner::{assert_restores, failed, passed};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 

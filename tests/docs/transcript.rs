@@ -2,7 +2,7 @@
 
 use crate::harness::home::Home;
 use crate::harness::noise;
-use crate::harness::up::passed;
+use crate::harness::runner::passed;
 use farshore_client::testing::skip;
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! A cluster of any shape, set up with `farshore cluster init` as an operator would.
 
-use super::{farshore, free_port, succeed, temp_dir, tree_differences, wait_for};
+use super::runner::{Runner, assert_restores, runs_commands};
+use super::{farshore, free_port, succeed};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,9 +9,23 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 pub struct Cluster {
+    runner: Runner,
     dir: PathBuf,
     names: Vec<String>,
     running: BTreeMap<String, Child>,
+}
+
+runs_commands!(Cluster);
+
+/// The program with this cluster's profile, and with none of this machine's cloud settings.
+fn runner(dir: PathBuf) -> Runner {
+    Runner::new(move || {
+        let mut command = farshore();
+        command.env_clear().env("HOME", &dir).env("PATH", "/usr/bin:/bin");
+        command.env("FARSHORE_PROFILE", dir.join("profile.toml"));
+        command.envs([("FARSHORE_REPOSITORY", "main"), ("FARSHORE_PASSWORD", "test")]);
+        command
+    })
 }
 
 impl Cluster {
@@ -29,7 +44,8 @@ impl Cluster {
         }
         succeed(&mut init);
         let names = nodes.iter().map(|node| node.split_once('=').unwrap().0.to_owned()).collect();
-        let cluster = Cluster { dir: dir.into(), names, running: BTreeMap::new() };
+        let cluster =
+            Cluster { runner: runner(dir.into()), dir: dir.into(), names, running: BTreeMap::new() };
         for name in &cluster.names {
             let home = dir.join("nodes").join(name).display().to_string();
             cluster.edit(name, |text| {
@@ -96,36 +112,14 @@ impl Cluster {
         }
     }
 
-    /// The program with this cluster's profile, and with none of this machine's cloud settings.
-    pub fn command(&self) -> Command {
-        let mut command = farshore();
-        command.env_clear().env("HOME", &self.dir).env("PATH", "/usr/bin:/bin");
-        command.env("FARSHORE_PROFILE", self.dir.join("profile.toml"));
-        command.envs([("FARSHORE_REPOSITORY", "main"), ("FARSHORE_PASSWORD", "test")]);
-        command
-    }
-
-    /// Runs a command that must succeed; returns what it printed.
-    pub fn ok(&self, args: &[&str]) -> String {
-        let output = self.command().args(args).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    }
-
     /// Waits for a leader-confirmed status that satisfies the condition.
     pub fn wait_for(&self, what: &str, is_so: impl Fn(&Value) -> bool) {
-        wait_for(what, || {
-            let output = self.command().args(["cluster", "status", "--json"]).output().unwrap();
-            serde_json::from_slice(&output.stdout)
-                .is_ok_and(|status: Value| status["stale"] == false && is_so(&status))
-        });
+        self.until(what, |status| status["stale"] == false && is_so(status));
     }
 
     /// Expects the latest snapshot to restore as `source` is.
     pub fn restores(&self, source: &Path) {
-        let target = temp_dir();
-        self.ok(&["restore", "latest", "--target", target.path().to_str().unwrap()]);
-        assert_eq!(tree_differences(source, &target.path().join(source.strip_prefix("/").unwrap())), "");
+        assert_restores(&mut self.command(), source);
     }
 }
 

@@ -40,7 +40,7 @@ impl Dev {
         let vars: Vec<(String, String)> =
             vars.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
         let process = spawn(program, dir, &args, &vars);
-        let repo = Repo { program: program.into(), dir: dir.into(), vars, _cluster: None };
+        let repo = Repo::new(program, dir, vars);
         let mut dev = Dev { repo, args, process, single: BTreeMap::new(), pids: BTreeMap::new() };
         dev.read_pids();
         dev

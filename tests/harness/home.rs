@@ -1,24 +1,42 @@
 //! A user with an empty home and the environment of cron, whose cluster starts on demand.
 
-use super::up::passed;
+use super::runner::{Runner, runs_commands};
 use super::{bad_machine, cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_up_to};
 use rustix::process::Signal;
-use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub const STORES: [&str; 3] = ["a/x=./a", "b/x=./b", "c/x=./c"];
 pub const JOBS: &str = ".config/farshore/agent.toml";
 const PASSPHRASE: &str = "a long passphrase";
 
-pub struct Home(tempfile::TempDir);
+pub struct Home {
+    runner: Runner,
+    dir: tempfile::TempDir,
+}
+
+runs_commands!(Home);
+
+fn enter(home: &Path, mut command: Command) -> Command {
+    command.env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", home.display()));
+    command.env("HOME", home).current_dir(home);
+    command
+}
 
 impl Home {
     /// A home with a directory `source`, on a machine without systemd.
     pub fn empty() -> Self {
-        let home = Home(temp_dir());
+        let dir = temp_dir();
+        let path = dir.path().to_owned();
+        let runner = Runner::new(move || {
+            let mut command = enter(&path, farshore());
+            command.env("FARSHORE_PASSWORD", PASSPHRASE);
+            command
+        });
+        let mut home = Home { runner, dir };
+        home.runner.on_demand = Some(home.cluster());
         home.write("source/file", "first");
         home.install("systemctl", "exit 1");
         home
@@ -48,7 +66,7 @@ impl Home {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name).components().collect()
+        self.dir.path().join(name).components().collect()
     }
 
     pub fn cluster(&self) -> PathBuf {
@@ -68,16 +86,8 @@ impl Home {
     }
 
     /// Gives a command this user's environment, without the passphrase.
-    pub fn enter(&self, mut command: Command) -> Command {
-        command.env_clear().env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()));
-        command.env("HOME", self.0.path()).current_dir(&self.0);
-        command
-    }
-
-    pub fn command(&self) -> Command {
-        let mut command = self.enter(farshore());
-        command.env("FARSHORE_PASSWORD", PASSPHRASE);
-        command
+    pub fn enter(&self, command: Command) -> Command {
+        enter(self.dir.path(), command)
     }
 
     /// A command in the environment of cron, on a clock that is this many hours ahead.
@@ -106,28 +116,6 @@ impl Home {
         runs.as_array().unwrap().iter().map(|run| run["result"].as_str().unwrap().into()).collect()
     }
 
-    pub fn run(&self, args: &[&str]) -> Output {
-        let output = self.command().args(args).output().unwrap();
-        reserve_ports(&self.cluster());
-        output
-    }
-
-    #[track_caller]
-    pub fn ok(&self, args: &[&str]) -> String {
-        passed(self.run(args))
-    }
-
-    /// What a command prints, on one line and whatever its exit code.
-    pub fn text(&self, args: &[&str]) -> String {
-        let Output { stdout, stderr, .. } = self.run(args);
-        String::from_utf8([stdout, stderr].concat()).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
-    }
-
-    pub fn json(&self, args: &[&str]) -> Value {
-        let output = self.run(&[&["--json"], args].concat());
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
-    }
-
     #[track_caller]
     pub fn back_up(&self) {
         self.ok(&["backup", "source"]);
@@ -135,7 +123,7 @@ impl Home {
 
     /// The processes that were started with this home.
     fn processes(&self) -> Vec<u32> {
-        let variable = format!("HOME={}", self.0.path().display());
+        let variable = format!("HOME={}", self.dir.path().display());
         let is_ours = |pid: &u32| {
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             environment.split(|byte| *byte == 0).any(|set| set == variable.as_bytes())

@@ -12,6 +12,7 @@ pub mod objects;
 pub mod odd_fs;
 pub mod proxy;
 mod repo;
+pub mod runner;
 pub mod s3;
 pub mod scratch;
 pub mod smtp;

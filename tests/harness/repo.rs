@@ -1,6 +1,7 @@
 //! A repository on a development cluster, and commands against it.
 
-use super::{Dev, block_on, clean_command, poll, temp_dir, tree_differences};
+use super::runner::{Runner, runs_commands};
+use super::{Dev, block_on, clean_command, temp_dir};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -8,7 +9,6 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Output;
 use std::sync::{Arc, Mutex, Weak};
 use tempfile::TempDir;
 
@@ -19,10 +19,29 @@ pub struct Repo {
     pub(super) program: PathBuf,
     pub(super) dir: PathBuf,
     pub(super) vars: Vec<(String, String)>,
-    pub(super) _cluster: Option<Arc<SharedCluster>>,
+    runner: Runner,
+    _cluster: Option<Arc<SharedCluster>>,
+}
+
+runs_commands!(Repo);
+
+fn read_env(dir: &Path, vars: &[(String, String)]) -> BTreeMap<String, String> {
+    let text = fs::read_to_string(dir.join("env")).unwrap();
+    let pairs = text.lines().filter_map(|l| l.strip_prefix("export ")?.split_once('='));
+    pairs.map(|(k, v)| (k.into(), v.trim_matches('\'').into())).chain(vars.to_vec()).collect()
 }
 
 impl Repo {
+    pub(super) fn new(program: &Path, dir: &Path, vars: Vec<(String, String)>) -> Self {
+        let own = (program.to_owned(), dir.to_owned(), vars.clone());
+        let runner = Runner::new(move || {
+            let (program, dir, vars) = &own;
+            let mut command = clean_command(program);
+            command.envs(read_env(dir, vars));
+            command
+        });
+        Repo { program: program.into(), dir: dir.into(), vars, runner, _cluster: None }
+    }
     /// A new repository on the cluster that the tests of flags share. That runs while any of them does.
     pub fn shared() -> Self {
         static SHARED: Mutex<(Weak<SharedCluster>, u32)> = Mutex::new((Weak::new(), 0));
@@ -34,7 +53,8 @@ impl Repo {
         *shared = (Arc::downgrade(&cluster), shared.1 + 1);
         let vars = vec![("FARSHORE_REPOSITORY".into(), format!("test-{}", shared.1))];
         drop(shared);
-        let repo = Repo { vars, _cluster: Some(cluster.clone()), ..Repo::clone(&cluster.0) };
+        let repo =
+            Repo { _cluster: Some(cluster.clone()), ..Repo::new(&cluster.0.program, &cluster.0.dir, vars) };
         repo.init();
         repo
     }
@@ -49,9 +69,7 @@ impl Repo {
     }
     /// What `. DIR/env` would set, and the variables that the cluster was started with.
     pub fn env(&self) -> BTreeMap<String, String> {
-        let text = fs::read_to_string(self.dir.join("env")).unwrap();
-        let pairs = text.lines().filter_map(|l| l.strip_prefix("export ")?.split_once('='));
-        pairs.map(|(k, v)| (k.into(), v.trim_matches('\'').into())).chain(self.vars.clone()).collect()
+        read_env(&self.dir, &self.vars)
     }
     /// Creates the repository as `farshore init` does, but with the cheapest passphrase hash.
     pub fn init(&self) {
@@ -69,44 +87,8 @@ impl Repo {
         };
         block_on(create).unwrap();
     }
-    /// Runs a command against the cluster.
-    pub fn run(&self, args: &[&str]) -> Output {
-        clean_command(&self.program).envs(self.env()).args(args).output().unwrap()
-    }
-    /// Runs a command that must succeed, and returns its standard output.
-    pub fn ok(&self, args: &[&str]) -> String {
-        let output = self.run(args);
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success(), "{args:?} ended with {}: {out}{err}", output.status);
-        out.into_owned()
-    }
-    /// Runs a command that must exit with `code` and print `says` to standard error.
-    pub fn fails(&self, args: &[&str], code: i32, says: &str) {
-        let output = self.run(args);
-        let err = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{args:?}: {err}");
-        assert!(err.contains(says), "{args:?}: {err}");
-    }
     /// The status of the cluster.
     pub fn status(&self) -> Value {
         serde_json::from_str(&self.ok(&["cluster", "status", "--json"])).unwrap()
-    }
-    /// Waits for a status that meets the condition.
-    pub fn until(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        poll(180, || {
-            let output = self.run(&["cluster", "status", "--json"]);
-            serde_json::from_slice(&output.stdout)
-                .ok()
-                .filter(&condition)
-                .ok_or(format!("{what}: {output:?}"))
-        })
-    }
-    /// Restores a snapshot of `source` and compares it with `wanted`, which is `source` or an
-    /// earlier copy of it.
-    pub fn restores(&self, snapshot: &str, source: &Path, wanted: &Path) {
-        let target = temp_dir();
-        self.ok(&["restore", snapshot, "--target", target.path().to_str().unwrap()]);
-        let back = target.path().join(source.strip_prefix("/").unwrap());
-        assert_eq!(tree_differences(wanted, &back), "", "snapshot {snapshot}");
     }
 }

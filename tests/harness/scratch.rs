@@ -1,6 +1,7 @@
 //! A repository and a scratch directory, for tests of single commands.
 
-use super::{Dev, Repo, farshore, temp_dir};
+use super::runner::Ran;
+use super::{Dev, Repo, temp_dir};
 use farshore_client::testing::skip;
 use rustix::mount::{MountFlags, mount};
 use serde_json::Value;
@@ -14,29 +15,6 @@ use std::process::{Command, Stdio};
 pub struct Scratch {
     pub repo: Repo,
     dir: tempfile::TempDir,
-}
-
-/// The exit code and output of a command.
-#[derive(Debug)]
-pub struct Ran {
-    pub code: i32,
-    pub out: String,
-    pub err: String,
-}
-
-impl Ran {
-    pub fn of(command: &mut Command) -> Ran {
-        let output = command.output().unwrap();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ran { code: output.status.code().unwrap_or(-1), out: text(&output.stdout), err: text(&output.stderr) }
-    }
-
-    /// Expects this exit code and this text on standard error. Returns standard output.
-    #[track_caller]
-    pub fn ends(self, code: i32, says: &str) -> String {
-        assert!(self.code == code && self.err.contains(says), "wanted {code} and {says:?}: {self:?}");
-        self.out
-    }
 }
 
 impl Scratch {
@@ -75,8 +53,8 @@ impl Scratch {
 
     /// The command with these words, [expanded](Self::expand), run in the directory.
     pub fn command(&self, words: &str) -> Command {
-        let mut command = farshore();
-        command.envs(self.repo.env()).current_dir(self.dir.path());
+        let mut command = self.repo.command();
+        command.current_dir(self.dir.path());
         command.args(words.split_whitespace().map(|word| self.expand(word)));
         command
     }

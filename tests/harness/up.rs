@@ -1,6 +1,7 @@
-//! A running `farshore up`, and commands with none of this machine's cloud settings.
+//! A running `farshore up`.
 
-use super::{block_on, farshore, reserve_ports, send_signal, temp_dir, tree_differences};
+use super::runner::{Runner, bare, runs_commands};
+use super::{block_on, reserve_ports, send_signal};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -9,43 +10,16 @@ use serde_json::Value;
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// The program with a repository name and a passphrase, and no profile.
-pub fn bare(work: &Path) -> Command {
-    let mut command = farshore();
-    command.env_clear().env("HOME", work).env("PATH", "/usr/bin:/bin").env("FARSHORE_NO_CACHE", "1");
-    command.envs([("FARSHORE_REPOSITORY", "main"), ("FARSHORE_PASSWORD", "test")]).current_dir(work);
-    command
-}
-
-/// Returns the standard output of a command that must have succeeded.
-#[track_caller]
-pub fn passed(output: Output) -> String {
-    assert!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-/// Expects an exit code and a part of standard error.
-#[track_caller]
-pub fn failed(output: Output, code: i32, says: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(code) && said.contains(says), "{}: {said}", output.status);
-}
-
-/// Runs a `restore` command, and expects the tree to equal `source`.
-pub fn assert_restores(command: &mut Command, source: &Path) {
-    let target = temp_dir();
-    passed(command.args(["restore", "latest", "--target"]).arg(target.path()).output().unwrap());
-    assert_eq!(tree_differences(source, &target.path().join(source.strip_prefix("/").unwrap())), "");
-}
-
 pub struct Up {
-    work: PathBuf,
+    runner: Runner,
     pub dir: PathBuf,
     process: Child,
 }
+
+runs_commands!(Up);
 
 impl Up {
     /// Runs `up --dir NAME ARGS` in `work`, and waits until the cluster is ready.
@@ -66,7 +40,14 @@ impl Up {
         let _ = fs::remove_file(dir.join("cluster.json"));
         let log = fs::File::create(dir.with_extension("log")).unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        let mut up = Up { work: work.into(), dir, process: command.process_group(0).spawn().unwrap() };
+        let work = work.to_owned();
+        let profile = dir.join("profile.toml");
+        let runner = Runner::new(move || {
+            let mut command = bare(&work);
+            command.env("FARSHORE_PROFILE", &profile);
+            command
+        });
+        let mut up = Up { runner, dir, process: command.process_group(0).spawn().unwrap() };
         let deadline = Instant::now() + Duration::from_secs(120);
         while !up.dir.join("cluster.json").exists() {
             assert!(up.process.try_wait().unwrap().is_none() && Instant::now() < deadline, "{}", up.log());
@@ -78,16 +59,6 @@ impl Up {
     /// What `up` has printed.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.with_extension("log")).unwrap()
-    }
-
-    pub fn command(&self) -> Command {
-        let mut command = bare(&self.work);
-        command.env("FARSHORE_PROFILE", self.dir.join("profile.toml"));
-        command
-    }
-
-    pub fn run(&self, args: &[&str]) -> Output {
-        self.command().args(args).output().unwrap()
     }
 
     /// Creates the repository with the cheapest passphrase hash.
@@ -113,7 +84,7 @@ impl Up {
 
     /// Waits until the status has no finding.
     pub fn wait_until_healthy(&self) {
-        passed(self.run(&["cluster", "status", "--wait", "120s"]));
+        self.ok(&["cluster", "status", "--wait", "120s"]);
     }
 
     /// Stops `up` as a service manager would.

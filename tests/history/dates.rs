@@ -1,7 +1,7 @@
 //! Rewritten and copied snapshots keep their place in the history.
 
 use super::site::Site;
-use crate::harness::up::failed;
+use crate::harness::runner::failed;
 use crate::harness::wait_for;
 
 #[test]

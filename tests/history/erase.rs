@@ -1,8 +1,8 @@
 //! A file that was saved by mistake leaves the snapshots, and then the stores.
 
 use super::site::Site;
+use crate::harness::runner::failed;
 use crate::harness::s3::S3;
-use crate::harness::up::failed;
 use crate::harness::{json_line, noise, wait_up_to};
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! After a loss beyond the policy, whatever can still be read is saved.
 
 use super::site::{Shards, Site};
-use crate::harness::up::failed;
+use crate::harness::runner::failed;
 use crate::harness::{noise, wait_up_to};
 use std::fs;
 

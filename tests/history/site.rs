@@ -1,6 +1,7 @@
 //! `up` over three directories, with a source and a view of the stores that does not use the catalogue.
 
-use crate::harness::up::{Up, passed};
+use crate::harness::runner::passed;
+use crate::harness::up::Up;
 use crate::harness::{block_on, json_line, temp_dir};
 use farshore_client::crypto::{RepoKeys, open_slots};
 use farshore_client::format::unseal;

@@ -1,7 +1,8 @@
 //! Everything that the nodes' keys allow is done to the buckets, and the runbook undoes it.
 
 use super::site::{Site, purge, snapshot_ids, wait_for_status};
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::runner::{assert_restores, bare, failed, passed};
+use crate::harness::up::Up;
 use crate::harness::{noise, tree_differences, wait_for};
 use jiff::Timestamp;
 use std::fs;

@@ -1,7 +1,8 @@
 //! A backup notices that its source was encrypted, and retention keeps the snapshot before that.
 
 use super::site::snapshot_ids;
-use crate::harness::up::{Up, passed};
+use crate::harness::runner::passed;
+use crate::harness::up::Up;
 use crate::harness::{noise, temp_dir, wait_for};
 use std::fs;
 

@@ -2,8 +2,9 @@
 
 use super::site::{Site, purge, wait_for_status};
 use crate::harness::proxy::Proxy;
+use crate::harness::runner::{bare, failed};
 use crate::harness::s3::locks::Flaw;
-use crate::harness::up::{Up, bare, failed};
+use crate::harness::up::Up;
 use crate::harness::{noise, poll, wait_for};
 use farshore::cost::{REMOTE_TIMING, Store, Usage, estimate};
 use jiff::SignedDuration;

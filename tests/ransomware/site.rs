@@ -1,7 +1,8 @@
 //! A working directory and two buckets, on mocks or on the server that `tests/stores.py` has started.
 
+use crate::harness::runner::{bare, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::{Up, bare, passed};
+use crate::harness::up::Up;
 use crate::harness::{noise, temp_dir, wait_up_to};
 use farshore_bucket::address::Access;
 use farshore_bucket::environment::Environment;

@@ -9,7 +9,7 @@ import subprocess
 import threading
 import time
 
-from account import TIMEOUT_S, wait_for
+from runner import TIMEOUT_S, run, wait_for
 
 from jobs import podman
 
@@ -91,10 +91,7 @@ class Host:
     def run(self, script, codes=(0,), user="root", stdin=""):
         """Returns standard output and standard error together."""
         command = ["podman", "exec", "--interactive", self.name, "su", "--login", user, "--command", script]
-        streams = {"input": stdin, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        done = subprocess.run(command, check=False, timeout=2 * TIMEOUT_S, **streams)
-        assert done.returncode in codes, f"{self.name}: {script}: exit {done.returncode}\n{done.stdout}"
-        return done.stdout
+        return run(*command, codes=codes, input=stdin, stderr=subprocess.STDOUT, timeout=2 * TIMEOUT_S).stdout
 
     def operate(self, command, codes=(0,)):
         """Runs a command of the operator, who is not root, and shows it."""

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
-from account import TIMEOUT_S, wait_for
+from runner import run, wait_for
 
 LINK = "/usr/local/bin/farshore"
 STORES = "home/nas=$HOME/nas office/server=$HOME/server desk/usb=$HOME/usb"
@@ -28,9 +28,7 @@ SCHEDULE = f"farshore schedule dumps --name shop --at minutely --before '{HOOK}'
 
 def podman(*arguments, codes=(0,)):
     """Returns standard output, and standard error too if the command has failed."""
-    command = ["podman", *map(str, arguments)]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
-    assert done.returncode in codes, f"{shlex.join(command)}: exit {done.returncode}\n{done.stdout}{done.stderr}"
+    done = run("podman", *arguments, codes=codes)
     return done.stdout + (done.stderr if done.returncode else "")
 
 

@@ -13,8 +13,8 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from account import wait_for
 from hosts import GATEWAY, Network, say
+from runner import wait_for
 
 ODD_DIR = "/srv/it's \"far\" $(reboot) %i é"
 NODES = "aws/eu=node://root@a.example.org/srv/farshore gcp/eu=node://root@b.example.org/srv/farshore"

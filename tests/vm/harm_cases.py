@@ -6,7 +6,8 @@ import os
 import shutil
 import subprocess
 
-from account import running, wait_for
+from account import running
+from runner import wait_for
 
 from .machine import DISK, SIZE, assert_incremental
 from .peers import OldMonitor

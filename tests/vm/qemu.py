@@ -6,16 +6,14 @@ import random
 import socket
 import subprocess
 
-from account import TIMEOUT_S, wait_for
+from runner import TIMEOUT_S, run, wait_for
 
 KIB, MIB = 1 << 10, 1 << 20
 CHUNK = 4 * MIB
 
 
 def tool(*command):
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
-    assert done.returncode == 0, f"{command}: exit {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout.strip()
+    return run(*command).stdout.strip()
 
 
 def compare(first, second):

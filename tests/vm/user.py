@@ -6,7 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from account import TIMEOUT_S, Account, running
+from account import Account, running
+from runner import TIMEOUT_S
 
 from .qemu import compare, connect, nbd_url
 
