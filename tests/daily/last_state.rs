@@ -139,6 +139,22 @@ fn a_manual_backup_does_not_take_the_place_of_a_job() {
 }
 
 #[test]
+fn a_job_that_only_another_installation_has_run_is_missing() {
+    let home = Home::set_up(&STORES);
+    home.write("other/file", "x");
+    for job in ["source", "other"] {
+        home.ok(&["schedule", job]);
+        home.ok(&["schedule", "run", job]);
+    }
+    fs::rename(home.path(".local/state"), home.path("old")).unwrap();
+    succeed(home.enter(Command::new("cp")).args(["-a", "old", ".local/state"]));
+    home.ok(&["schedule", "run", "source"]);
+    let advice = home.text(&["restore", "--all", "--target=back"]);
+    let newer = advice.split("the newer with --host ").nth(1).unwrap().split(',').next().unwrap();
+    failed(restore_all(&home, &["--host", newer]), 3, "job other has no snapshot");
+}
+
+#[test]
 fn an_old_image_is_suspect_until_the_user_answers() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--keep-last=1"]);

@@ -42,7 +42,10 @@ impl Hold {
     }
 
     pub fn until(&self) -> String {
-        self.end_ms().map_or("a newer one does too".into(), rfc3339)
+        match self {
+            Hold::LastOfJob => "the job runs again or is removed".into(),
+            _ => self.end_ms().map_or("a newer one does too".into(), rfc3339),
+        }
     }
 }
 

@@ -221,8 +221,8 @@ impl History {
             let repository = newest.recorded_job().and_then(|job| job.repository.as_ref());
             for job in record.all.iter().filter(|job| job.repository.as_ref() == repository) {
                 let is_own = machine_of(job.host().unwrap_or(&record.host)) == newest.machine;
-                if is_own && !self.saved.iter().filter_map(Saved::job).any(|id| job.has_id(id)) {
-                    let text = format!("job {} has no snapshot", job.name);
+                if is_own && !all.iter().filter_map(|one| one.job()).any(|id| job.has_id(id)) {
+                    let text = format!("job {} has no snapshot from this installation", job.name);
                     let path = job.paths.first().map_or(&b"/"[..], String::as_bytes);
                     remarks.push(Remark::new(RemarkKind::Missing, path, newest.snapshot.id, text));
                 }
