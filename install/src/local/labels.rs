@@ -6,6 +6,7 @@ use crate::input::offline::as_of_ms;
 use farshore_core::topology::Region;
 use farshore_sdk::Stores;
 use farshore_sdk::store::{self, Store};
+use farshore_sdk::stores::nodes_of;
 use farshore_sdk::up::state::State;
 use std::path::Path;
 
@@ -32,7 +33,8 @@ pub(super) async fn complete(
     for at in lacking {
         let (store, text) = (&stores[at], args.labelled_stores[at].trim());
         let label = match of_saved(store) {
-            None if is_lost => Some(recorded[at].clone().ok_or_else(|| without_shards(store))?),
+            None if is_lost && recorded[at].is_none() => return Err(without_label(store).await),
+            None if is_lost => recorded[at].clone(),
             // A mistyped command must not become a store, and a mistyped path must not join a cluster.
             None if saved.is_none() && text.starts_with(['/', '~']) => {
                 of_directory(store, &args.labelled_stores)
@@ -49,12 +51,19 @@ async fn in_catalogue(stores: &[Store], global: &Global) -> Result<Vec<Option<Re
     global.history.iter().fold(stores, Stores::history).labels().await
 }
 
-fn without_shards(store: &Store) -> Exit {
-    let message = format!(
-        "{} cannot be read or holds no shards: is it mounted and reachable? Nothing was changed. If it is lost, \
-         leave it out; if it is new, give it a label",
-        store.address()
-    );
+async fn without_label(store: &Store) -> Exit {
+    let address = store.address();
+    // A store that was just added holds only the newest export, whose places no catalogue records.
+    let message = match nodes_of(store).await {
+        Ok(nodes) if !nodes.is_empty() => format!(
+            "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
+             changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
+        ),
+        _ => format!(
+            "{address} cannot be read or holds no shards: is it mounted and reachable? Nothing was changed. If it is \
+             lost, leave it out; if it is new, give it a label"
+        ),
+    };
     Exit::code(exit::UNAVAILABLE, message)
 }
 
