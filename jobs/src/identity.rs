@@ -32,7 +32,9 @@ pub async fn rename(file: &mut JobsFile, old: &str, new: &Name, global: &Global)
         warn(global, &why);
     }
     announce(&file.config)?;
-    record::update(file, &file.config.global(global, &job)).await;
+    let global = file.config.global(global, &job);
+    record::update(file, &global).await;
+    sheet::update(&global).await;
     Ok(())
 }
 
