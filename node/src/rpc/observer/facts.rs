@@ -14,7 +14,7 @@ use farshore_core::limits::{STATUS_CONFIRM_MS, STORE_LISTING_MS};
 use farshore_core::topology::NodeState;
 use farshore_proto::channel;
 use farshore_proto::status::ApiError;
-use farshore_proto::wire::{ClusterFacts, GetFactsRequest, NodeFacts};
+use farshore_proto::wire::{ClusterFacts, ExpiringClient, GetFactsRequest, NodeFacts, UncallableNode};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -70,12 +70,16 @@ pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<
     let expiry = ctx.peers.tls().expiry().map(|dates| (dates.ends_ms, dates.authority_ends_ms));
     (facts.certificate_ends_ms, facts.authority_ends_ms) = expiry.unzip();
     for (name, ends_ms) in ctx.peers.tls().expiring_clients() {
-        let client = facts.expiring_clients.push_mut(Default::default());
-        (client.name, client.ends_ms) = (name, ends_ms);
+        let mut client = ExpiringClient::default();
+        client.name = name;
+        client.ends_ms = ends_ms;
+        facts.expiring_clients.push(client);
     }
     for (name, why) in call_backs.failures() {
-        let node = facts.uncallable.push_mut(Default::default());
-        (node.name, node.why) = (name.into(), why);
+        let mut node = UncallableNode::default();
+        node.name = name.into();
+        node.why = why;
+        facts.uncallable.push(node);
     }
     Ok(facts)
 }
