@@ -96,7 +96,7 @@ impl FromStr for Schedule {
         let zone = words.last().and_then(|last| find_zone(last));
         words.truncate(words.len() - usize::from(zone.is_some()));
         let found = match words[..] {
-            [word] if let Some(words) = shorthand(word) => systemd(words),
+            [word] => systemd(shorthand(word).unwrap_or(&words)),
             [minute, hour, day, month, weekday] => cron([minute, hour, day, month, weekday]),
             _ => systemd(&words),
         };
