@@ -20,7 +20,7 @@ use farshore_client::Client;
 use farshore_client::client::Freshness;
 use farshore_client::format::RepoConfig;
 use farshore_client::transport::live_parts::PartSizes;
-use farshore_core::catalogue::{AuditCheck, EXPORT_REPO, PackRecord};
+use farshore_core::catalogue::{AuditCheck, Condemned, EXPORT_REPO, PackRecord};
 use farshore_core::host::real::NoStorage;
 use farshore_core::host::task::{Scope, splitmix};
 use farshore_core::host::{Host, WallClock};
@@ -673,8 +673,13 @@ impl Cluster {
             if known.is_none_or(|node| node.state == NodeState::Retired) {
                 continue;
             }
+            let is_held = |shard| {
+                view.is_condemned(Condemned { node: machine.id, shard }).unwrap_or(false)
+                    && cannot_catch_up(&view, machine.id)
+            };
             for path in machine.disk.names("shards/").iter().filter(|path| is_shard(path)) {
                 if !wanted.contains(&(machine.id, file_of(path).to_string()))
+                    && !shard_of(path).is_some_and(is_held)
                     && !self.node(at).is_some_and(|node| machine.may_keep(&node, path))
                 {
                     let entry = self.node(at).and_then(|node| node.store().entry(shard_of(path)?).ok()?);
@@ -751,6 +756,18 @@ impl Cluster {
         machine.disk.rot(|name| recorded.contains(&(machine.label, file_of(name).to_string())));
         Ok(())
     }
+}
+
+/// Whether a node's region lacks its share of a degraded pack that only re-encoding can repair. The node then
+/// rightly keeps its garbage, which may be a stronger backup.
+pub(crate) fn cannot_catch_up(view: &View, node: NodeId) -> bool {
+    let region = |id| Some(view.node(id).ok()??.region);
+    packs_of(view).unwrap_or_default().iter().any(|pack| {
+        let held = pack.stripe.shards.iter().filter(|shard| shard.node.and_then(region) == region(node));
+        held.count() < pack.stripe.scheme.spread().into()
+            && view.is_under_target(pack.no).unwrap_or(false)
+            && too_wide(view, pack)
+    })
 }
 
 /// Whether a stripe cannot reach full redundancy on the current nodes: one shard each, within the

@@ -35,6 +35,7 @@ const FURTHER: &[(&str, &str)] = &[
     ("export-after-cut-log", include_str!("../../scenarios/export-after-cut-log.json")),
     ("export-weaker-than-policy", include_str!("../../scenarios/export-weaker-than-policy.json")),
     ("first-export-fails", include_str!("../../scenarios/first-export-fails.json")),
+    ("garbage-beside-wide-pack", include_str!("../../scenarios/garbage-beside-wide-pack.json")),
     ("store-emptied", include_str!("../../scenarios/store-emptied.json")),
     ("files-away", include_str!("../../scenarios/files-away.json")),
     ("machine-rolled-back", include_str!("../../scenarios/machine-rolled-back.json")),

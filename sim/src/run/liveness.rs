@@ -5,7 +5,7 @@
 //! - every acknowledged snapshot restores bit for bit, and new backups succeed.
 
 use crate::agent::Agent;
-use crate::cluster::{Violation, too_wide};
+use crate::cluster::{Violation, cannot_catch_up, too_wide};
 use crate::coverage::Tallies;
 use crate::event;
 use crate::invariant::Moment;
@@ -337,7 +337,7 @@ impl Run<'_> {
     fn has_condemned(&self, id: NodeId) -> bool {
         let has_rows =
             |newest: &Newest| newest.view.condemned(id, None, 1).is_ok_and(|page| !page.rows.is_empty());
-        self.newest.as_ref().is_none_or(has_rows)
+        self.newest.as_ref().is_none_or(|newest| has_rows(newest) && !cannot_catch_up(&newest.view, id))
     }
 
     /// Whether a node still holds a shard of a pack that would fit on the other nodes.
