@@ -86,12 +86,15 @@ fn enter() -> Option<State> {
 ///
 /// # Safety
 /// As the system call itself.
-#[cfg(target_arch = "x86_64")]
 unsafe fn raw(number: i64, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> i64 {
     let result: i64;
-    // SAFETY: the registers are those of the x86-64 Linux system call convention; the caller
+    // SAFETY: the registers are those of Linux's system call convention; the caller
     // vouches for the rest.
     unsafe {
+        #[cfg(target_arch = "aarch64")]
+        std::arch::asm!("svc 0", in("x8") number, inlateout("x0") a as i64 => result, in("x1") b, in("x2") c,
+            in("x3") d, in("x4") e, in("x5") f, options(nostack));
+        #[cfg(target_arch = "x86_64")]
         std::arch::asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c,
             in("r10") d, in("r8") e, in("r9") f, lateout("rcx") _, lateout("r11") _, options(nostack));
         if (-4095..0).contains(&result) {
