@@ -14,12 +14,12 @@ use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 /// Short runs that have not finished the maintenance for this long do not keep up with it.
 const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
 /// After damage, the search for the last good backup probes one snapshot after another.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBES_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Assessment {
     pub report: Report,
@@ -49,15 +49,7 @@ impl Assessment {
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
         let last = match report.status().stale {
             true => Err(Error::unavailable("there is no quorum")),
-            false => {
-                let search = last_backup(client, repository, &report, listed.as_mut().ok());
-                timeout(SEARCH_TIMEOUT, search).await.unwrap_or_else(|_| {
-                    let late = Error::unavailable("the search for readable snapshots has timed out");
-                    // The jobs may name snapshots that were not probed.
-                    listed = Err(late.clone());
-                    Err(late)
-                })
-            }
+            false => last_backup(client, repository, &report, &mut listed).await,
         };
         if let Ok(Some(saved)) = &last
             && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
@@ -103,26 +95,25 @@ async fn last_backup(
     client: &Client,
     repository: Option<&str>,
     report: &Report,
-    listed: Option<&mut (Vec<KnownJob>, Vec<LastBackup>)>,
+    listed: &mut Result<(Vec<KnownJob>, Vec<LastBackup>)>,
 ) -> Result<Option<JobSaved>> {
     let name = home::require_repository(repository)?;
     let all = GoodBackups::load(client, client.find_repository(name).await?.id()).await?;
     if all.newest().is_none() || report.status().unreadable == 0 && !may_hide_damage(report) {
         return Ok(all.newest());
     }
-    if let Some((jobs, backups)) = listed.filter(|_| may_hide_damage(report)) {
-        for KnownJob { repo_name, job, .. } in jobs {
-            if repo_name == name {
-                let last = all.newest_readable(Some(job)).await?;
-                job.saved = last.map(|(saved, _)| saved);
-                correct(backups, name, job.name.as_str(), last);
-            }
-        }
-        if backups.iter().any(|row| row.repo == name && row.job.is_empty()) {
-            correct(backups, name, "", all.newest_readable(None).await?);
-        }
+    let deadline = Instant::now() + PROBES_TIMEOUT;
+    let late = |_| Error::unavailable("the search for readable snapshots has timed out");
+    if may_hide_damage(report)
+        && let Ok((jobs, backups)) = listed
+        && let Err(why) =
+            timeout_at(deadline, correct_jobs(&all, name, jobs, backups)).await.map_err(late).flatten()
+    {
+        // The jobs may name snapshots that were not probed.
+        *listed = Err(why.clone());
+        return Err(why);
     }
-    let last = all.newest_readable(None).await?;
+    let last = timeout_at(deadline, all.newest_readable(None)).await.map_err(late)??;
     Ok(Some(last.ok_or_else(|| Error::failure("no recent snapshot can be read in full"))?.0))
 }
 
@@ -131,6 +122,25 @@ fn may_hide_damage(report: &Report) -> bool {
     let status = report.status();
     report.has(Code::ShardsMissing)
         || status.promised_fatal.is_none() && (status.under_target > 0 || report.has_store_down())
+}
+
+async fn correct_jobs(
+    all: &GoodBackups<'_>,
+    repository: &str,
+    jobs: &mut [KnownJob],
+    backups: &mut [LastBackup],
+) -> Result<()> {
+    for KnownJob { repo_name, job, .. } in jobs {
+        if repo_name == repository {
+            let last = all.newest_readable(Some(job)).await?;
+            job.saved = last.map(|(saved, _)| saved);
+            correct(backups, repository, job.name.as_str(), last);
+        }
+    }
+    if backups.iter().any(|row| row.repo == repository && row.job.is_empty()) {
+        correct(backups, repository, "", all.newest_readable(None).await?);
+    }
+    Ok(())
 }
 
 fn correct(backups: &mut [LastBackup], repository: &str, job: &str, last: Option<(JobSaved, u64)>) {

@@ -255,7 +255,7 @@ impl GrpcCatalogue {
         let after = after.map(|id| bytes(id.as_bytes())).unwrap_or_default();
         let request =
             wire::ListSnapshotsRequest { repo: bytes(repo.as_bytes()), after, trash, group: bytes(group) };
-        let reply = ask!(self, catalogue.list_snapshots, request).await?;
+        let reply = ask!(self, HedgedRows, catalogue.list_snapshots, request).await?;
         let marks = reply.snapshots.iter().map(|s| s.marks.map(Into::into).unwrap_or_default()).collect();
         let snapshots = list(reply.snapshots, PAGE_ROWS_MAX, "snapshots", SnapshotRecord::try_from)
             .map_err(protocol_error)?;

@@ -20,6 +20,8 @@ mod repair_test;
 #[cfg(test)]
 mod short_runs_test;
 #[cfg(test)]
+mod status_test;
+#[cfg(test)]
 mod sweep_test;
 #[cfg(test)]
 mod years_test;
