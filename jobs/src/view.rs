@@ -86,7 +86,8 @@ impl JobView {
         let (global, has_agent) = (config.global(global, job), state::is_claimed(&config.state));
         let overdue = next_ms
             .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
-        let (mut results, subject) = (config.state_of(job).results(), subject(job, &global));
+        let mut results = config.state_of(job).results_in(&record);
+        let subject = subject(job, &global);
         if record.memory.running && !has_agent {
             results.note_killed();
         }

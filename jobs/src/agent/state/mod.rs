@@ -70,7 +70,12 @@ impl JobState<'_> {
     }
 
     pub(crate) fn results(self) -> Results {
-        self.record().results(self.dir, &self.job.name, SystemClock.now_ms())
+        self.results_in(&self.record())
+    }
+
+    /// A second read of the record might see a later run.
+    pub(crate) fn results_in(self, record: &Record) -> Results {
+        record.results(self.dir, &self.job.name, SystemClock.now_ms())
     }
 
     /// A request to back up now, whatever the job's schedule and conditions say.
