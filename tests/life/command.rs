@@ -153,10 +153,11 @@ fn name(job: &Task) -> &str {
     &job.job.as_ref().unwrap().1
 }
 
+/// A pattern that stands for none must be unable to match, or the snapshot could not close another's gap.
 fn flags(task: &Task) -> String {
     let paths = String::from_iter(task.paths.iter().map(|path| format!(" .{path}")));
     let accepted = if task.accepts { "deep" } else { "none" };
-    format!("{paths} --exclude={} --accept={accepted}", task.exclude.unwrap_or("none"))
+    format!("{paths} --exclude={} --accept={accepted}", task.exclude.unwrap_or("/none"))
 }
 
 impl Product for Machine {
