@@ -25,7 +25,7 @@ async fn a_listing_that_takes_over_a_minute_still_gives_the_last_backup() {
             home.cluster.borrow().hub.set_link_speed(machine.label, agent.label(), Some(40));
         }
         let began = Instant::now();
-        let found = Assessment::load(&agent.client(), None, Some(&repository_name(0))).await.unwrap();
+        let found = Assessment::load(agent.client(), None, Some(&repository_name(0))).await.unwrap();
         assert!(found.last_backup_ms.unwrap().is_some() && found.listed.is_ok());
         assert!(began.elapsed().as_secs() > 60, "{:?}", began.elapsed());
     })
