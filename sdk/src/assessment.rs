@@ -98,10 +98,8 @@ async fn last_backup(
     listed: &mut Result<(Vec<KnownJob>, Vec<LastBackup>)>,
 ) -> Result<Option<JobSaved>> {
     let name = home::require_repository(repository)?;
-    let all = GoodBackups::load(client, client.find_repository(name).await?.id()).await?;
-    if all.newest().is_none() || report.status().unreadable == 0 && !may_hide_damage(report) {
-        return Ok(all.newest());
-    }
+    let load = async { Ok(GoodBackups::load(client, client.find_repository(name).await?.id()).await?) };
+    let all = load.await;
     let deadline = Instant::now() + PROBES_TIMEOUT;
     let late = |_| Error::unavailable("the search for readable snapshots has timed out");
     if may_hide_damage(report)
@@ -112,6 +110,10 @@ async fn last_backup(
         // The jobs may name snapshots that were not probed.
         *listed = Err(why.clone());
         return Err(why);
+    }
+    let all = all?;
+    if all.newest().is_none() || report.status().unreadable == 0 && !may_hide_damage(report) {
+        return Ok(all.newest());
     }
     let last = timeout_at(deadline, all.newest_readable(None)).await.map_err(late)??;
     Ok(Some(last.ok_or_else(|| Error::failure("no recent snapshot can be read in full"))?.0))
@@ -124,21 +126,23 @@ fn may_hide_damage(report: &Report) -> bool {
         || status.promised_fatal.is_none() && (status.under_target > 0 || report.has_store_down())
 }
 
+/// Fails if the repository has a row, and its snapshots could not be listed.
 async fn correct_jobs(
-    all: &GoodBackups<'_>,
+    all: &Result<GoodBackups<'_>>,
     repository: &str,
     jobs: &mut [KnownJob],
     backups: &mut [LastBackup],
 ) -> Result<()> {
+    let all = || all.as_ref().map_err(Error::clone);
     for KnownJob { repo_name, job, .. } in jobs {
         if repo_name == repository {
-            let last = all.newest_readable(Some(job)).await?;
+            let last = all()?.newest_readable(Some(job)).await?;
             job.saved = last.map(|(saved, _)| saved);
             correct(backups, repository, job.name.as_str(), last);
         }
     }
     if backups.iter().any(|row| row.repo == repository && row.job.is_empty()) {
-        correct(backups, repository, "", all.newest_readable(None).await?);
+        correct(backups, repository, "", all()?.newest_readable(None).await?);
     }
     Ok(())
 }
@@ -159,4 +163,14 @@ async fn list_jobs(client: &Client, repository: Option<&str>) -> Result<(Vec<Kno
         }
         (all, _) => Ok((all?, operator.last_backups().await?.unwrap_or_default())),
     }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_failed_listing_confirms_no_backup_of_its_repository() {
+    let mut rows = [LastBackup::default()];
+    rows[0].repo = "main".into();
+    let unlisted = Err(Error::unavailable("the line is down"));
+    assert!(correct_jobs(&unlisted, "main", &mut [], &mut rows).await.is_err());
+    assert!(correct_jobs(&unlisted, "mistyped", &mut [], &mut rows).await.is_ok());
 }
