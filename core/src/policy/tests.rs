@@ -214,26 +214,34 @@ fn fullest(shape: &Shape, shards: &[usize]) -> (usize, usize) {
     ((0..4).map(of).max().unwrap(), *shards.iter().max().unwrap())
 }
 
-/// The least overhead as (n, k), by exhaustive search. A policy that names providers and regions is
-/// searched over all limits and the worst placement within them; any other over all placements.
+/// The least overhead as (n, k), by exhaustive search. If a policy names providers and regions, each counts
+/// as being as full as the fullest. A scheme records only those limits, and repair onto new nodes may reach them.
 fn cheapest_by_trial(shape: &Shape, policy: &Policy) -> Option<(usize, usize)> {
     let describe = |shards: &Vec<usize>| {
         (shards.iter().sum::<usize>(), left_by_trial(shape, shards, policy), fullest(shape, shards))
     };
     let all: Vec<_> = all_placements(shape).iter().map(describe).collect();
     let guaranteed = |&(n, k, (provider, region)): &(usize, usize, (usize, usize))| {
-        let within = all.iter().filter(|(other, _, (p, r))| *other == n && *p <= provider && *r <= region);
+        let lost =
+            provider * policy.providers as usize + region * policy.regions as usize + policy.nodes as usize;
         let is_mixed = policy.providers > 0 && policy.regions > 0;
-        (n, if is_mixed { within.map(|(_, k, _)| *k).min().unwrap() } else { k })
+        (n, if is_mixed { n.saturating_sub(lost) } else { k })
     };
     all.iter().map(guaranteed).filter(|(_, k)| *k > 0).min_by(|a, b| (a.0 * b.1).cmp(&(b.0 * a.1)))
 }
 
+#[test]
+fn a_code_that_is_enough_only_until_a_region_grows_is_not_chosen() {
+    let shape = vec![(2, 2), (2, 2), (0, 1), (0, 1), (0, 1), (1, 2)];
+    let policy = Policy { providers: 1, regions: 2, nodes: 0, floor_nodes: 1 };
+    // 2+7 fits these nodes. One shard that moves within its limits would break the promise.
+    assert_eq!(left_by_trial(&shape, &[2, 2, 1, 1, 1, 2], &policy), 2);
+    assert_eq!(left_by_trial(&shape, &[2, 2, 2, 1, 0, 2], &policy), 1);
+    assert_eq!(compile(&policy, &cluster_of(&shape)).unwrap().to_string(), "1+4");
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(22),
-        ..ProptestConfig::with_cases(400)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
     fn on_any_topology_data_survives_what_is_named_at_the_least_overhead(
