@@ -297,7 +297,9 @@ def use(run, home):
         for repository in [run.env["FARSHORE_REPOSITORY"], "other"]:
             run("policy", "-r", repository, "--survive", "1 region", "--wait", "3m")
             # What was coded anew is garbage, and keeps its places until it is gone.
-            wait_for(lambda: not any(of_type(run("prune", "-r", repository), "summary")[what] for what in ["dead", "condemned", "in_use"]))
+            # A pack that is compacted once the region is back takes all eight nodes, and then none can be drained.
+            pending = ["dead", "condemned", "in_use", "sparse", "recode"]
+            wait_for(lambda: not any(map(of_type(run("prune", "-r", repository), "summary").get, pending)))
     node = next(node["name"] for node in run("cluster nodes")[0] if node["region"] == "cloud-b/south")
     run("cluster repair")
     run("cluster scrub", "--wait")
