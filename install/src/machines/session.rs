@@ -6,13 +6,13 @@ use super::remote::{MARK, Release, Request, STAGED};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::json::to_value;
-use crate::output::terminal::print_info;
+use crate::output::terminal::{print_info, warn};
 use crate::ssh::Login;
 use farshore_core::units::Bytes;
 use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::process::{Output, Stdio};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Split};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 /// Without these, a machine that is gone would hold `ssh` for minutes or forever.
@@ -44,7 +44,7 @@ pub(super) struct Session {
     pub is_staged: bool,
     child: Child,
     input: ChildStdin,
-    output: Lines<BufReader<ChildStdout>>,
+    output: Split<BufReader<ChildStdout>>,
 }
 
 impl Session {
@@ -71,7 +71,13 @@ impl Session {
                 if is_root || purpose != Purpose::Client { "/usr/local/bin" } else { "$HOME/.local/bin" };
             match shell.copy_program(system, dir, global).await? {
                 Some(copy) => program = copy,
-                None if release.is_some() => {}
+                None if release.is_some() => warn(
+                    global,
+                    &format!(
+                        "{login}: this program cannot run there ({system}), so that machine keeps its own; for \
+                     another processor or an older glibc, see docs/how-to/install.md"
+                    ),
+                ),
                 None => {
                     return Err(Exit::failure(format!(
                         "{login}: this program cannot run there ({system}); install a current Farshore on that \
@@ -98,8 +104,9 @@ impl Session {
     }
 
     async fn read<T: DeserializeOwned>(&mut self) -> Result<T, Exit> {
-        while let Ok(Some(line)) = self.output.next_line().await {
-            if let Some((_, json)) = line.split_once(MARK) {
+        while let Ok(Some(line)) = self.output.next_segment().await {
+            // A shell may greet in any encoding.
+            if let Some((_, json)) = String::from_utf8_lossy(&line).split_once(MARK) {
                 return serde_json::from_str(json)
                     .map_err(|why| Exit::failure(format!("{}: {why}", self.login)));
             }
@@ -202,7 +209,7 @@ impl Shell<'_> {
         let mut child = command.stdin(Stdio::piped()).spawn().map_err(no_ssh)?;
         let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
         let (login, output, is_staged) =
-            (self.login.clone(), BufReader::new(output).lines(), program != "farshore");
+            (self.login.clone(), BufReader::new(output).split(b'\n'), program != "farshore");
         let mut session = Session { login, installed, is_staged, child, input, output };
         session.read::<Release>().await.map(|_| session)
     }
