@@ -3,6 +3,7 @@
 
 use crate::environment::Environment;
 use crate::provider::{BucketOptions, BucketUrl, Provider};
+use crate::transport::addressing::VIRTUAL_HOSTED_DOMAINS;
 use std::path::PathBuf;
 
 /// Domains that serve buckets. A name in one of them is neither a bucket nor a directory.
@@ -78,7 +79,7 @@ fn is_scheme(scheme: &str, rest: &str) -> bool {
 }
 
 fn is_server(name: &str) -> bool {
-    DOMAINS.iter().any(|domain| name.ends_with(domain))
+    DOMAINS.iter().chain(&VIRTUAL_HOSTED_DOMAINS).any(|domain| name.ends_with(domain))
 }
 
 fn bucket(scheme: &str, rest: &str, endpoint: Option<String>) -> Result<Address, String> {
@@ -103,6 +104,9 @@ fn advice(scheme: &str) -> String {
     let right = match scheme {
         "s3" | "s3a" | "r2" | "wasabi" | "minio" => format!("s3://BUCKET/PREFIX or {WITH_ENDPOINT}"),
         "b2" => "s3://BUCKET/PREFIX?endpoint=https://s3.REGION.backblazeb2.com".into(),
+        "oss" => "s3://BUCKET/PREFIX?endpoint=https://s3.oss-REGION.aliyuncs.com".into(),
+        "cos" | "cosn" => "s3://BUCKET-APPID/PREFIX?endpoint=https://cos.REGION.myqcloud.com".into(),
+        "obs" => "s3://BUCKET/PREFIX?endpoint=https://obs.REGION.myhuaweicloud.com".into(),
         "az" | "azure" | "abfs" | "abfss" | "wasbs" => "az://CONTAINER/PREFIX".into(),
         "gs" | "gcs" => "gs://BUCKET/PREFIX".into(),
         "http" | "https" => format!("{WITH_ENDPOINT}, or rclone:REMOTE:PATH for a store on WebDAV"),
@@ -233,6 +237,8 @@ mod tests {
             ("b.s3.amazonaws.com/x", "?endpoint="),
             ("s3:https://id:hunter2@h/b", "https://host:port"),
             ("b2:bucket:path", "backblazeb2.com"),
+            ("oss://b", "aliyuncs.com"),
+            ("b-1.cos.ap-tokyo.myqcloud.com/x", "?endpoint="),
             ("gcs://b", "gs://BUCKET"),
             ("sftp:u@h:/x", "rclone:REMOTE:PATH"),
             ("u@nas:backup", "rclone:REMOTE:PATH"),

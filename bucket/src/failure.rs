@@ -3,6 +3,7 @@
 
 use http::StatusCode;
 use object_store::client::{HttpError, HttpErrorKind, HttpResponse};
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -22,6 +23,17 @@ impl Answer {
     pub fn element(&self, name: &str) -> Option<&str> {
         element(&self.body, name)
     }
+
+    /// Backblaze B2 and Garage say so only in their messages.
+    fn says_full(&self) -> bool {
+        let message = self.element("Message").unwrap_or_default().to_lowercase();
+        self.status == StatusCode::INSUFFICIENT_STORAGE
+            || matches!(
+                self.element("Code"),
+                Some("QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded")
+            )
+            || ["storage cap exceeded", "quota is reached"].iter().any(|words| message.contains(words))
+    }
 }
 
 impl fmt::Display for Answer {
@@ -30,7 +42,7 @@ impl fmt::Display for Answer {
         ["Code", "Message"]
             .into_iter()
             .filter_map(|name| self.element(name))
-            .try_for_each(|text| write!(f, ": {text}"))
+            .try_for_each(|text| write!(f, ": {}", unescaped(text)))
     }
 }
 
@@ -40,11 +52,15 @@ pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
 
+fn unescaped(text: &str) -> Cow<'_, str> {
+    quick_xml::escape::unescape(text).unwrap_or(text.into())
+}
+
 /// Turns the answers of a full or unavailable server into errors. Only the latter are retried.
 pub(crate) fn classify(mut response: HttpResponse) -> Result<HttpResponse, HttpError> {
     let Some(answer) = response.extensions_mut().remove::<Answer>() else { return Ok(response) };
     match (answer.status.as_u16(), answer.element("Code")) {
-        (507, _) | (_, Some("QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded")) => {
+        _ if answer.says_full() => {
             return Err(permanent(io::Error::new(ErrorKind::StorageFull, answer)));
         }
         // The library would retry "not implemented" like every server error.
@@ -78,6 +94,11 @@ pub fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
         .any(|http| http.kind() != HttpErrorKind::Unknown)
 }
 
+/// Whether the server has said that it is overloaded, broken or full.
+pub(crate) fn has_answer(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(|cause| cause.is::<Answer>())
+}
+
 /// Whether the server has no space left.
 pub fn is_full(error: &(dyn Error + 'static)) -> bool {
     causes(error)
@@ -90,7 +111,10 @@ pub fn is_full(error: &(dyn Error + 'static)) -> bool {
 pub fn describe(error: &(dyn Error + 'static)) -> String {
     let mut text = causes(error).last().unwrap_or(error).to_string();
     if let Some(code) = element(&text, "Code") {
-        text = format!("the server answered {code}: {}", element(&text, "Message").unwrap_or_default());
+        text = format!(
+            "the server answered {code}: {}",
+            unescaped(element(&text, "Message").unwrap_or_default())
+        );
     }
     if has_bad_certificate(error) {
         text += ". Name a private CA in AWS_CA_BUNDLE; a self-signed certificate also needs \

@@ -25,6 +25,8 @@ pub mod provider;
 
 mod aws_credentials;
 
+mod sas;
+
 pub mod environment;
 
 mod transport;
@@ -38,3 +40,19 @@ mod shared;
 /// For `farshore-fuzz`.
 #[doc(hidden)]
 pub use headers::{original as original_header, saved_form as saved_header};
+
+/// For the other crates of Farshore. Not part of the API.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::sas::sas_expiry_ms;
+
+    /// Whether a request has failed without an answer, as it does while the line is down.
+    pub fn is_unanswered(error: &(dyn std::error::Error + 'static)) -> bool {
+        crate::failure::is_unavailable(error) && !crate::failure::has_answer(error)
+    }
+
+    /// For `farshore-fuzz`.
+    pub fn without_odd_keys(xml: &[u8]) -> String {
+        crate::listing::without_odd_keys(xml)
+    }
+}

@@ -74,6 +74,26 @@ pub fn next_marker(xml: &[u8]) -> Result<Option<String>, String> {
     Ok(Some(decoded(&page, marker)))
 }
 
+/// The page without the entries whose keys `object_store` would refuse. A node writes no such key.
+pub(crate) fn without_odd_keys(xml: &[u8]) -> String {
+    let is_odd = |key: &str| key.contains("&#") || object_store::path::Path::parse(key).is_err();
+    let mut xml = String::from_utf8_lossy(xml).into_owned();
+    for (entry, field) in
+        [("Contents", "Key"), ("CommonPrefixes", "Prefix"), ("Blob", "Name"), ("BlobPrefix", "Name")]
+    {
+        let start = format!("<{entry}>");
+        let end = format!("</{entry}>");
+        let kept = xml.split_inclusive(&end).map(|part| match part.split_once(&start) {
+            Some((before, entry)) if entry.ends_with(&end) && element(entry, field).is_some_and(is_odd) => {
+                before
+            }
+            _ => part,
+        });
+        xml = kept.collect();
+    }
+    xml
+}
+
 /// Undoes the encoding that a page declares for its keys.
 pub(crate) fn decoded(page: &Fields, key: &str) -> String {
     String::from_utf8_lossy(&Encoding::of(page).decode(key)).into()

@@ -3,6 +3,8 @@
 
 use crate::aws_credentials;
 use crate::environment::Environment;
+use crate::transport::addressing::Addressing;
+use crate::transport::renewal::{Renewal, Tokens};
 use crate::transport::{Server, Transport};
 use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_CONNECT_MS, BUCKET_RETRIES_MAX, BUCKET_RETRY_MS};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
@@ -125,7 +127,7 @@ pub enum Connected {
 }
 
 const AZURE_SOURCES: &str = "AZURE_STORAGE_TOKEN; AZURE_STORAGE_ACCOUNT_KEY; AZURE_FEDERATED_TOKEN_FILE; \
-                             AZURE_CLIENT_SECRET; AZURE_STORAGE_SAS_KEY; the managed identity";
+                             AZURE_CLIENT_SECRET; AZURE_STORAGE_SAS_KEY; AZURE_STORAGE_KEY; the managed identity";
 const GOOGLE_SOURCES: &str = "GOOGLE_SERVICE_ACCOUNT; GOOGLE_APPLICATION_CREDENTIALS; \
                               ~/.config/gcloud/application_default_credentials.json; the instance's account";
 
@@ -148,13 +150,22 @@ pub(crate) async fn connect_through<C: HttpConnector>(
     // A store whose saved variable names a file that is gone may not need it.
     let roots = extra_roots(options.url.provider, env).await.inspect_err(|why| tracing::warn!("{why}"));
     let (bucket, roots) = (options.url.bucket.clone(), roots.unwrap_or_default());
-    let server = Arc::new(Server { bucket, roots, is_patient, ..Server::default() });
+    let server = Arc::new(Server {
+        bucket,
+        roots,
+        is_patient,
+        renewal: renewal(options.clone(), env.clone()),
+        ..Server::default()
+    });
     let (http, retry) = (layer(Transport(server.clone())), retry());
     match options.url.provider {
         Provider::S3 => {
             let (builder, sources) = aws_credentials::configure(s3_builder(options, env), env).await?;
             let skip = builder.get_config_value(&AmazonS3ConfigKey::SkipSignature);
             let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or("us-east-1".into());
+            if let Some(addressing) = addressing(&builder, &options.url) {
+                server.addressing.get_or_init(|| addressing);
+            }
             let second = http.connect(&client_options_of(&builder))?;
             let store = builder.with_retry(retry).with_http_connector(http).build()?;
             check_credentials(store.credentials().as_ref(), skip, &sources).await?;
@@ -178,6 +189,29 @@ pub(crate) async fn connect_through<C: HttpConnector>(
     }
 }
 
+/// Only a new client has an empty cache of tokens.
+fn renewal(options: BucketOptions, env: Environment) -> Renewal {
+    Renewal::new(Box::new(move || {
+        let options = options.clone();
+        let env = env.clone();
+        Box::pin(async move {
+            Some(match connect(&options, &env).await.ok()? {
+                Connected::S3(store, _) => Tokens::S3(store.credentials().clone()),
+                Connected::Azure(store) => Tokens::Azure(store.credentials().clone()),
+                Connected::Google(store) => Tokens::Google(store.credentials().clone()),
+            })
+        })
+    }))
+}
+
+/// `None` for Amazon's own endpoints, and if the user has chosen the virtual-hosted style.
+fn addressing(builder: &AmazonS3Builder, url: &BucketUrl) -> Option<Addressing> {
+    use AmazonS3ConfigKey::{Endpoint, S3Endpoint, VirtualHostedStyleRequest};
+    let get = |key| builder.get_config_value(&key);
+    let is_chosen = get(VirtualHostedStyleRequest).is_some_and(|on| on != "false");
+    Addressing::new(&get(S3Endpoint).or(get(Endpoint)).filter(|_| !is_chosen)?, &url.bucket, &url.prefix)
+}
+
 /// The certificates of `AWS_CA_BUNDLE`, or of its like for another provider.
 async fn extra_roots(provider: Provider, env: &Environment) -> Result<Vec<u8>, String> {
     let name = format!("{}CA_BUNDLE", provider.variable_prefix());
@@ -192,6 +226,12 @@ async fn extra_roots(provider: Provider, env: &Environment) -> Result<Vec<u8>, S
 fn region_of(endpoint: &str) -> Option<String> {
     match url::Url::parse(endpoint).ok()?.host_str()?.split('.').collect::<Vec<_>>()[..] {
         ["s3", region, "amazonaws" | "backblazeb2" | "wasabisys", "com"] => Some(region.into()),
+        [.., "cos", region, "myqcloud", "com"] | [.., "obs", region, "myhuaweicloud", _] => {
+            Some(region.into())
+        }
+        [.., service, "aliyuncs", "com"] => {
+            Some(service.strip_prefix("oss-")?.trim_end_matches("-internal").into())
+        }
         [.., "r2", "cloudflarestorage", "com"] => Some("auto".into()),
         _ => None,
     }
@@ -220,9 +260,24 @@ fn azure_builder(options: &BucketOptions, env: &Environment) -> MicrosoftAzureBu
     for (key, value) in client_config(options) {
         to = to.with_config(AzureConfigKey::Client(key), value);
     }
-    to = options.account.iter().fold(to, |to, account| to.with_account(account));
+    to = with_cli_variables(options.account.iter().fold(to, |to, account| to.with_account(account)), env);
     // The emulator's address would have priority.
     options.endpoint.iter().fold(to, |to, url| to.with_endpoint(url.clone()).with_use_emulator(false))
+}
+
+/// Falls back on the variables of Azure's own command, unless they are meant for another account.
+fn with_cli_variables(mut to: MicrosoftAzureBuilder, env: &Environment) -> MicrosoftAzureBuilder {
+    use AzureConfigKey::{AccessKey, AccountName, ClientId, SasKey, Token};
+    match (to.get_config_value(&AccountName), env.get("AZURE_STORAGE_ACCOUNT").map(str::trim)) {
+        (Some(own), Some(other)) if own != other => return to,
+        (None, Some(account)) => to = to.with_account(account),
+        _ => {}
+    }
+    let has_other = [AccessKey, ClientId, SasKey, Token].iter().any(|key| to.get_config_value(key).is_some());
+    env.get("AZURE_STORAGE_KEY")
+        .filter(|_| !has_other)
+        .into_iter()
+        .fold(to, |to, key| to.with_access_key(key.trim()))
 }
 
 fn google_builder(options: &BucketOptions, env: &Environment) -> GoogleCloudStorageBuilder {
@@ -286,6 +341,16 @@ fn retry() -> RetryConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_key_of_azures_command_is_the_last_choice() {
+        let env = Environment::parse("AZURE_STORAGE_ACCOUNT=a\nAZURE_STORAGE_KEY=k").unwrap();
+        let key = |to| with_cli_variables(to, &env).get_config_value(&AzureConfigKey::AccessKey);
+        let new = MicrosoftAzureBuilder::new;
+        assert_eq!(key(new()).unwrap(), "k");
+        assert_eq!(key(new().with_account("other")), None);
+        assert_eq!(key(new().with_config(AzureConfigKey::SasKey, "sig=x")), None);
+    }
 
     /// The account must not depend on the service's environment, which interactive commands lack.
     #[test]

@@ -47,6 +47,7 @@ fn console_seeds() -> Vec<Vec<u8>> {
 /// Parses a bucket's listing, and maps each key to a path and back. Also saves the bytes as a header.
 fn listing(bytes: &[u8]) {
     assert_eq!(original_header("expires", &saved_header("expires", bytes.into())), bytes);
+    farshore_bucket::__private::without_odd_keys(bytes);
     let _ = farshore_bucket::listing::next_marker(bytes);
     let _ = farshore_bucket::versioned::parse_listing(bytes);
     let _ = names::key_of(&String::from_utf8_lossy(bytes));

@@ -20,13 +20,15 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// How long an upload is repeated that only seems to be refused. Each attempt may send it whole.
+const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// rclone itself ends a request that is idle for a minute, and tries it twice.
 const IDLE_MAX: Duration = Duration::from_millis(BUCKET_COMPLETE_MS);
 
@@ -111,15 +113,35 @@ impl Api {
             meter.advance(Direction::Up, (bytes.len() as u64).saturating_sub(sent)).await;
             Ok(reply)
         };
-        self.retry(copy).await.map(drop)
+        let refused_since = &OnceLock::new();
+        let attempt = |process| async move {
+            match copy(process).await {
+                Err(error)
+                    if self.is_refusal(name, &error).await
+                        && refused_since.get_or_init(Instant::now).elapsed() >= REFUSED_FOR =>
+                {
+                    Err(failed(permanent(describe(&error))))
+                }
+                result => result,
+            }
+        };
+        self.retry(attempt).await.map(drop)
+    }
+
+    /// Whether an upload has failed for an unknown cause, while the remote answers other requests.
+    async fn is_refusal(&self, name: &str, error: &Error) -> bool {
+        use HttpErrorKind::{Request, Timeout, Unknown};
+        !matches!(kind_of(error), None | Some(Request | Timeout | Unknown))
+            && self.try_call("stat", json!({"fs": STORE, "remote": name})).await.is_ok()
     }
 
     async fn retry<F: Future<Output = Result<Reply>>>(
         &self,
         attempt: impl Fn(Arc<Process>) -> F,
     ) -> Result<Reply> {
-        let (began, mut pause, usual_ms) =
-            (Instant::now(), PAUSE_MIN, self.patience_ms.load(Ordering::Relaxed));
+        let usual_ms = self.patience_ms.load(Ordering::Relaxed);
+        let mut pause = PAUSE_MIN;
+        let mut began = Instant::now();
         loop {
             let process = self.process().await?;
             let result = async { attempt(log_in(process).await?).await }.await;
@@ -131,6 +153,11 @@ impl Api {
                 Some(HttpErrorKind::Request) => BUCKET_RETRY_MS,
                 Some(_) => usual_ms,
             };
+            // A slow transfer must not use up the time for its own retries.
+            let has_stalled = result.as_ref().err().and_then(kind_of) == Some(HttpErrorKind::Timeout);
+            if pause == PAUSE_MIN && usual_ms == BUCKET_RETRY_MS && !has_stalled {
+                began = Instant::now();
+            }
             if began.elapsed() > Duration::from_millis(patience_ms) {
                 self.patience_ms.store(BUCKET_UNREACHABLE_MS, Ordering::Relaxed);
                 return result;

@@ -5,13 +5,14 @@ use object_store::client::{HttpError, HttpErrorKind};
 use std::io::{self, ErrorKind};
 
 /// In the words of WebDAV, Google Drive, Dropbox, OneDrive, B2 and file systems.
-const FULL: [&str; 7] = [
+const FULL: [&str; 8] = [
     "insufficient storage",
     "storagequotaexceeded",
     "insufficient_space",
     "quotalimitreached",
     "storage_cap_exceeded",
     "no space left",
+    "too big for remaining disk space",
     "disk quota exceeded",
 ];
 const THROTTLED: [&str; 4] = ["too many requests", "ratelimitexceeded", "too_many_", "activitylimitreached"];

@@ -83,6 +83,14 @@ impl Rclone {
         Ok(self.0.call::<Value>("fsinfo", json!({"fs": STORE})).await?["Features"]["ListR"] == true)
     }
 
+    /// Removes the directories that hold no file, also the top one.
+    pub async fn remove_empty_dirs(&self) -> Result<()> {
+        match self.0.call("rmdirs", json!({"fs": STORE, "remote": ""})).await {
+            Err(Error::NotFound { .. }) => Ok(()),
+            removed => removed.map(|IgnoredAny| ()),
+        }
+    }
+
     async fn size_of(&self, name: &Path) -> Result<u64> {
         let Stat { item } = self.0.call("stat", query(name, "filesOnly", true)).await?;
         let missing = || Error::NotFound { path: name.to_string(), source: "no such file".into() };
@@ -97,9 +105,11 @@ impl Rclone {
         let mut found =
             ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() };
         for item in items.iter().filter(|item| !item.path.ends_with(PARTIAL)) {
-            match Path::parse(&item.path)? {
-                path if item.is_dir => found.common_prefixes.push(path),
-                path => found.objects.push(meta(path, item.size.max(0) as u64)),
+            match Path::parse(&item.path) {
+                Ok(path) if item.is_dir => found.common_prefixes.push(path),
+                Ok(path) => found.objects.push(meta(path, item.size.max(0) as u64)),
+                // A node writes no such name.
+                Err(_) => {}
             }
         }
         Ok(found)

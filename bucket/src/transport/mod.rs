@@ -10,6 +10,12 @@ mod key_encoding;
 
 mod object_lock;
 
+mod uploads;
+
+pub(crate) mod addressing;
+
+pub(crate) mod renewal;
+
 mod sigv4;
 
 mod timeouts;
@@ -19,10 +25,12 @@ mod connections;
 #[cfg(test)]
 mod tests;
 
-use crate::failure::{self, Answer, permanent};
-use crate::listing::Encoding;
+use crate::failure::{self, Answer, permanent, transient};
+use crate::listing::{self, Encoding};
 use async_trait::async_trait;
-use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS};
+use farshore_core::limits::{
+    BUCKET_CONNECT_MS, BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS, SMALL_TRANSFER_BYTES,
+};
 use futures_util::StreamExt;
 use http::header::{ETAG, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -56,6 +64,9 @@ pub(crate) struct Server {
     pub is_patient: bool,
     /// The credentials and the configured region of an S3 bucket, once its client exists.
     pub s3: OnceLock<(AwsCredentialProvider, String)>,
+    /// Set for an S3 bucket with an endpoint of its own.
+    pub addressing: OnceLock<addressing::Addressing>,
+    pub renewal: renewal::Renewal,
     /// The region that the server has named, if it is not the configured one.
     pub region: Mutex<Option<String>>,
     /// The server refuses `ListObjectsV2`.
@@ -120,7 +131,10 @@ impl HttpService for Layer {
             ));
         }
         if parameter(&request, "list-type").is_some() {
-            return legacy_listing::list(self, request).await;
+            return self.without_odd_keys(legacy_listing::list(self, request).await?).await;
+        }
+        if parameter(&request, "comp") == Some("list") {
+            return self.without_odd_keys(self.send(request).await?).await;
         }
         if parameter(&request, "versions").is_some() {
             return key_encoding::list(self, request).await;
@@ -130,7 +144,12 @@ impl HttpService for Layer {
         }
         object_lock::add_headers(&self.server, &mut request).await?;
         let is_whole_put = request.method() == Method::PUT && parameter(&request, "uploadId").is_none();
-        let mut response = self.send(request).await?;
+        let mut response = match request.method() == Method::PUT
+            && request.body().content_length() as u64 > SMALL_TRANSFER_BYTES
+        {
+            true => uploads::send(request, |request| self.send(request)).await?,
+            false => self.send(request).await?,
+        };
         if is_whole_put {
             // The library demands it, and nothing uses it.
             response.headers_mut().entry(ETAG).or_insert(HeaderValue::from_static("none"));
@@ -150,8 +169,25 @@ impl Layer {
         !is_listing && (is_in_host || path.contains(&format!("/{bucket}/")))
     }
 
-    /// Sends a request, and once more if the server wants it signed differently.
+    /// A node's listing must not fail on a foreign key. A client parses the page itself, and needs them all.
+    async fn without_odd_keys(&self, response: HttpResponse) -> Result<HttpResponse, HttpError> {
+        if self.server.is_patient {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        Ok(HttpResponse::from_parts(
+            head,
+            listing::without_odd_keys(&body.bytes().await.map_err(transient)?).into(),
+        ))
+    }
+
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.classify(Box::pin(addressing::send(self, request)).await?)
+    }
+
+    /// Sends a request, and once more if the server wants it signed differently.
+    async fn send_signed(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let began = Instant::now();
         let region = self.region();
         let mut response = self.exchange(request.clone(), Slashes::Plain).await?;
         if let Some(named) = self.named_region(&request, &response).await
@@ -161,11 +197,14 @@ impl Layer {
             *self.server.region.lock().expect("lock poisoned") = Some(named);
             response = self.exchange(request.clone(), Slashes::Plain).await?;
         }
+        if renewal::may_have_expired(&request, &response) && self.server.renewal.renew(began).await {
+            response = self.exchange(request.clone(), Slashes::Plain).await?;
+        }
         let has_escaped_slashes = self.server.s3.get().is_some() && request.uri().path().contains("%2F");
         if response.status() == StatusCode::FORBIDDEN && has_escaped_slashes {
             response = self.exchange(request, Slashes::AsSent).await?;
         }
-        self.classify(response)
+        Ok(response)
     }
 
     /// Once an outage has outlasted the retries, a node's further requests fail at once.
@@ -202,12 +241,14 @@ impl Layer {
 
     /// Signs and sends a request. A response that is no success has an [`Answer`] extension.
     async fn exchange(&self, mut request: HttpRequest, slashes: Slashes) -> Result<HttpResponse, HttpError> {
+        let renewed = self.server.renewal.apply(&mut request).await?;
         if let Some(((credentials, configured), region)) = self.server.s3.get().zip(self.region()) {
             if region != *configured {
                 sigv4::move_to_region(&mut request, &region)?;
             }
             if sigv4::is_signed(&request) {
-                let credential = credentials.get_credential().await.map_err(permanent)?;
+                let credential =
+                    renewed.as_ref().unwrap_or(credentials).get_credential().await.map_err(permanent)?;
                 sigv4::sign(&mut request, &credential, &region, slashes)?;
             }
         }

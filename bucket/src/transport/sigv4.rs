@@ -4,6 +4,8 @@
 use super::{edit_query, header, parameter, parameters};
 use crate::failure::permanent;
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::units::rfc3339;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
 use object_store::aws::AwsCredential;
@@ -50,6 +52,27 @@ pub(super) fn move_to_region(request: &mut HttpRequest, region: &str) -> Result<
     Ok(())
 }
 
+/// Marks a request without a body for signing, if `like` is signed.
+pub(super) fn mark_like(request: &mut HttpRequest, like: &HttpRequest) -> Result<(), HttpError> {
+    if is_signed(like) {
+        set(request, "x-amz-date", time_of(like))?;
+        set(request, PAYLOAD, &sha256(b""))?;
+        set(request, "authorization", "/s3/aws4_request")?;
+    }
+    Ok(())
+}
+
+fn time_of(request: &HttpRequest) -> &str {
+    header(request.headers(), "x-amz-date").or(parameter(request, "X-Amz-Date")).unwrap_or_default()
+}
+
+/// Gives a signed request the current time. Servers refuse one that is 15 minutes old.
+pub(super) fn redate(request: &mut HttpRequest) -> Result<(), HttpError> {
+    let now = rfc3339(SystemClock.now_ms()).replace(['-', ':'], "");
+    let now = format!("{}Z", now.split('.').next().unwrap_or_default());
+    if is_signed(request) { set(request, "x-amz-date", &now) } else { Ok(()) }
+}
+
 /// Replaces the request's signature. Its time and its payload's hash stay.
 pub(super) fn sign(
     request: &mut HttpRequest,
@@ -57,8 +80,7 @@ pub(super) fn sign(
     region: &str,
     slashes: Slashes,
 ) -> Result<(), HttpError> {
-    let time = header(request.headers(), "x-amz-date").or(parameter(request, "X-Amz-Date"));
-    let time = time.unwrap_or_default().to_owned();
+    let time = time_of(request).to_owned();
     if parameter(request, "X-Amz-Signature").is_some() {
         edit_query(request, |name| !name.starts_with("X-Amz-"), None)?;
         set(request, "x-amz-date", &time)?;
@@ -152,6 +174,13 @@ mod tests {
             sign(&mut request, &credential, "eu", Slashes::Plain).unwrap();
             assert_eq!(request.headers()[AUTHORIZATION], theirs, "{url}");
         }
+    }
+
+    #[test]
+    fn a_new_time_has_the_form_of_a_signature() {
+        let mut request = request("http://h/b?X-Amz-Signature=1");
+        redate(&mut request).unwrap();
+        jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", time_of(&request)).unwrap();
     }
 
     #[test]

@@ -238,3 +238,58 @@ async fn the_versions_of_a_key_stay_together_whatever_the_marker_is() {
     let versions = bucket.list("").collect().await.unwrap();
     assert_eq!(Vec::from_iter(versions["k"].iter().map(|version| version.size)), [Some(1), Some(1), None]);
 }
+
+/// The server is reached as a proxy, so no name has to resolve.
+#[tokio::test]
+async fn the_bucket_is_named_where_the_server_wants_it() {
+    for (endpoint, right, status, code) in [
+        ("oss.localhost", "b.oss.localhost", 403, "SecondLevelDomainForbidden"),
+        ("b.oss.localhost", "b.oss.localhost", 404, "NoSuchKey"),
+        ("r2.localhost/b", "r2.localhost/b", 404, "NoSuchKey"),
+        ("b.localhost", "b.localhost/b", 404, "NoSuchBucket"),
+    ] {
+        let proxy = serve(move |head| {
+            assert!(head.contains("Signature="), "{head}");
+            match ["/k ", "?list-type"].iter().any(|rest| head.contains(&format!("http://{right}{rest}"))) {
+                true => reply(200, &[], "1"),
+                false => reply(status, &[], &format!("<Code>{code}</Code>")),
+            }
+        });
+        let mut env = keys();
+        env.0.insert("AWS_PROXY_URL".into(), proxy.await.endpoint.unwrap());
+        let bucket = Bucket::connect_with(options(format!("http://{endpoint}")), env).await.unwrap();
+        assert_eq!(bucket.head("k").await.expect(endpoint).size, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_token_is_renewed() {
+    let server = serve(|head| reply(if head.contains("token: new") { 200 } else { 400 }, &[], "1")).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let profile = "[default]\naws_access_key_id=i\naws_secret_access_key=s\naws_session_token=";
+    tokio::fs::write(&file, format!("{profile}old")).await.unwrap();
+    let env = format!(
+        "AWS_EC2_METADATA_DISABLED=true\nAWS_CONFIG_FILE=/dev/null\nAWS_SHARED_CREDENTIALS_FILE={}",
+        file.path().display()
+    );
+    let Ok(Connected::S3(store, _)) = connect(&server, &Environment::parse(&env).unwrap()).await else {
+        panic!()
+    };
+    tokio::fs::write(&file, format!("{profile}new")).await.unwrap();
+    for _ in 0..2 {
+        store.get(&"k".into()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_node_lists_past_foreign_keys() {
+    let server = serve(|_| {
+        let rest = "<Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>";
+        let rows = ["a//b", "Icon&#13;", "ours", "x/../y"]
+            .map(|key| format!("<Contents><Key>{key}</Key>{rest}</Contents>"));
+        let dirs = "<CommonPrefixes><Prefix>a//</Prefix></CommonPrefixes>";
+        reply(200, &[], &format!("<ListBucketResult>{}{dirs}</ListBucketResult>", rows.concat()))
+    });
+    let listed = node(&server.await).await.list_with_delimiter(None).await.unwrap().objects;
+    assert_eq!(Vec::from_iter(listed.iter().map(|object| object.location.as_ref())), ["ours"]);
+}

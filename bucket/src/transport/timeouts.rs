@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// An upload is metered in pieces of this size.
+/// An upload is metered in pieces of at most this size.
 const PIECE_BYTES: usize = 32 << 10;
 /// Downloads must share a rate limit evenly, or one would seem slow and be hedged.
 const RECEIVED_PIECE_BYTES: usize = 4 << 10;
@@ -99,10 +99,12 @@ async fn metered(request: HttpRequest, progress: watch::Sender<Sent>) -> Result<
 }
 
 fn send(body: Vec<Bytes>, meter: Meter, progress: watch::Sender<Sent>) -> impl Stream<Item = Bytes> {
-    let split = |bytes: Bytes| {
-        (0..bytes.len())
-            .step_by(PIECE_BYTES)
-            .map(move |at| bytes.slice(at..bytes.len().min(at + PIECE_BYTES)))
+    let limits = meter.clone();
+    let split = move |mut bytes: Bytes| {
+        let meter = limits.clone();
+        std::iter::from_fn(move || {
+            (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(piece_bytes(&meter))))
+        })
     };
     stream::iter(body.into_iter().flat_map(split)).then(move |piece| {
         let (meter, progress, len) = (meter.clone(), progress.clone(), piece.len() as u64);
@@ -113,6 +115,13 @@ fn send(body: Vec<Bytes>, meter: Meter, progress: watch::Sender<Sent>) -> impl S
             piece
         }
     })
+}
+
+/// Uploads take turns under a rate limit, and S3 ends one that sends nothing for 20 seconds.
+fn piece_bytes(meter: &Meter) -> usize {
+    meter
+        .limit(Direction::Up)
+        .map_or(PIECE_BYTES, |rate| (rate / SHARED_AMONG).clamp(1, PIECE_BYTES as u64) as usize)
 }
 
 /// Resolves once an upload has stood still for `idle`, and for as long as its buffered bytes may take.
@@ -161,6 +170,21 @@ mod tests {
         let download = async { receive(vec![0; 400_000].into(), Duration::from_secs(20)).count().await };
         assert!(timeout(Duration::from_secs(2), slot.run(download)).await.is_err());
         assert!((195_000..210_000).contains(&tracker.bytes()), "{}", tracker.bytes());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_upload_is_idle_for_long_under_a_low_limit() {
+        let scheduler = Arc::<Scheduler>::default();
+        scheduler.set_limit(Direction::Up, Box::new(|| Some(10_000)));
+        let upload = async |_| {
+            let slot = scheduler.queue("", 64).admit(Request::Listing).await;
+            let pieces = slot.run(async {
+                Some(send(vec![vec![0; 100_000].into()], Meter::current(), watch::channel(None).0))
+            });
+            let mut pieces = Box::pin(pieces.await.unwrap());
+            while timeout(Duration::from_secs(5), pieces.next()).await.unwrap().is_some() {}
+        };
+        futures_util::future::join_all((0..24).map(upload)).await;
     }
 
     #[tokio::test(start_paused = true)]
