@@ -18,7 +18,7 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
         guide.answer("Directory, such as", disks.path().join(name).to_str().unwrap());
         guide.answer(&format!("Label: home/{name}"), "");
     }
-    guide.answer("Store 3", "jjjjjjj");
+    guide.answer("Store 3", "jjjjjjjjjj");
     let typed = [&BUCKET[1..], "", &s3.url, "unknown", "hush-hush"];
     for (attempt, answers) in [typed, ["", "", "", "-no-more", ""]].into_iter().enumerate() {
         let questions =

@@ -5,11 +5,15 @@ use farshore_core::topology::Region;
 use farshore_node::disk::provider::Provider;
 
 /// The domains of S3 providers, and their names in labels.
-const PROVIDERS: [(&str, &str); 8] = [
+const PROVIDERS: [(&str, &str); 12] = [
+    (".aliyuncs.com", "alibaba"),
     (".amazonaws.com", "aws"),
     (".backblazeb2.com", "b2"),
     (".digitaloceanspaces.com", "digitalocean"),
     (".googleapis.com", "gcp"),
+    (".myhuaweicloud.com", "huawei"),
+    (".myhuaweicloud.eu", "huawei"),
+    (".myqcloud.com", "tencent"),
     (".r2.cloudflarestorage.com", "r2"),
     (".scw.cloud", "scaleway"),
     (".wasabisys.com", "wasabi"),
@@ -38,7 +42,7 @@ fn of_server(host: &str) -> Option<(&'static str, Option<&str>)> {
         PROVIDERS.iter().find_map(|(domain, provider)| Some((host.strip_suffix(domain)?, *provider)))?;
     let region =
         front.rsplit('.').next().filter(|part| provider != "r2" && !["s3", "storage"].contains(part));
-    Some((provider, region))
+    Some((provider, region.map(|part| part.trim_start_matches("oss-").trim_end_matches("-internal"))))
 }
 
 #[cfg(test)]
@@ -52,6 +56,9 @@ mod tests {
             ("s3://b/x?endpoint=https://s3.eu-central-003.backblazeb2.com", "b2/eu-central-003"),
             ("s3://b/x?endpoint=https://0123abcd.r2.cloudflarestorage.com", "r2/default"),
             ("s3://b/x?endpoint=https://fsn1.your-objectstorage.com:443", "hetzner/fsn1"),
+            ("s3://b/x?endpoint=https://s3.oss-cn-hongkong.aliyuncs.com", "alibaba/cn-hongkong"),
+            ("s3://b-1/x?endpoint=https://b-1.cos.ap-tokyo.myqcloud.com", "tencent/ap-tokyo"),
+            ("s3://b/x?endpoint=https://obs.af-south-1.myhuaweicloud.com", "huawei/af-south-1"),
             ("gs://b/x", "gcp/default"),
             ("s3://b/x?endpoint=https://s3.wasabisys.com.example.org", ""),
             ("rclone:b2:x", ""),

@@ -106,9 +106,11 @@ async fn test(
     if let Some(file) = keys.get_mut(GOOGLE_KEY_FILE) {
         *file = absolute(file).map_err(Exit::failure)?.display().to_string();
     }
-    let (None, mut store) = store::parse(&address)? else {
+    let (label, mut store) = store::parse(&address)?;
+    // A mistyped relative path would be created on this machine's own disk.
+    if label.is_some() || (store.is_directory() && !address.starts_with('/') && !address.starts_with("~/")) {
         return Err(Exit::failure("give only the directory, starting with /"));
-    };
+    }
     if !keys.is_empty() {
         // This shell's other variables may be meant for another store.
         store.variables.retain(|name, _| name.ends_with("_CA_BUNDLE"));

@@ -36,7 +36,7 @@ const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY",
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
 pub(super) const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
-pub(super) const STORES: [Provider; 9] = [
+pub(super) const STORES: [Provider; 12] = [
     Provider {
         name: "A directory: a disk, or a mounted NAS",
         advice: "Mount it first. It should not be the disk that you back up.",
@@ -65,7 +65,13 @@ pub(super) const STORES: [Provider; 9] = [
         name: "Cloudflare R2",
         advice: "Create a bucket, and an API token with \"Object Read & Write\" for it.",
         address: "s3://{0}/{1}?endpoint=https://{2}.r2.cloudflarestorage.com",
-        fields: &[BUCKET, FOLDER, part("Account ID", ""), KEY_ID, SECRET_KEY],
+        fields: &[
+            BUCKET,
+            FOLDER,
+            part("Account ID, or ID.eu in the EU jurisdiction", ""),
+            KEY_ID,
+            SECRET_KEY,
+        ],
     },
     Provider {
         name: "Wasabi",
@@ -93,6 +99,30 @@ pub(super) const STORES: [Provider; 9] = [
             part("Storage account", ""),
             key("Account key (not shown)", "AZURE_STORAGE_ACCOUNT_KEY", true),
         ],
+    },
+    Provider {
+        name: "Alibaba Cloud OSS",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?endpoint=https://s3.oss-{2}.aliyuncs.com",
+        fields: &[BUCKET, FOLDER, part("Region, such as cn-hongkong", ""), KEY_ID, SECRET_KEY],
+    },
+    Provider {
+        name: "Tencent Cloud COS",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?endpoint=https://cos.{2}.myqcloud.com",
+        fields: &[
+            part("Bucket, as NAME-APPID", ""),
+            FOLDER,
+            part("Region, such as ap-singapore", ""),
+            KEY_ID,
+            SECRET_KEY,
+        ],
+    },
+    Provider {
+        name: "Huawei Cloud OBS",
+        advice: CREATE_BUCKET,
+        address: "s3://{0}/{1}?endpoint=https://obs.{2}.myhuaweicloud.com",
+        fields: &[BUCKET, FOLDER, part("Region, such as ap-southeast-1", ""), KEY_ID, SECRET_KEY],
     },
     Provider {
         name: "Another S3 server: Hetzner, MinIO, Garage, ...",
@@ -140,6 +170,9 @@ mod tests {
             let store = store::Store { variables: BTreeMap::new(), ..store::parse(&address).unwrap().1 };
             label::of_bucket(&store).map(|label| label.provider().to_owned()).unwrap_or_default()
         });
-        assert_eq!(labels, ["", "aws", "b2", "r2", "wasabi", "gcp", "azure", "", ""]);
+        assert_eq!(
+            labels,
+            ["", "aws", "b2", "r2", "wasabi", "gcp", "azure", "alibaba", "tencent", "huawei", "", ""]
+        );
     }
 }
