@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::process::warn;
 use crate::provision::directory::{self, NodeFile};
 use crate::provision::service::{Hosting, Services, serve};
-use crate::provision::setup::node_dir;
+use crate::provision::setup::{BOOTSTRAP, node_dir};
 use crate::store::Store;
 use async_trait::async_trait;
 use farshore_bucket::environment::Environment;
@@ -28,6 +28,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 const LEVEL_WAIT: Duration = Duration::from_secs(30);
+/// It allows for two restarts.
+const FOUNDER_WAIT: Duration = Duration::from_secs(6);
 
 /// The nodes of a cluster.
 pub type Supervisor = cohort::Supervisor<LocalNode>;
@@ -124,7 +126,11 @@ pub(crate) async fn kill(supervisor: &Supervisor, region: &str) -> usize {
 /// Resolves with the cause if too many stores fail for the cluster to get ready.
 pub async fn stalled(supervisor: &Supervisor) -> String {
     loop {
-        supervisor.stalled().await;
+        tokio::select! {
+            biased;
+            () = supervisor.stalled() => {}
+            () = founder_fails(supervisor) => {}
+        }
         let failed = BTreeMap::from_iter(supervisor.nodes().iter().filter_map(|node| {
             let (store, error) = (node.launcher.store.as_ref()?, node.error()?);
             Some((store.address(), store.absence().map_or(error, String::from)))
@@ -133,6 +139,19 @@ pub async fn stalled(supervisor: &Supervisor) -> String {
             Vec::from_iter(failed.iter().map(|(store, why)| format!("{store} does not work ({why})")));
         if !failed.is_empty() {
             return format!("too few stores work: {}", failed.join("; "));
+        }
+    }
+}
+
+/// Resolves if the node that is to found the cluster keeps failing. The others would wait for it forever.
+async fn founder_fails(supervisor: &Supervisor) {
+    let founds = |node: &LocalNode| node_dir(&node.dir, &node.file.name).join(BOOTSTRAP).exists();
+    let fails = || supervisor.nodes().iter().any(|node| node.error().is_some() && founds(&node.launcher));
+    loop {
+        let has_failed = fails();
+        tokio::time::sleep(FOUNDER_WAIT).await;
+        if has_failed && fails() {
+            return;
         }
     }
 }
