@@ -186,11 +186,19 @@ async fn reconcile_dir(
 }
 
 async fn remove_temps(host: &Host, report: &mut ReconcileReport) -> Result<(), StoreError> {
-    for name in host.disk.list(TEMP_DIR).await? {
+    for name in host.disk.list(TEMP_DIR).await?.into_iter().filter(|name| is_own_temp(name)) {
         host.disk.remove(&format!("{TEMP_DIR}/{name}")).await?;
         report.temps_removed += 1;
     }
     Ok(host.disk.sync_dir(TEMP_DIR).await?)
+}
+
+/// Whether a put or a probe has given a file this name. Other programs add files and folders of their own.
+fn is_own_temp(name: &str) -> bool {
+    let is_of_put = |(id, number): (&str, &str)| {
+        number.parse::<u64>().is_ok() && id_of_name(&format!("{id}.shard")).is_some()
+    };
+    name == "probe" || name.rsplit_once('-').is_some_and(is_of_put)
 }
 
 pub(super) fn entries_under(index: &Index, first: u8) -> Result<BTreeMap<ShardId, Entry>, StoreError> {

@@ -449,3 +449,23 @@ async fn an_unreadable_marker_is_not_replaced_while_the_disk_is_away() {
     std::fs::rename(away, shards).unwrap();
     drop(bench.open().await);
 }
+
+#[tokio::test]
+async fn foreign_files_and_folders_do_no_harm_and_stay() {
+    let bench = Bench::directory().await;
+    let (store, _) = bench.open().await;
+    let (header, payload) = shard(1, 1000, 1);
+    put(&store, &header, &payload).await.unwrap();
+    drop(store);
+    let mut foreign = Vec::new();
+    for dir in [SHARDS_DIR, TEMP_DIR, dir_of(&file_name(header.id))].map(|dir| bench.dir.path().join(dir)) {
+        std::fs::create_dir(dir.join("@eaDir")).unwrap();
+        foreign.extend([".DS_Store", "@eaDir/index", "copy-1"].map(|name| dir.join(name)));
+    }
+    foreign.iter().for_each(|path| std::fs::write(path, "").unwrap());
+    let (store, _) = bench.open().await;
+    store.list_files().await.unwrap();
+    assert_eq!(get(&store, &header).await.unwrap(), payload);
+    remove(&store, header.id).await.unwrap();
+    assert!(foreign.iter().all(|path| path.exists()));
+}
