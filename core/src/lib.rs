@@ -66,6 +66,9 @@ pub mod __private {
         Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
     };
 
+    /// Starts the id of a session that saves a stream. That cannot be read again, so it gets a longer lease.
+    pub const STREAM_SESSION_PREFIX: &[u8] = b"\xffstm";
+
     /// Listed in place of a job's exit code if all its good snapshots are gone.
     pub const BACKUPS_GONE: u8 = 251;
     /// The same if none of them can be read now.

@@ -367,7 +367,7 @@ struct RawTiming {
     /// Default: `"14d"`.
     scrub_period: Option<String>,
     /// A client that does not renew its write lease for this long loses it. Must exceed 20 s, the
-    /// clients' renewal interval.
+    /// clients' renewal interval. The backup of a stream gets ten minutes more.
     /// Default: `"120s"`.
     session_lease: Option<String>,
     /// Interval between passes of the repair planner and the sweeper.

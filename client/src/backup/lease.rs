@@ -2,6 +2,7 @@
 
 use crate::api::CatalogueApi;
 use crate::error::Result;
+use farshore_core::__private::STREAM_SESSION_PREFIX;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::{RepoId, SessionId};
@@ -30,8 +31,21 @@ impl Lease {
         repo: RepoId,
         seen: u64,
     ) -> Result<Self> {
+        Self::open_for(false, catalogue, entropy, repo, seen).await
+    }
+
+    pub(super) async fn open_for(
+        is_stream: bool,
+        catalogue: &Arc<dyn CatalogueApi>,
+        entropy: &dyn Entropy,
+        repo: RepoId,
+        seen: u64,
+    ) -> Result<Self> {
         // The id is generated once, so that retries are idempotent.
-        let generated = random(entropy);
+        let mut generated: [u8; 16] = random(entropy);
+        if is_stream {
+            generated[..STREAM_SESSION_PREFIX.len()].copy_from_slice(STREAM_SESSION_PREFIX);
+        }
         let id = SessionId(if mutant(Mutant::SessionReused) { [1; 16] } else { generated });
         catalogue.open_session(id, repo, seen).await?;
         let renewed = catalogue.clone();

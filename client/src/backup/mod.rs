@@ -346,8 +346,14 @@ impl<'a> Run<'a> {
         topology: Topology,
     ) -> Result<(Self, Lease)> {
         let scheme = cluster_view::full_scheme(ctx, &ctx.repo.policy, &topology.nodes)?;
-        let lease =
-            Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
+        let lease = Lease::open_for(
+            ctx.source.is_stream(),
+            &ctx.catalogue,
+            ctx.host.entropy.as_ref(),
+            ctx.repo.id,
+            topology.applied,
+        )
+        .await?;
         let session = lease.id();
         let coding = Coding { cluster: topology.cluster, repo: ctx.repo.id, session: Some(session), scheme };
         let report =

@@ -9,9 +9,10 @@
 use crate::maintain::context::NodeContext;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
+use farshore_core::__private::STREAM_SESSION_PREFIX;
 use farshore_core::catalogue::Command;
 use farshore_core::id::SessionId;
-use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::limits::{LINE_OUTAGE_MS, PAGE_ROWS_MAX};
 use farshore_core::mutant::{Mutant, mutant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -58,7 +59,7 @@ impl Leases {
         if table.term != Some(term) || ending {
             return false;
         }
-        table.until.insert(session, now + self.lease);
+        table.until.insert(session, now + self.lease_of(session));
         true
     }
 
@@ -67,7 +68,8 @@ impl Leases {
     pub fn step(&self, open: &[SessionId], now: Instant) -> Vec<SessionId> {
         let mut table = self.table();
         let former = std::mem::take(&mut table.until);
-        table.until = open.iter().map(|s| (*s, former.get(s).copied().unwrap_or(now + self.lease))).collect();
+        table.until =
+            open.iter().map(|s| (*s, former.get(s).copied().unwrap_or(now + self.lease_of(*s)))).collect();
         let seen = std::mem::take(&mut table.since);
         table.since = open.iter().map(|s| (*s, seen.get(s).copied().unwrap_or(now))).collect();
         let hangs = |s: &SessionId| table.since.get(s).is_some_and(|at| now.duration_since(*at) >= OPEN_MAX);
@@ -84,6 +86,12 @@ impl Leases {
         if table.term != term {
             *table = Table { term, ..Table::default() };
         }
+    }
+
+    /// The session of a stream outlasts every outage that its client waits for.
+    fn lease_of(&self, session: SessionId) -> Duration {
+        let is_stream = session.0.starts_with(STREAM_SESSION_PREFIX);
+        self.lease + Duration::from_millis(if is_stream { LINE_OUTAGE_MS } else { 0 })
     }
 
     fn table(&self) -> std::sync::MutexGuard<'_, Table> {
@@ -152,6 +160,15 @@ impl Worker for LeaseWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_session_of_a_stream_outlasts_an_outage() {
+        let leases = Leases::new(Duration::from_secs(120));
+        let stream = SessionId(STREAM_SESSION_PREFIX.repeat(4).try_into().unwrap());
+        let start = Instant::now();
+        let expired = [0, 719, 720].map(|at| leases.step(&[stream], start + Duration::from_secs(at)).len());
+        assert_eq!(expired, [0, 0, 1]);
+    }
 
     #[test]
     fn a_session_that_hangs_ends_although_it_is_renewed() {
