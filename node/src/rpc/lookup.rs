@@ -36,7 +36,8 @@ pub(super) async fn offered(
     if draining.is_empty() || without(draining.clone()).await? == offered {
         return Ok(offered);
     }
-    without(&draining & &failing(ctx).await).await
+    // Without the leader's word, an upload too many is better than a chunk that cannot be read.
+    without(failing(ctx).await.map_or(draining.clone(), |failing| &draining & &failing)).await
 }
 
 /// The absent nodes that a backup does not count on.
@@ -54,10 +55,10 @@ fn uncounted(view: &View, repo: RepoId, only_readable: bool) -> Result<BTreeSet<
 }
 
 /// The nodes that the leader finds not to work. A draining node's record cannot show that.
-async fn failing(ctx: &NodeContext) -> BTreeSet<NodeId> {
+async fn failing(ctx: &NodeContext) -> Option<BTreeSet<NodeId>> {
     let fails = |status: &NodeStatus| {
         !status.store_error.is_empty() || u128::from(status.silent_ms) >= ctx.timing.down_after.as_millis()
     };
-    let nodes = ctx.leader_status(2 * STATUS_CONFIRM_MS).await.unwrap_or_default().nodes;
-    nodes.into_iter().filter(fails).filter_map(|status| Some(NodeId(status.node?.id))).collect()
+    let nodes = ctx.leader_status(2 * STATUS_CONFIRM_MS).await?.nodes;
+    Some(nodes.into_iter().filter(fails).filter_map(|status| Some(NodeId(status.node?.id))).collect())
 }
