@@ -13,7 +13,8 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-/// The verified bytes of each shard. Reads of one stripe take turns at the lock.
+/// The verified bytes of each shard. Reads of one stripe take turns at the lock, or both would download the
+/// same rows. Its holder waits only for the stores, never for its own consumer.
 type Received = Arc<tokio::sync::Mutex<Vec<Extents>>>;
 
 struct Stripe {

@@ -1,5 +1,6 @@
 //! Chunks that several packs hold. A backup uploads a chunk again if its pack cannot be read, and the old
 //! pack keeps it too, because its stores may return. It has one ordinal, and is live in all of its packs.
+//! A location is added only while all others are unreadable, so there is at most one for each set of stores.
 //!
 //! Nodes cannot verify a chunk. So the first upload is preferred, and a later one replaces it only if its
 //! pack is lost. Otherwise an append-only client could overwrite data during an outage.

@@ -226,6 +226,13 @@ async fn swapped_disks_each_keep_a_chunk_until_they_meet() {
     home.restore(&on_second).await;
     home.plug_only(&[0]);
     home.restore(&on_first).await;
+    // Further swaps add no duplicate.
+    for store in [0, 1, 0, 1] {
+        home.plug_only(&[store]);
+        let before = home.data_shards(2 * store).await.len();
+        home.back_up().await;
+        assert_eq!(home.data_shards(2 * store).await.len(), before);
+    }
 
     home.plug_only(&[0, 1]);
     home.status().await;
