@@ -343,6 +343,14 @@ pub struct NodeFacts {
     pub expiring_clients: BTreeMap<String, u64>,
     /// The nodes that send it heartbeats but cannot be called, by name, with the reason.
     pub uncallable: BTreeMap<String, String>,
+    /// The message of its store, if that refuses writes although it answers.
+    pub refused_writes: Option<String>,
+    /// The same for reads.
+    pub refused_reads: Option<String>,
+    /// The same for deletions.
+    pub refused_deletes: Option<String>,
+    /// Whether the writes are known to be refused for lack of space.
+    pub is_over_quota: bool,
 }
 
 /// What the nodes found when they looked for the shards of a snapshot.
@@ -529,6 +537,10 @@ pub trait CatalogueApi: Send + Sync {
     /// Returns the cluster status with its details.
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         Ok((self.status().await?, StatusDetails::default()))
+    }
+    /// The nodes whose stores are known to refuse writes.
+    async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
+        Ok(Vec::new())
     }
     /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too
     /// low.

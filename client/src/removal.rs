@@ -24,11 +24,14 @@ pub enum Removal {
 /// Applies the next change to these nodes. [`Error::Policy`] means that they must stay; after any
 /// other error, call it again. With `accept_loss`, lost nodes go although packs may need them.
 pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Result<Removal, Error> {
-    let status = client.status().await?;
+    let (status, details) = client.detailed_status().await?;
+    let cannot_delete =
+        |node: &NodeId| details.facts.get(node).is_some_and(|facts| facts.refused_deletes.is_some());
     let is_own = |known: &&NodeStatus| nodes.contains(&known.node.id);
     let own = status.nodes.iter().filter(is_own).filter(|known| known.node.state != NodeState::Retired);
     let own: Vec<&NodeStatus> = own.collect();
-    let changes: Vec<Change> = own.iter().copied().filter_map(next_change).collect();
+    let changes: Vec<Change> =
+        own.iter().filter_map(|known| next_change(known, cannot_delete(&known.node.id))).collect();
     if status.stale || changes.is_empty() {
         return Ok(if own.is_empty() && !status.stale { Removal::Done } else { Removal::Waiting });
     }
@@ -41,6 +44,11 @@ pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Resul
     let operator = client.operator()?;
     let plan = operator.plan(&changes, true, &[]).await?;
     if changes.iter().all(|change| matches!(change, Change::Remove(_))) {
+        // A store that can still be read is never given up.
+        let accept_loss = accept_loss
+            && own
+                .iter()
+                .all(|known| !cannot_delete(&known.node.id) || is_away(known.node.state, known.silent_ms));
         // This is refused until the shards are rebuilt elsewhere, and is then tried again.
         operator.apply(plan.epoch, Some(&changes), accept_loss, false).await?;
         return Ok(Removal::Waiting);
@@ -60,10 +68,10 @@ fn has_suspect(nodes: &[NodeStatus]) -> bool {
     nodes.iter().any(|known| known.node.state == NodeState::Suspect)
 }
 
-/// A draining node retires by itself, unless it cannot run to delete its old copies.
-fn next_change(known: &NodeStatus) -> Option<Change> {
+/// A draining node retires by itself, unless it cannot delete its old copies.
+fn next_change(known: &NodeStatus, cannot_delete: bool) -> Option<Change> {
     match known.node.state {
-        NodeState::Draining if !is_away(known.node.state, known.silent_ms) => None,
+        NodeState::Draining if !cannot_delete && !is_away(known.node.state, known.silent_ms) => None,
         NodeState::Draining | NodeState::Lost => Some(Change::Remove(known.node.id)),
         _ => Some(Change::Drain(known.node.id)),
     }

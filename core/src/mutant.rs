@@ -232,6 +232,10 @@ defects! {
         "A snapshot is replaced by one that survives fewer losses.";
     ReuseUnreadable, "reuse-unreadable", "restorable",
         "A backup reuses chunks that only an absent store has.";
+    IgnoreRefusal, "ignore-refusal", "reported",
+        "A node does not record what its store has refused.";
+    RetryAtOnce, "retry-at-once", "paid-once",
+        "A write that a store has refused is tried again without a pause.";
 }
 
 impl Defect {

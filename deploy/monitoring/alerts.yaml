@@ -234,6 +234,14 @@ groups:
         annotations:
           summary: "JOB_INCOMPLETE in the Farshore cluster"
           description: "The last run of a job saved a snapshot, but some paths could not be read or changed while they were read. On the job's machine, `farshore status` names the paths. Run: farshore agent status"
+      - alert: FarshoreStoreRefusing
+        expr: "max by (job) (farshore_health{code=\"STORE_REFUSING\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "STORE_REFUSING in the Farshore cluster"
+          description: "A store answers, but has refused a write, a read or a deletion. The finding gives its message, and lasts until the same operation succeeds. Check its quota, its bill and the rights of its key. Run: farshore status"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

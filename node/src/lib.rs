@@ -57,3 +57,10 @@ pub(crate) mod testkit;
 mod aliases;
 #[doc(hidden)]
 pub use aliases::consensus::root::*;
+
+/// For the other crates of Farshore. Not part of the API.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
+    pub use crate::offline::discover::shard_dirs;
+}

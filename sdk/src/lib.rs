@@ -99,6 +99,8 @@ pub use stores::Stores;
 /// What the command's crates use. It is not offered to users, and may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::health::refusals::describe_refusal;
+    pub use crate::local_cluster::keys::expiring_keys;
     pub use crate::provision::node_config::NodeConfig;
     pub use crate::up::lifecycle::{Ended, Lifecycle, settle};
 

@@ -119,9 +119,11 @@ pub fn bound_of(defect: Defect) -> Bound {
         Defect::TrustReplica => Place::Pinned("machine-rolled-back"),
         Defect::DeleteSuspect => Place::Pinned("files-away"),
         Defect::ListIndex => Place::Pinned("store-emptied"),
-        Defect::CodeForAbsent | Defect::DropStronger | Defect::ReuseUnreadable => {
-            Place::Worlds(Profile::Weeks)
-        }
+        Defect::CodeForAbsent
+        | Defect::DropStronger
+        | Defect::ReuseUnreadable
+        | Defect::IgnoreRefusal
+        | Defect::RetryAtOnce => Place::Worlds(Profile::Weeks),
         _ => Place::Worlds(Profile::Storm),
     };
     Bound { place, seeds: 20 }

@@ -3,12 +3,14 @@
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::profile;
+use crate::install::local::RETRY_FILE;
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_core::units::Bytes;
 use farshore_sdk::control::Maintenance;
+use farshore_sdk::health::Code;
 use farshore_sdk::{local_cluster, on_demand};
 
 /// Runs `farshore maintain`.
@@ -20,6 +22,8 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
         )
     };
     let (dir, line) = (local_cluster::up(global.profile()).ok_or_else(elsewhere)?, Line::new(global));
+    // Maintenance must run on a full disk too.
+    let _ = std::fs::write(dir.join(RETRY_FILE), "");
     let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far))).await?;
     drop(line);
     if global.json {
@@ -31,7 +35,10 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     if !done.errors.is_empty() {
         return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));
     }
-    if !report.settled() && !report.only_awaits_stores() {
+    let is_over_quota =
+        report.members().any(|node| report.facts(node).is_some_and(|facts| facts.is_over_quota));
+    if is_over_quota || report.has(Code::StoreRefusing) || !(report.settled() || report.only_awaits_stores())
+    {
         return Err(Exit::code(
             exit::UNDER_TARGET,
             "maintenance can do no more for now; `farshore status` has the next step",

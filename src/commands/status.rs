@@ -123,7 +123,7 @@ struct Store {
     label: String,
     /// Its URL or directory.
     address: String,
-    /// Its state.
+    /// Its state. One that refuses requests is `down`, and `problems` has `STORE_REFUSING`.
     #[schemars(extend("enum" = ["ok", "slow", "full", "leaving", "damaged", "unknown", "down", "lost"]))]
     state: &'static str,
     /// Bytes of its shards; null if it does not answer.
@@ -135,7 +135,8 @@ impl Output {
         let stores = all.report.stores().into_iter().map(|store| Store {
             label: store.info.label.clone(),
             address: store.info.address.clone(),
-            state: store.state(),
+            // The released schema has no other word for it.
+            state: if store.state() == "refusing" { "down" } else { store.state() },
             used: store.used(),
         });
         Output {

@@ -98,7 +98,7 @@ fn full_stores_still_take_the_export_of_a_forget() {
 }
 
 #[test]
-fn a_bucket_is_up_only_while_it_takes_writes_and_outranks_an_old_copy() {
+fn a_bucket_is_healthy_only_while_it_takes_writes_and_outranks_an_old_copy() {
     let (work, server) = (temp_dir(), S3::start());
     let work = work.path();
     let up =
@@ -109,7 +109,7 @@ fn a_bucket_is_up_only_while_it_takes_writes_and_outranks_an_old_copy() {
     let up = Up::start(work, "shore", &[]);
     save(&up, work, "one");
     server.contents().refuses_writes = true;
-    wait_for("the store is down", || status(&up).contains("STORE_DOWN"));
+    wait_for("the store is reported", || status(&up).contains("STORE_REFUSING"));
     server.contents().refuses_writes = false;
     up.wait_until_healthy();
     up.stop();

@@ -9,7 +9,7 @@ use farshore_core::id::NodeId;
 use farshore_core::limits::RETRY_BUDGET_MS;
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Candidate, Level, candidates};
-use farshore_core::policy::{Policy, compile_at};
+use farshore_core::policy::{Policy, can_place, compile_at};
 use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scheme_without};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +43,8 @@ pub(super) struct ClusterView {
     health: Arc<NodeHealth>,
     /// The nodes that are up, but were full or unreachable for this client, and when.
     excluded: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+    /// Those of them whose stores refuse writes. They are sent nothing while the others will do.
+    refusing: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 impl ClusterView {
@@ -55,6 +57,7 @@ impl ClusterView {
             full_scheme: full_scheme(ctx, &policy, &topology.nodes)?,
             health: ctx.health.clone(),
             excluded: Arc::default(),
+            refusing: Arc::default(),
             topology,
             policy,
         })
@@ -66,7 +69,32 @@ impl ClusterView {
         let new = ClusterView::new(ctx, topology, policy)?;
         self.excluded()
             .retain(|id, at| at.elapsed() < EXCLUDED_FOR && new.candidates.iter().any(|up| up.id == *id));
-        Ok(ClusterView { candidates: new.with_down.clone(), excluded: self.excluded.clone(), ..new })
+        self.refusing().retain(|id| self.excluded().contains_key(id));
+        Ok(ClusterView {
+            candidates: new.with_down.clone(),
+            excluded: self.excluded.clone(),
+            refusing: self.refusing.clone(),
+            ..new
+        })
+    }
+
+    /// Leaves out nodes that refuse writes, unless the policy needs them. They may work again by now.
+    pub fn avoid(&self, refusing: Vec<NodeId>) {
+        if refusing.is_empty() {
+            return;
+        }
+        let unusable = self.unusable(refusing.iter().copied());
+        let scheme = scheme_without(&self.policy, &self.topology.nodes, &unusable, self.full_scheme);
+        let others =
+            Vec::from_iter(self.topology.nodes.iter().filter(|node| !unusable.contains(&node.id)).cloned());
+        if can_place(scheme, &others) {
+            self.excluded().extend(refusing.iter().map(|node| (*node, Instant::now())));
+            self.refusing().extend(refusing);
+        }
+    }
+
+    pub fn refusing(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.refusing.lock().expect("lock poisoned")
     }
 
     fn excluded(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
@@ -106,6 +134,8 @@ impl ClusterView {
                 .filter(|new| *new != tried)?
         };
         self.excluded().extend(self.failed(scattered).map(|node| (node, Instant::now())));
+        let refused = scattered.failed.iter().filter(|(_, error)| matches!(error, ShardError::Refused(..)));
+        self.avoid(refused.map(|(node, _)| *node).collect());
         Some(better)
     }
 

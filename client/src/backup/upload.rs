@@ -24,6 +24,7 @@ use farshore_core::retry::Budget;
 use farshore_core::scatter::{Scattered, scatter};
 use farshore_core::stripe::{Coding, Stripe, encode_in, shards_of};
 use farshore_core::topology::NodeState;
+use futures_util::future::FusedFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use std::collections::BTreeMap;
@@ -42,6 +43,9 @@ const _: () =
 
 /// If a pack takes less time than this, the processors may be the bottleneck.
 const FAST_UPLOAD: Duration = Duration::from_secs(1);
+
+/// How long the first pack waits to learn which stores refuse writes.
+const REFUSALS_WAIT: Duration = Duration::from_secs(2);
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
@@ -75,6 +79,7 @@ impl Upload<'_> {
         self.ctx.health.reset_backoffs();
         let mut nodes = Arc::new(self.first_view()?);
         let mut refresh = pin!(self.refresh_topology(nodes.clone()));
+        let mut avoiding = pin!(self.avoid_refusing_nodes(nodes.clone()).fuse());
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let verifier = Verifier::default();
         let mut in_flight = FuturesUnordered::new();
@@ -90,12 +95,16 @@ impl Upload<'_> {
                         let _ = self.out.send(done?).await;
                     }
                 }
+                () = &mut avoiding => {}
                 fresh = &mut refresh => {
                     nodes = fresh;
                     refresh.set(self.refresh_topology(nodes.clone()));
                 }
                 pack = packs.recv(), if open => match pack {
                     Some(pack) => {
+                        if !avoiding.is_terminated() {
+                            avoiding.as_mut().await;
+                        }
                         while extra_slots < self.extra_slots(is_fast) {
                             pack.slot.semaphore().add_permits(1);
                             extra_slots += 1;
@@ -124,6 +133,15 @@ impl Upload<'_> {
             self.ctx.health.set_reported_slow(slow.iter().copied().chain(suspects));
         }
         ClusterView::new(self.ctx, self.topology.clone(), self.ctx.repo.policy)
+    }
+
+    /// Otherwise each backup would send its first packs twice, the second time in a narrower scheme.
+    async fn avoid_refusing_nodes(&self, nodes: Arc<ClusterView>) {
+        if let Ok(Ok(refusing)) =
+            tokio::time::timeout(REFUSALS_WAIT, self.ctx.catalogue.unwritable_nodes()).await
+        {
+            nodes.avoid(refusing);
+        }
     }
 
     /// The additional packs in flight that keep the link busy during round trips, or the processors
@@ -227,7 +245,13 @@ impl Upload<'_> {
             let tried =
                 if nodes.needs_down.load(Ordering::Relaxed) { &nodes.with_down } else { &nodes.candidates };
             let attempted = Instant::now();
-            let mut scattered = scatter(&*self.ctx.shards, &self.ctx.health, per_node, tried, puts).await;
+            let mut willing = tried.clone();
+            willing.retain(|node| !nodes.refusing().contains(&node.id));
+            let mut scattered = scatter(&*self.ctx.shards, &self.ctx.health, per_node, &willing, puts).await;
+            if scattered.level > Level::Shared && willing.len() < tried.len() {
+                nodes.refusing().clear();
+                continue;
+            }
             if nodes.meets_floor(&scattered, scheme) || nodes.narrower(&scattered, scheme).is_some() {
                 return scattered;
             }

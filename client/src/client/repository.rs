@@ -361,15 +361,6 @@ impl Repository {
         self.0.client.change_each(self.id(), snapshots, change).await
     }
 
-    /// Permanently removes snapshots from the trash. `early` includes those whose trash period has
-    /// not ended. It skips those that are [stronger than their successors](Self::stronger_than_successors).
-    pub async fn purge(&self, snapshots: &[SnapshotId], early: bool) -> Result<u32> {
-        let stronger = self.stronger_than_successors(snapshots).await?;
-        let snapshots = &Vec::from_iter(snapshots.iter().copied().filter(|id| !stronger.contains_key(id)));
-        let change = |snapshots| RepoChange::Purge { snapshots, early };
-        self.0.client.change_each(self.id(), snapshots, change).await
-    }
-
     /// Locks a snapshot or extends its lock. `bypass` allows shortening a governance lock.
     pub async fn lock_snapshot(&self, snapshot: SnapshotId, lock: Lock, bypass: bool) -> Result<()> {
         self.change(RepoChange::LockSnapshot { snapshot, lock, bypass }).await.map(drop)

@@ -479,7 +479,7 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn list_packs(&self, repo: RepoId, from: PackNo) -> Result<PackPage> {
         let request = wire::ListPacksRequest { repo: bytes(repo.as_bytes()), from: from.0 };
-        let reply = ask!(self, catalogue.list_packs, request).await?;
+        let reply = ask!(self, HedgedRows, catalogue.list_packs, request).await?;
         let packs = packs_of(reply.packs, PAGE_ROWS_MAX, repo)?;
         // Ignore a cursor that does not advance, which would loop forever.
         let next = Some(PackNo(reply.next)).filter(|next| reply.next != 0 && *next > from);
@@ -489,6 +489,10 @@ impl CatalogueApi for GrpcCatalogue {
     async fn status(&self) -> Result<ClusterStatus> {
         let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
         status_of(reply).map_err(protocol_error).inspect(|status| self.learn_from_status(status))
+    }
+
+    async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
+        observer::unwritable_nodes(&self.connection).await
     }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {

@@ -54,6 +54,13 @@ pub(super) async fn facts(
     Ok(reply.await?.map(facts_of).unwrap_or_default())
 }
 
+pub(super) async fn unwritable_nodes(connection: &FailoverConnection) -> Result<Vec<NodeId>> {
+    let reply = connection.send(Timeout::Short, |channel| async move {
+        if_served(LEVEL_FIRST, observer(channel).list_unwritable(wire::GetFactsRequest::default()).await)
+    });
+    Ok(reply.await?.unwrap_or_default().nodes.into_iter().map(NodeId).collect())
+}
+
 pub(super) async fn probe_snapshot(
     connection: &FailoverConnection,
     level: u32,
@@ -101,6 +108,10 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         unexplained_shards: facts.unexplained_shards,
         unexplained_bytes: facts.unexplained_bytes,
         fork: facts.fork,
+        refused_writes: facts.refused_writes,
+        refused_reads: facts.refused_reads,
+        refused_deletes: facts.refused_deletes,
+        is_over_quota: facts.is_over_quota,
         unconfirmed_ms: facts.unconfirmed_ms,
         export_weak: facts.export_weak,
         lock_period_ms: facts.lock_period_ms,

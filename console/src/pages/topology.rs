@@ -4,6 +4,7 @@ use crate::query::{Link, Query};
 use crate::widgets::{bar, name, size};
 use farshore_client::api::NodeStatus;
 use farshore_core::topology::NodeState;
+use farshore_sdk::__private::describe_refusal;
 use farshore_sdk::health::facts::{describe_ages, describe_unexplained};
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
@@ -81,6 +82,7 @@ fn tile(report: &Report, n: &NodeStatus) -> Markup {
         _ if status.stale && status.answering != n.node.id => ("", "unknown"),
         _ if n.silent_ms > HEARTBEAT_OVERDUE_MS => ("warn", "no heartbeat"),
         _ if facts.is_some_and(|facts| facts.missing_shards > 0) => ("warn", "shards missing"),
+        _ if describe_refusal(report.facts(n).as_slice()).is_some() => ("warn", "refusing"),
         _ if is_full(n) => ("warn", "full"),
         _ if n.slow => ("warn", "slow"),
         NodeState::Up => ("ok", "up"),

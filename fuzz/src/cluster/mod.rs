@@ -77,6 +77,7 @@ const OF_CLIENTS: Calls = &[
     ("Admin/GetUpkeep", Action::Budget),
     ("Admin/SetUpkeep", Action::Budget),
     ("Catalogue/CommitLivePart", Action::Backup),
+    ("Observer/ListUnwritable", Action::Backup),
     ("Observer/ProbeSnapshot", Action::Backup),
     ("Observer/GetFacts", Action::Status),
     ("Observer/PlanRecoding", Action::Plan),

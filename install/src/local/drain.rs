@@ -30,6 +30,7 @@ pub async fn remove_leaving(
     given_up: &[Region],
 ) -> Result<(), Exit> {
     let (mut idle_polls, works) = (0, supervisor::working_stores(supervisor));
+    let mut keeps_copies = false;
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();
         let ids = nodes.iter().map(|node| node.id.as_deref().unwrap_or_default().parse());
@@ -41,6 +42,12 @@ pub async fn remove_leaving(
             && state.staying().all(|member| works.get(&member.store.address()) == Some(&true));
         if accepts_loss {
             supervisor.cohort().give_up(&ids);
+        }
+        if let Ok((_, details)) = client.detailed_status().await {
+            keeps_copies |= ids
+                .iter()
+                .filter_map(|id| details.facts.get(id))
+                .any(|facts| facts.refused_deletes.is_some());
         }
         match removal::step(client, &ids, accepts_loss).await {
             Ok(Removal::Done) => {
@@ -54,8 +61,11 @@ pub async fn remove_leaving(
                     client.status().await.is_ok_and(|status| !status.stale && status.unreadable == 0);
                 let is_reused = state.stores.iter().any(|member| member.store.is_same(&store));
                 // The place of a store that did not work may hold anything.
-                let advice =
-                    (has_worked && is_readable && !is_reused).then(|| format!(" You can delete {store}."));
+                // Only the deletion of a copy has its replacement read again.
+                let condition =
+                    if keeps_copies { " once `farshore check --read-data` has passed" } else { "" };
+                let advice = (has_worked && is_readable && !is_reused)
+                    .then(|| format!(" You can delete {store}{condition}."));
                 println!("Store {label} is removed.{}", advice.unwrap_or_default());
             }
             Err(Error::Policy(why)) => {
@@ -90,7 +100,10 @@ pub async fn remove_leaving(
                         eprintln!("warning: {}", describe_unreadable(label.as_str(), unreadable))
                     }
                     Err(error) => eprintln!("warning: store {label} is not removed yet: {error}"),
-                    Ok(_) => {}
+                    Ok(_) => eprintln!(
+                        "warning: store {label} is not removed yet. It must delete its old copies first, which waits \
+                         for a day after a recovery. You may stop this command, and run it again later"
+                    ),
                 }
                 tokio::time::sleep(POLL).await;
             }

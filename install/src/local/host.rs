@@ -6,6 +6,7 @@ use crate::monitor::notify::{Cluster, STATE_FILE, Target, report_cluster, watch_
 use async_trait::async_trait;
 use farshore_core::host::WallClock;
 use farshore_core::host::real::SystemClock;
+use farshore_node::__private::{resume_compactions, retry_stores};
 use farshore_node::cohort::{ShortRun, wait_until_idle};
 use farshore_sdk::control::{Connection, Maintenance, Reply, Request};
 use farshore_sdk::provision::directory::POLL;
@@ -159,6 +160,10 @@ impl<'a> Host<'a> {
                 errors,
             }
         };
+        if std::fs::remove_file(self.dir.join(super::RETRY_FILE)).is_ok() {
+            retry_stores(self.supervisor.cohort());
+        }
+        resume_compactions(self.supervisor.cohort());
         let mut work = pin!(self.catch_up());
         while connection.send(&Reply::Progress(so_far(Vec::new()))).await.is_ok() {
             if let Ok(errors) = tokio::time::timeout(PROGRESS_EVERY, &mut work).await {

@@ -15,6 +15,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::zone;
 use farshore_client::Client;
 use farshore_node::cohort::ShortRun;
+use farshore_sdk::__private::expiring_keys;
 use farshore_sdk::__private::{Ended, Lifecycle, recovery};
 use farshore_sdk::control::{self, Connection, Reply, Request};
 use farshore_sdk::on_demand;
@@ -190,7 +191,7 @@ async fn start(
         flags::describe_limits(&state).inspect(|limits| print_info(global, limits));
     }
     if mode != Mode::OnDemand {
-        warn_of_stores(&state, global);
+        warn_of_stores(dir, &state, global);
         local::on_home_disk(dir, &state).inspect(|warning| warn(global, warning));
     }
     let is_trial = args.recover && state.recovery.is_none();
@@ -368,7 +369,8 @@ fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
 }
 
 /// Warns of stores that would fail together, and of saved keys that will expire.
-fn warn_of_stores(state: &State, global: &Global) {
+fn warn_of_stores(dir: &Path, state: &State, global: &Global) {
+    expiring_keys(dir, state).iter().for_each(|found| warn(global, &found.text));
     if state.staying().map(|member| &member.label).collect::<BTreeSet<_>>().len() == 1 {
         warn(
             global,

@@ -7,6 +7,7 @@ use farshore_core::catalogue;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{rfc3339, total};
 use farshore_proto::wire::SpareCount;
+use farshore_sdk::__private::describe_refusal;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{latency_ms, name_of};
 use farshore_sdk::health::{Severity, protection, repair};
@@ -234,6 +235,8 @@ struct Node {
     unexplained_bytes: Option<u64>,
     /// Describes snapshots of another history in the stores, for people; null if there are none.
     fork: Option<String>,
+    /// What its store refuses although it answers, for people; null if nothing.
+    refusal: Option<String>,
 }
 
 impl Node {
@@ -269,6 +272,7 @@ impl Node {
             unexplained_shards: facts.map(|facts| facts.unexplained_shards),
             unexplained_bytes: facts.map(|facts| facts.unexplained_bytes),
             fork: facts.and_then(|facts| facts.fork.clone()),
+            refusal: describe_refusal(facts.as_slice()),
         }
     }
 }

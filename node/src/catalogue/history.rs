@@ -23,6 +23,8 @@ use std::collections::BTreeSet;
 pub(crate) enum Claim {
     /// A stripe that has no client session. The leader claims it before writing the first shard.
     Stripe(StripeId),
+    /// The leader is still writing this stripe. Renewals count from 1.
+    Renewal(StripeId, u32),
     /// The recovery that began this era missed nothing, or the operator gave up what it missed.
     Era(u32),
 }
@@ -34,6 +36,9 @@ impl Claim {
     fn id(self) -> SessionId {
         let hash = match self {
             Claim::Stripe(stripe) => hash_parts(&[b"farshore claimed stripe", stripe.as_bytes()]),
+            Claim::Renewal(stripe, number) => {
+                hash_parts(&[b"farshore renewed stripe", stripe.as_bytes(), &number.to_be_bytes()])
+            }
             Claim::Era(era) => hash_parts(&[b"farshore claimed era", &era.to_be_bytes()]),
         };
         SessionId(std::array::from_fn(|at| CLAIM_PREFIX.get(at).copied().unwrap_or(hash[at])))
@@ -79,6 +84,15 @@ impl Extra {
 impl View {
     pub(crate) fn has_claimed(&self, claim: Claim) -> Result<bool, CatalogueError> {
         self.has_ended(claim.id())
+    }
+
+    /// How often the claim of a stripe was renewed.
+    pub(crate) fn renewals(&self, stripe: StripeId) -> Result<u32, CatalogueError> {
+        let mut count = 0;
+        while self.has_claimed(Claim::Renewal(stripe, count + 1))? {
+            count += 1;
+        }
+        Ok(count)
     }
 
     /// Whether this catalogue remembers ending the session.

@@ -48,6 +48,16 @@ pub struct Maintenance {
     pub stored_bytes: u64,
 }
 
+/// Has refusing stores tested without a pause, because the user may have removed the cause.
+pub fn retry_stores(cohort: &Cohort) {
+    cohort.members().nodes().for_each(|node| node.store.request_retry());
+}
+
+/// Ends the pause of the compactions that a short run has cut off, because this run waits for them.
+pub fn resume_compactions(cohort: &Cohort) {
+    cohort.members().nodes().for_each(|node| node.store.compactions.resume(node.host.clock.now_ms()));
+}
+
 impl Cohort {
     /// Lists, scrubs, repairs, collects garbage and extends locks until nothing more is due. Returns
     /// the errors that remain. Cancel-safe.
@@ -62,8 +72,28 @@ impl Cohort {
             let ((scrub, locks), _) =
                 join(join(scrubbed, self.run_worker(object_lock::NAME)), self.run_rounds()).await;
             self.wait_for_failure_detector().await;
-            [scrub, locks, self.run_rounds().await].concat().into_iter().collect()
+            self.wait_for_writable_stores().await;
+            [scrub, locks, self.run_rounds().await, self.failed_compactions()].concat().into_iter().collect()
         })
+    }
+
+    fn failed_compactions(&self) -> Vec<String> {
+        let Some(Member { node, .. }) = self.leader() else { return Vec::new() };
+        let describe = |why: &String| {
+            format!("compaction has failed, and is retried later or by `farshore prune`: {why}")
+        };
+        node.store.compactions.unfinished().values().map(describe).collect()
+    }
+
+    /// Waits until the leader knows which stores take writes again. Repair and widening depend on that.
+    async fn wait_for_writable_stores(&self) {
+        let Some(Member { node: leader, .. }) = self.leader() else { return };
+        let is_unheard =
+            |node: &Shared| leader.health.is_unwritable(node.own.id) && node.store.refused().writes.is_none();
+        let until = Instant::now() + 2 * leader.timing.heartbeat;
+        while self.members().nodes().any(is_unheard) && Instant::now() < until {
+            sleep(POLL).await;
+        }
     }
 
     /// The counters of maintenance.

@@ -4,7 +4,7 @@
 //! Sleep stops only heartbeats, election timers and polling. Calls are served as always, and no
 //! guarantee of Raft depends on those timers.
 
-mod catch_up;
+pub(crate) mod catch_up;
 mod defaults;
 mod downtime;
 mod idle;

@@ -4,11 +4,11 @@
 //! interpreted conservatively: an object counts as absent only while the `owner` object is
 //! readable, and no other failure implies anything about the object.
 
-use super::check_name;
 use super::provider::{BucketOptions, Connection, Place, connect};
 use super::requests::Requests;
 use super::upload::Upload;
 use super::versions::Versions;
+use super::{SHARDS_DIR, check_name, is_shard_dir};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_bucket::environment::Environment;
@@ -292,8 +292,8 @@ impl BucketDisk {
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
             // A range that starts past the end is rejected, and each provider words that
             // differently.
-            Err(e) if is_refusal(&e) => match self.head(name).await? {
-                Some(meta) if offset >= meta.size => Ok(Some((meta, Bytes::new()))),
+            Err(e) if is_refusal(&e) => match self.head(name).await {
+                Ok(Some(meta)) if offset >= meta.size => Ok(Some((meta, Bytes::new()))),
                 _ => Err(self.to_io_error(e)),
             },
             Err(e) => Err(self.to_io_error(e)),
@@ -329,6 +329,7 @@ impl BucketDisk {
     /// Lists each directory in its turn. rclone would list them one by one, or exceed the connections.
     async fn walk(&self, top: &str) -> io::Result<Vec<(String, u64)>> {
         let (mut dirs, mut files) = (vec![top.to_owned()], Vec::new());
+        let is_of_shards = top.rsplit('/').next() == Some(SHARDS_DIR);
         while !dirs.is_empty() {
             let list = |dir: String| async move { self.entries(&dir).await.map(|entries| (dir, entries)) };
             let mut listed =
@@ -338,6 +339,8 @@ impl BucketDisk {
                     let path = format!("{dir}/{}", name.trim_end_matches('/'));
                     match len {
                         Some(len) => files.push((path, len)),
+                        // A foreign folder among the shards may be huge or unreadable.
+                        None if is_of_shards && (dir != top || !is_shard_dir(&name)) => {}
                         None => dirs.push(path),
                     }
                 }

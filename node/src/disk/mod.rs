@@ -303,6 +303,13 @@ impl System for Root {
     }
 }
 
+/// Whether an entry of [`SHARDS_DIR`] is one of the directories that hold the shards.
+pub(crate) fn is_shard_dir(entry: &str) -> bool {
+    entry
+        .strip_suffix('/')
+        .is_some_and(|name| name.len() == 2 && name.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 /// Fails if a name would escape the root.
 fn check_name(name: &str) -> io::Result<()> {
     let part = |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains('\0');

@@ -1,6 +1,7 @@
 //! Sends a bucket's requests in their turn, and repeats those that an outage of the line has cut off.
 
 use async_trait::async_trait;
+use farshore_bucket::__private::is_unanswered;
 use farshore_bucket::failure;
 use farshore_core::transfer::{Probe, Queue, Request, Slot};
 use futures_util::future::BoxFuture;
@@ -37,7 +38,7 @@ impl Requests {
     pub async fn send_in<T>(&self, slot: &Slot, attempt: Attempt<'_, '_, T>) -> Result<T> {
         for _ in 0..REPEATS_MAX {
             let error = match slot.run(attempt()).await {
-                Err(error) if failure::is_unavailable(&error) => error,
+                Err(error) if is_unanswered(&error) => error,
                 result => return result,
             };
             if !(self.queue.scheduler().await_line().await && self.answers().await) {
@@ -55,6 +56,7 @@ impl Requests {
             _ if failure::is_full(&error) => ErrorKind::StorageFull,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => ErrorKind::PermissionDenied,
             Error::InvalidPath { .. } => ErrorKind::InvalidInput,
+            Error::Generic { .. } if !is_unanswered(&error) => ErrorKind::Unsupported,
             _ => ErrorKind::Other,
         };
         io::Error::new(kind, format!("{}: {}", self.name, failure::describe(&error)))

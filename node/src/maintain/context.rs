@@ -10,13 +10,13 @@ use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Reply};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
-use farshore_core::id::ClusterId;
-use farshore_core::limits::RECOVERY_GRACE_MS;
+use farshore_core::id::{ClusterId, NodeId};
+use farshore_core::limits::{RECOVERY_GRACE_MS, STATUS_CONFIRM_MS};
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel;
 use farshore_proto::peers::Peers;
-use farshore_proto::wire::{StatusReply, StatusRequest};
+use farshore_proto::wire::{GetFactsRequest, NodeFacts, StatusReply, StatusRequest};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub(crate) struct NodeContext {
     /// The shards of this node.
     pub store: Arc<ShardStore>,
     pub peers: Arc<Peers>,
+    /// Whether a node's last heartbeat said that it can store nothing, if this node leads.
+    pub is_unwritable: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Reads and writes shards on any node.
     pub shards: Arc<dyn ShardIo>,
 }
@@ -79,6 +81,20 @@ impl NodeContext {
         let call = tokio::time::timeout(Duration::from_millis(timeout_ms), leader.status(StatusRequest {}));
         Some(call.await.ok()?.ok()?.into_inner())
     }
+
+    /// What a node has observed, if it answers in time.
+    pub async fn facts_of(&self, node: NodeId) -> Option<NodeFacts> {
+        let mut peer = channel::observer(self.peers.channel(node)?);
+        let call = peer.get_node_facts(GetFactsRequest::default());
+        Some(
+            tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS), call)
+                .await
+                .ok()?
+                .ok()?
+                .into_inner(),
+        )
+    }
+
     /// Whether automatic deletion is paused because the catalogue was recovered recently, or does
     /// not explain the exports in this store.
     pub fn is_deletion_paused(&self) -> bool {

@@ -4,6 +4,7 @@
 //! the view into tasks, a worker runs them, and a command records the result. Workers coordinate
 //! through the catalogue. Each receives a `NodeContext` and only the state handles that it uses.
 
+mod claim;
 pub(crate) mod context;
 pub mod denials;
 pub mod export;
@@ -155,6 +156,7 @@ impl Shared {
     }
 
     pub(crate) fn context(&self) -> Arc<NodeContext> {
+        let health = self.health.clone();
         Arc::new(NodeContext {
             cluster: self.cluster,
             own: self.own.clone(),
@@ -167,6 +169,7 @@ impl Shared {
             consensus: self.consensus.clone(),
             store: self.store.clone(),
             peers: self.peers.clone(),
+            is_unwritable: Box::new(move |node| health.is_unwritable(node)),
             shards: self.shards.clone(),
         })
     }

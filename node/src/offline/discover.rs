@@ -1,5 +1,6 @@
 //! Finds the nodes' shard directories in a store, and the cluster that they belong to.
 
+use crate::disk::is_shard_dir;
 use crate::store::{SHARDS_DIR, file_name, id_of_name};
 use farshore_core::host::Disk;
 use farshore_core::id::{ClusterId, ShardId};
@@ -108,13 +109,12 @@ pub async fn clusters_in(disk: &dyn Disk, prefix: &str) -> io::Result<BTreeSet<C
 }
 
 /// The directories that hold a node's shards.
-pub(super) async fn shard_dirs(disk: &dyn Disk, prefix: &str) -> io::Result<Vec<String>> {
+pub async fn shard_dirs(disk: &dyn Disk, prefix: &str) -> io::Result<Vec<String>> {
     Ok(dirs_among(&disk.list(&format!("{prefix}{SHARDS_DIR}")).await?, prefix))
 }
 
 fn dirs_among(names: &[String], prefix: &str) -> Vec<String> {
-    let names = names.iter().filter_map(|name| name.strip_suffix('/'));
-    let hex = names.filter(|name| name.len() == 2 && u8::from_str_radix(name, 16).is_ok());
+    let hex = names.iter().filter(|name| is_shard_dir(name)).map(|name| name.trim_end_matches('/'));
     hex.map(|name| format!("{prefix}{SHARDS_DIR}/{name}")).collect()
 }
 

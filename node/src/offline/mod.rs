@@ -10,7 +10,7 @@ mod search;
 
 mod shards;
 
-mod discover;
+pub(crate) mod discover;
 
 pub use discover::{NodeDir, Survey, clusters_in, find_nodes, survey};
 pub use shards::StoredShards;

@@ -18,7 +18,7 @@ use farshore_core::limits::{
 };
 use farshore_core::placement::{Candidate, candidates};
 use farshore_core::policy::Policy;
-use farshore_core::topology::{NodeRecord, Region};
+use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The export planner's input.
@@ -160,6 +160,19 @@ pub(crate) fn plan_large_export(view: &ExportView<'_>, large: &LargeView) -> Opt
         return Some(Step::Recorded(due));
     }
     (large.news && age(interim.made_ms) >= pause_ms(view, base)).then_some(Step::Interim { from: interim.to })
+}
+
+/// Counts the nodes that can store nothing as draining, unless that is all of them. Exports are coded for the
+/// others, and are not repeated for their sake.
+pub(crate) fn without_unwritable(
+    mut nodes: Vec<NodeRecord>,
+    is_unwritable: &dyn Fn(NodeId) -> bool,
+) -> Vec<NodeRecord> {
+    if nodes.iter().any(|node| node.takes_shards() && !is_unwritable(node.id)) {
+        let unwritable = nodes.iter_mut().filter(|node| node.takes_shards() && is_unwritable(node.id));
+        unwritable.for_each(|node| node.state = NodeState::Draining);
+    }
+    nodes
 }
 
 /// The newest base and the increments after it. Empty if there is no base.

@@ -92,6 +92,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Access/ListClients", Both(Inspect)),
     ("Observer/GetFacts", Both(List)),
     ("Observer/GetNodeFacts", Nodes),
+    ("Observer/ListUnwritable", Clients(Know)),
     ("Observer/ProbeSnapshot", Clients(Add)),
     ("Observer/ProbeShards", Nodes),
     ("Observer/GetTransfer", Both(List)),

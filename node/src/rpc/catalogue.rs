@@ -362,6 +362,7 @@ impl CatalogueService {
         if from == PackNo(0) {
             // A replica that lags would not miss the newest shards.
             self.read_as(stale).await?;
+            self.ctx.store.request_retry();
             list_store(&self.ctx, &self.reports).await.map_err(|why| ApiError::Unreachable(why.0))?;
         }
         let page = missing_of(&self.ctx, repo, from).await.map_err(internal)?;

@@ -7,7 +7,7 @@ use super::internal;
 use crate::catalogue::CatalogueError;
 use crate::maintain::context::NodeContext;
 use crate::maintain::export::awaited::last_awaited;
-use crate::plan::export::is_chain_durable;
+use crate::plan::export::{is_chain_durable, without_unwritable};
 use farshore_core::catalogue::Reply;
 use farshore_core::catalogue::audit::AuditRecord;
 use farshore_core::limits::{BUCKET_RETRY_MS, CATALOGUE_CALL_MS, DISK_RESERVE_BYTES, STATUS_CONFIRM_MS};
@@ -42,7 +42,7 @@ pub(super) async fn wait_for_export(ctx: &NodeContext, committed_ms: Option<u64>
     let audited = if committed_ms.is_none() { last_audited(ctx).map_err(internal)? } else { None };
     let awaited = audited.map_or(awaited, |audited| audited.min(awaited));
     let mut seen = index;
-    while !is_exported(ctx, awaited, committed_ms)? {
+    while !is_exported(ctx, awaited, committed_ms).await? {
         if Instant::now() >= deadline {
             return Err(not_exported(ctx).await?);
         }
@@ -59,14 +59,22 @@ fn last_audited(ctx: &NodeContext) -> Result<Option<u64>, CatalogueError> {
     Ok(newest.and_then(|(seq, stored)| Some(AuditRecord::open(seq, &stored).ok()?.entry.index)))
 }
 
-fn is_exported(ctx: &NodeContext, index: u64, committed_ms: Option<u64>) -> Result<bool, ApiError> {
+async fn is_exported(ctx: &NodeContext, index: u64, committed_ms: Option<u64>) -> Result<bool, ApiError> {
     let view = ctx.view().map_err(internal)?;
     let exports = view.exports().map_err(internal)?;
     let Some(newest) = exports.last() else { return Ok(false) };
     // An export from before the correction of a fast clock only seems to be later.
     let is_later = |at| at < newest.time_ms && newest.time_ms <= view.time_ms();
     let covers = newest.to >= index || committed_ms.is_some_and(is_later);
-    Ok(covers && is_chain_durable(&exports, &view.nodes().map_err(internal)?))
+    let nodes = view.nodes().map_err(internal)?;
+    if !covers || is_chain_durable(&exports, &nodes) {
+        return Ok(covers);
+    }
+    // A store that refuses writes is not waited for, like one that is down.
+    let mut unwritable = ctx.leader_status(STATUS_CONFIRM_MS).await.unwrap_or_default().nodes;
+    unwritable.retain(|known| known.heard && known.free == 0);
+    let unwritable = Vec::from_iter(unwritable.into_iter().filter_map(|known| Some(known.node?.id)));
+    Ok(is_chain_durable(&exports, &without_unwritable(nodes, &|node| unwritable.contains(&node.0))))
 }
 
 /// The error for a missing export. It is final if no store has worked for longer than one may be

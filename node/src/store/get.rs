@@ -1,6 +1,7 @@
 //! Reading a shard. Every byte is verified against the recorded hash before it is returned.
 
 use super::index::Entry;
+use super::refusals::Operation;
 use super::{ShardStore, StoreError, file_name, is_damage};
 use bytes::Bytes;
 use farshore_core::id::{RepoId, ShardHash, ShardId};
@@ -238,6 +239,7 @@ impl ShardStore {
                     self.drop_entry(id)?;
                 }
             }
+            Err(StoreError::Io(why)) => _ = self.note_failure(Operation::Read(id), why).await?,
             _ => {}
         }
         outcome

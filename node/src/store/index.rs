@@ -5,6 +5,7 @@ use crate::kv::record::{Records, delete, put};
 use farshore_core::host::kv::{KvError, KvOp, Table};
 use farshore_core::id::{PackId, RepoId, SessionId, ShardHash, ShardId, StripeId};
 use farshore_core::shard::ShardHeader;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The table of entries. Key: stripe ‖ index.
@@ -25,7 +26,7 @@ pub(super) enum Note {
     ClosedAt,
     /// When the last complete listing began, in Unix milliseconds.
     ListedMs,
-    /// The length of an upload that it has refused for lack of space, or 0.
+    /// The length of an upload that it has refused for lack of space, or 0. Only level 12 wrote this.
     RefusedBytes,
 }
 
@@ -144,6 +145,18 @@ impl Index {
 
     pub(super) fn set_note(&self, note: Note, value: u64) -> Result<(), KvError> {
         self.records.write(vec![put(MARKS, note.key(), VERSION, &value.to_be_bytes())])
+    }
+
+    /// Reads a note with several fields. One that a later release has written counts as absent.
+    pub(super) fn load<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>, KvError> {
+        let found =
+            self.record_read_error(self.records.get(MARKS, key))?.filter(|(version, _)| *version == VERSION);
+        Ok(found.and_then(|(_, payload)| postcard::from_bytes(&payload).ok()))
+    }
+
+    pub(super) fn save(&self, key: &[u8], note: &impl Serialize) -> Result<(), KvError> {
+        let payload = postcard::to_stdvec(note).expect("a note always serializes");
+        self.records.write(vec![put(MARKS, key, VERSION, &payload)])
     }
 
     pub(super) fn scrub_cursor(&self) -> Result<Option<ShardId>, KvError> {

@@ -7,6 +7,7 @@
 //! - `attachment`: run without the store until it is there.
 //! - `reconcile`: match the index to the files at startup, unless it is known to be complete.
 //! - `probe`, `standing`: decide whether the store is up, and whether it may change.
+//! - `refusals`, `compactions`: remember what has failed, so that it is reported and backs off.
 //! - `ownership`: check that the disk or bucket belongs to this node.
 //!
 //! Only background maintenance deletes shards; see [`ShardStore::remove`].
@@ -23,7 +24,11 @@ mod findings;
 
 mod probe;
 
-mod quota;
+mod refusals;
+
+pub(crate) mod compactions;
+
+mod backoff;
 
 mod trackers;
 
@@ -72,6 +77,7 @@ use farshore_core::peer::ShardError;
 use index::Index;
 use latency::DiskLatency;
 use ownership::{HERE, HERE_FILE, Lease, check_not_vanished};
+use refusals::{Operation, Refusals};
 use space::Account;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -202,7 +208,8 @@ pub struct ShardStore {
     reads: Semaphore,
     findings: findings::Findings,
     pub(crate) trackers: trackers::Trackers,
-    space_probed: Mutex<Option<tokio::time::Instant>>,
+    refusals: Refusals,
+    pub(crate) compactions: compactions::Compactions,
 }
 
 impl ShardStore {
@@ -225,12 +232,12 @@ impl ShardStore {
         options: StoreOptions,
         may_be_away: bool,
     ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
-        let (index, attachment, report) = match open_index(host, cluster, may_be_away).await {
+        let (index, refusals, attachment, report) = match open_index(host, cluster, may_be_away).await {
             Err(StoreError::Index(why)) if !matches!(why, KvError::InUse | KvError::Full(_)) => {
                 tracing::warn!(%why, "shard index is unreadable and is rebuilt from the shard files");
                 host.kv.discard(KvRole::Index).await?;
-                let (index, attachment, report) = open_index(host, cluster, may_be_away).await?;
-                (index, attachment, ReconcileReport { rebuilt: true, ..report })
+                let (index, refusals, attachment, report) = open_index(host, cluster, may_be_away).await?;
+                (index, refusals, attachment, ReconcileReport { rebuilt: true, ..report })
             }
             other => other?,
         };
@@ -242,13 +249,14 @@ impl ShardStore {
             options,
             orphans: orphans::OrphanNotes::new(index.records.clone()),
             object_locks: object_locks::ObjectLocks::new(index.records.clone()),
+            refusals,
+            compactions: compactions::Compactions::new(index.clone()),
             index,
             write_failed: AtomicBool::default(),
             history: standing::HistoryState::default(),
             account: Account::new(report.shards, report.used),
             lease: Lease::default(),
             trackers: trackers::Trackers::default(),
-            space_probed: Mutex::default(),
             locks: Mutex::default(),
             latency: DiskLatency::default(),
             next_temp: AtomicU64::new(0),
@@ -279,7 +287,12 @@ impl ShardStore {
     /// Advances the ownership marker. This fences off older clones of the machine: of two running
     /// clones one notices, and on a bucket it no longer starts. Only one task may call this.
     pub async fn renew_ownership(&self) -> Result<(), StoreError> {
-        self.note_write(self.lease.renew(&self.host).await)
+        match self.note_write(self.lease.renew(&self.host).await) {
+            Err(StoreError::Io(why)) if self.is_in_bucket() => {
+                self.require_refusal(Operation::Write(0), why).await
+            }
+            renewed => renewed,
+        }
     }
 
     /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
@@ -287,6 +300,10 @@ impl ShardStore {
     pub async fn check_disk(&self) -> Result<(), StoreError> {
         self.check_present().await?;
         ownership::check(self.host.disk.as_ref()).await?;
+        // A bucket that refuses writes still serves its shards.
+        if self.is_in_bucket() {
+            return Ok(());
+        }
         // Write one byte only. The full prefix would turn an operator's empty marker into the
         // marker of an earlier release.
         match self.host.disk.write_slot(HERE_FILE, 0, &HERE[..1]).await {
@@ -346,12 +363,21 @@ impl ShardStore {
         let store = self.clone();
         let removing = run_to_completion(async move {
             let mut removed = Removed::default();
-            for (id, lock) in held.0 {
+            for (tried, (id, lock)) in held.0.into_iter().enumerate() {
+                if tried >= REFUSED_DELETES_MAX
+                    && removed.shards.is_empty()
+                    && store.refused().deletes.is_some()
+                {
+                    break;
+                }
                 match store.remove_one(id).await {
                     Ok(()) => removed.shards.push(id),
                     Err(error) => removed.failed = Err(error),
                 }
                 drop(lock);
+            }
+            if removed.failed.is_ok() && !removed.shards.is_empty() {
+                removed.failed = store.note_deleted().await;
             }
             Ok(removed)
         });
@@ -362,7 +388,17 @@ impl ShardStore {
     pub(crate) async fn check_may_delete(&self) -> Result<(), StoreError> {
         self.history.check_deletable()?;
         self.check_mounted().await?;
-        self.lease.begin_change(&self.host).await
+        if !self.is_in_bucket() {
+            return self.lease.begin_change(&self.host).await;
+        }
+        // A full bucket may refuse even the marker, and can only be emptied without advancing it.
+        if !self.refuses_short_writes() {
+            match self.lease.begin_change(&self.host).await {
+                Err(StoreError::Io(why)) => self.require_refusal(Operation::Write(0), why).await?,
+                begun => return begun,
+            }
+        }
+        ownership::check_not_behind(self.host.disk.as_ref()).await
     }
 
     async fn remove_one(&self, id: ShardId) -> Result<(), StoreError> {
@@ -372,7 +408,10 @@ impl ShardStore {
         self.check_may_delete().await?;
         // Remove the file first. The next start notices an entry without a file, but would re-index
         // a file without an entry.
-        self.host.disk.remove(&name).await?;
+        if let Err(why) = self.host.disk.remove(&name).await {
+            self.note_failure(Operation::Delete, &why).await?;
+            return Err(why.into());
+        }
         self.host.disk.sync_dir(dir_of(&name)).await?;
         self.check_mounted().await?;
         self.drop_entry(id)
@@ -444,6 +483,8 @@ impl Default for Removed {
     }
 }
 
+/// The deletions that one call tries in a store that refuses them all.
+const REFUSED_DELETES_MAX: usize = 4;
 /// Unused locks are dropped once the lock table has this many entries.
 const LOCK_TABLE_PRUNE_AT: usize = 1024;
 
@@ -451,14 +492,15 @@ async fn open_index(
     host: &Host,
     cluster: ClusterId,
     may_be_away: bool,
-) -> Result<(Index, Attachment, ReconcileReport), StoreError> {
+) -> Result<(Index, Refusals, Attachment, ReconcileReport), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
+    let refusals = Refusals::load(&index)?;
     let (attachment, report) = if may_be_away {
         attachment::attach_if_present(host, cluster, &index).await?
     } else {
         (Attachment::Attached, attachment::claim_and_reconcile(host, cluster, &index, || {}).await?)
     };
-    Ok((index, attachment, report))
+    Ok((index, refusals, attachment, report))
 }
 
 /// Runs `steps` to completion even if the caller is cancelled. The steps are short and finite, so

@@ -182,6 +182,12 @@ pub(super) async fn check(disk: &dyn Disk) -> Result<(), StoreError> {
     Markers::read(disk).await?.agreed().map(drop)
 }
 
+/// Like [`check`], but also fails if another copy of this node has advanced the marker just once.
+pub(super) async fn check_not_behind(disk: &dyn Disk) -> Result<(), StoreError> {
+    let markers = Markers::read(disk).await?;
+    if markers.lead() > 0 { Err(StoreError::Strange) } else { markers.agreed().map(drop) }
+}
+
 /// Whether a later copy of this data directory has used the store.
 pub(crate) async fn is_ahead(disk: &dyn Disk) -> io::Result<bool> {
     Ok(Markers::read(disk).await?.lead() > 1)
@@ -203,9 +209,18 @@ pub(super) async fn is_unchanged(disk: &dyn Disk, index: &Index) -> Result<bool,
 }
 
 /// Replaces the marker, which fences off the node that has used these shards so far. Returns once
-/// that node, if it still runs, can no longer add or delete a shard.
+/// that node, if it still runs, can no longer add or delete a shard. In a store that refuses writes, it is
+/// fenced off like an old clone, by the first write that succeeds.
 pub async fn take_ownership(host: &Host) -> Result<(), StoreError> {
-    write(host.disk.as_ref(), Marker { token: random(host.entropy.as_ref()), count: 0 }).await?;
+    let disk = host.disk.as_ref();
+    let written = write(disk, Marker { token: random(host.entropy.as_ref()), count: 0 }).await;
+    let is_refused = written.as_ref().map_or(!disk.can_be_unmounted(HERE_FILE), |is_written| !is_written);
+    if is_refused && let Some(old) = read(disk, HERE_FILE).await? {
+        // The time is far above any count, and above that of an earlier recovery.
+        let count = host.clock.now_ms().max(old.count.saturating_add(2));
+        return Ok(disk.replace_slot(PLACE_FILE, &Marker { count, ..old }.encode()).await?);
+    }
+    written?;
     tokio::time::sleep(Duration::from_millis(2 * OWNERSHIP_LEASE_MS)).await;
     Ok(())
 }

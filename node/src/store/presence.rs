@@ -1,5 +1,6 @@
 //! Looks for shards on the medium without reading their payload.
 
+use super::refusals::Operation;
 use super::{ShardStore, StoreError, file_name, is_damage};
 use farshore_core::id::ShardId;
 use farshore_core::limits::{PROBE_SAMPLE_SHARDS, PROBES_IN_FLIGHT};
@@ -63,7 +64,8 @@ impl ShardStore {
         };
         match len {
             Err(why) if is_damage(&why) => Ok(false),
-            len => Ok(len? == Some(file_len(entry.payload_len))),
+            Err(why) => self.note_failure(Operation::Read(id), &why).await.and(Err(why.into())),
+            Ok(len) => Ok(len == Some(file_len(entry.payload_len))),
         }
     }
 }

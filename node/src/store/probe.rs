@@ -1,4 +1,4 @@
-//! Decides whether the store is up: it is there, it is ours, and it takes writes.
+//! Decides whether the store is up: it is there, it is ours, and if it is a disk, it takes writes.
 
 use super::standing::Standing;
 use super::{ShardStore, StoreError, TEMP_DIR, ownership};

@@ -2,6 +2,7 @@
 //! its final name only once its hash matches and its data is durable.
 
 use super::index::{self, Entry};
+use super::refusals::{Operation, is_final};
 use super::space::Reservation;
 use super::{ShardStore, StoreError, TEMP_DIR, file_name, run_to_completion};
 use bytes::Bytes;
@@ -114,10 +115,10 @@ impl ShardStore {
     async fn begin_upload(&self, header: &ShardHeader) -> Result<Upload, StoreError> {
         // On an unmounted disk, the put would recreate the directory on the wrong file system.
         self.check_mounted().await?;
-        self.lease.begin_change(&self.host).await.map_err(|error| match error {
-            StoreError::Io(error) => full(error),
-            error => error,
-        })?;
+        match self.lease.begin_change(&self.host).await {
+            Err(StoreError::Io(error)) => return Err(self.failed_write(0, error).await),
+            begun => begun?,
+        }
         // A corrupt copy is replaced, so its space counts as free. Otherwise it could block its own
         // repair.
         let corrupt = self.index.get(header.id)?.filter(|_| !mutant(Mutant::CorruptTakesSpace));
@@ -137,6 +138,14 @@ impl ShardStore {
         let mut file = self.host.disk.create(&temp.name).await.map_err(full)?;
         file.append(Bytes::copy_from_slice(&header.encode())).await.map_err(full)?;
         Ok(Upload { file, sums: SumBuilder::new(), temp })
+    }
+
+    /// Records that the store has failed a write of `len` bytes. Senders do not repeat one that it has refused.
+    async fn failed_write(&self, len: u64, error: std::io::Error) -> StoreError {
+        match self.note_failure(Operation::Write(len), &error).await {
+            Ok(true) if self.is_in_bucket() && is_final(&error) => StoreError::Refused(error.to_string()),
+            _ => full(error),
+        }
     }
 }
 
@@ -158,7 +167,13 @@ impl Put {
         let Some(upload) = &mut self.upload else { return Ok(()) };
         // Hashing a frame takes less time than handing it to another thread.
         upload.sums.update(&bytes);
-        upload.file.append(bytes).await.map_err(full)
+        match upload.file.append(bytes).await {
+            // The temp file of a bucket is on the local disk.
+            Err(error) if !self.store.is_in_bucket() => {
+                Err(self.store.failed_write(file_len(self.header.payload_len), error).await)
+            }
+            appended => appended.map_err(full),
+        }
     }
 
     /// Verifies length and hash, durably publishes the shard and returns its hash as the receipt.
@@ -204,11 +219,10 @@ async fn finish_upload(
     let begun = Instant::now();
     let published = publish(store.host.disk.as_ref(), file, &temp.name, &file_name(id)).await;
     store.record_latency(header.payload_len, begun);
-    store.note_upload(header.payload_len, &published)?;
     let entry = Entry::of(&header, session, store.host.clock.now_ms());
     if let Err(error) = published {
         index_half_published(store, id, entry, old.is_some()).await;
-        return Err(full(error));
+        return Err(store.failed_write(file_len(header.payload_len), error).await);
     }
     // The temp file is gone now, and the reserved space counts as used.
     let reservation = temp.reservation.take();
@@ -216,6 +230,7 @@ async fn finish_upload(
     drop(reservation);
     store.index.write(vec![index::set(id, &entry)])?;
     store.index.flush().await?;
+    store.note_stored(entry.file_len).await?;
     Ok(hash)
 }
 

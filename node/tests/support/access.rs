@@ -23,7 +23,7 @@ const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/forma
 const BEGIN: &str = "<!-- calls: written by node/tests/support/access.rs -->\n";
 const END: &str = "<!-- end of calls -->";
 /// Calls that a grant on any repository allows, because they reveal nothing of another repository.
-const ANYWHERE: [&str; 9] = [
+const ANYWHERE: [&str; 10] = [
     "Catalogue/GetClock",
     "Catalogue/GetTopology",
     "Catalogue/RenewSession",
@@ -33,6 +33,7 @@ const ANYWHERE: [&str; 9] = [
     "Access/ListClients",
     "Observer/GetFacts",
     "Observer/GetTransfer",
+    "Observer/ListUnwritable",
 ];
 
 /// The objects that the sample calls refer to.
@@ -233,6 +234,9 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         }
         "Observer/ListLastBackups" => {
             refused(observer.list_last_backups(wire::GetFactsRequest::default()).await)
+        }
+        "Observer/ListUnwritable" => {
+            refused(observer.list_unwritable(wire::GetFactsRequest::default()).await)
         }
         "Observer/ProbeShards" => refused(observer.probe_shards(wire::ProbeShardsRequest::default()).await),
         "History/GetHistory" => refused(history.get_history(wire::GetHistoryRequest::default()).await),

@@ -4,6 +4,7 @@ use super::codes::Code;
 use super::finding::{Finding, Subject};
 use super::machine::Machine;
 use super::protection::{Protection, date};
+use super::refusals::{describe_refusal, only_seems_full};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
 use super::{certificates, facts, jobs, repair};
@@ -45,7 +46,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
     findings.extend(check_margin(status));
     for node in &status.nodes {
         let of_node = [
-            check_store(details, node),
+            check_store(details, node).or_else(|| check_refusal(details, node)),
             check_reachable(status, node).filter(|found| {
                 found.code == Code::NodeLost || !details.store_errors.contains_key(&node.node.id)
             }),
@@ -77,7 +78,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
     findings.extend(status.late_jobs.iter().map(jobs::late));
     findings.extend(details.failed_jobs.iter().filter_map(|job| jobs::last_run(job, machine)));
     findings.extend(check_budget(status));
-    findings.extend(check_space(status));
+    findings.extend(check_space(status, details));
     findings.extend(check_repair(status));
     findings.extend(check_repair_data(status));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.code.about().severity));
@@ -121,6 +122,14 @@ fn check_store(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let error = details.store_errors.get(&node.node.id)?;
     let text = format!("{} is running, but cannot store shards: {error}", label(node));
     Some(Finding::new(Code::StoreDown, text, STORE_DOWN_ADVICE))
+}
+
+fn check_refusal(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
+    let text =
+        format!("the store of {} {}", label(node), describe_refusal(&[details.facts.get(&node.node.id)?])?);
+    let next = "check its quota, its bill and the rights of its key; restart the node after a \
+                change of its key, and have it tested: farshore check";
+    Some(Finding::new(Code::StoreRefusing, text, next))
 }
 
 /// A node in flap hold-down is reachable again, so `check_flapping` reports it instead.
@@ -371,7 +380,11 @@ fn check_budget(status: &ClusterStatus) -> Option<Finding> {
     })
 }
 
-fn check_space(status: &ClusterStatus) -> Option<Finding> {
+fn check_space(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {
+    let is_full = |node: &NodeStatus| match details.facts.get(&node.node.id) {
+        Some(facts) if facts.refused_writes.is_some() => !only_seems_full(facts),
+        _ => is_full(node),
+    };
     let text = format!("no space left on {}", names(status, is_full)?);
     Some(Finding::new(
         Code::NodeFull,

@@ -103,6 +103,10 @@ pub enum Code {
     SourceCollapsed,
     /// This machine was renamed or cloned.
     MachineUnconfirmed,
+    /// A store refuses writes, reads or deletions.
+    StoreRefusing,
+    /// The key of a store expires soon.
+    KeyExpiring,
 }
 
 /// The fixed description of a code.
@@ -146,8 +150,8 @@ impl Severity {
 impl Code {
     /// Every code, in the order of the documentation.
     #[doc(hidden)]
-    pub const ALL: [Code; 45] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 45], 0);
+    pub const ALL: [Code; 47] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 47], 0);
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");

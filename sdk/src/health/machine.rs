@@ -15,6 +15,7 @@ pub struct Machine {
     /// What `up` and `setup` need to find the cluster.
     pub dir_flag: String,
     pub(crate) causes: Vec<JobCause>,
+    pub(crate) expiring_keys: Vec<super::finding::Finding>,
 }
 
 #[non_exhaustive]
@@ -33,6 +34,8 @@ pub struct StoreInfo {
     pub free: Option<u64>,
     /// Why a node last failed to start.
     pub error: Option<String>,
+    /// How to give it a new key, unless it is a directory.
+    pub(crate) new_keys: Option<String>,
 }
 
 impl StoreInfo {

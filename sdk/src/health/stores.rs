@@ -6,6 +6,7 @@ use super::facts;
 use super::finding::{Finding, Subject};
 use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
+use super::refusals::{describe_refusal, only_seems_full};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
 use crate::text::{count, period, span};
@@ -75,8 +76,12 @@ impl Report {
             return self.findings().to_vec();
         }
         let others = self.findings().iter().filter_map(|finding| self.restate(finding));
-        let mut problems: Vec<Finding> =
-            stores.iter().flat_map(StoreStatus::problems).chain(others).collect();
+        let mut problems: Vec<Finding> = stores
+            .iter()
+            .flat_map(StoreStatus::problems)
+            .chain(others)
+            .chain(self.machine().expiring_keys.clone())
+            .collect();
         problems.dedup_by(|a, b| a.text == b.text);
         problems
     }
@@ -84,7 +89,9 @@ impl Report {
     /// `None` if a store's own problems cover the finding.
     fn restate(&self, finding: &Finding) -> Option<Finding> {
         let (text, next, machine) = (finding.text.clone(), finding.next.clone(), self.machine());
-        let unless_down = |next: &str| if self.has_store_down() { String::new() } else { next.into() };
+        let unless_down = |next: &str| {
+            if self.has_store_down() || self.has(Code::StoreRefusing) { String::new() } else { next.into() }
+        };
         let repair =
             if machine.is_on_demand { "repair it now: farshore maintain" } else { "wait for repair" };
         let (text, next) = match finding.code {
@@ -147,6 +154,7 @@ impl StoreStatus<'_> {
             None if self.report.status().stale => "unknown",
             None if self.has(Code::ShardsMissing) => "damaged",
             None if self.nodes.iter().any(|node| node.node.state == NodeState::Draining) => "leaving",
+            None if self.has(Code::StoreRefusing) => "refusing",
             None if self.is_full() => "full",
             None if self.has(Code::NodeSlow) => "slow",
             None => "ok",
@@ -174,12 +182,19 @@ impl StoreStatus<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.nodes.iter().any(|node| is_full(node) && is_full_with(node, self.info.free.unwrap_or(u64::MAX)))
+        self.facts().any(|facts| facts.is_over_quota)
+            || self.nodes_without_space().any(|node| is_full_with(node, self.info.free.unwrap_or(u64::MAX)))
     }
 
     /// A node reports the space of its own directory if that is short, because it then takes no shards.
     fn is_blocked_by_home(&self) -> bool {
-        !self.is_full() && self.nodes.iter().any(|node| is_full(node))
+        !self.is_full() && self.nodes_without_space().next().is_some()
+    }
+
+    fn nodes_without_space(&self) -> impl Iterator<Item = &&NodeStatus> {
+        self.nodes
+            .iter()
+            .filter(|node| is_full(node) && !self.report.facts(node).is_some_and(only_seems_full))
     }
 
     fn facts(&self) -> impl Iterator<Item = &NodeFacts> {
@@ -214,12 +229,16 @@ impl StoreStatus<'_> {
             .filter_map(|facts| facts.locked_until_ms)
             .min()
             .map(|ms| format!(", which end {}", date(ms)));
+        let refusal = describe_refusal(&Vec::from_iter(self.facts())).unwrap_or_default();
+        let cause =
+            self.facts().find_map(|facts| facts.refused_writes.as_ref()).map(|why| format!(": {why}"));
         let all = [
             (
                 Code::ShardsMissing,
                 &*format!("has {missing} missing or corrupt"),
                 "check that nothing else changes its files, and repair it: farshore maintain",
             ),
+            (Code::StoreRefusing, &refusal, &self.advice_for_refusal()),
             (Code::ListingLate, "has not been listed for days", "farshore check"),
             (
                 Code::LockExpiring,
@@ -228,7 +247,7 @@ impl StoreStatus<'_> {
             ),
             (
                 Code::NodeFull,
-                "is full",
+                &format!("is full{}", cause.unwrap_or_default()),
                 &*format!("free space there, or forget old snapshots with --purge; {}", self.replacement()),
             ),
             (Code::NodeSlow, "is slow", "check its disk and its connection"),
@@ -237,6 +256,16 @@ impl StoreStatus<'_> {
         let found =
             all.into_iter().filter(|(code, ..)| self.has(*code) || *code == Code::NodeFull && self.is_full());
         found.map(|(code, what, next)| self.problem(code, what, next)).collect()
+    }
+
+    fn advice_for_refusal(&self) -> String {
+        match &self.info.new_keys {
+            Some(keys) => format!(
+                "check its quota, its bill and the rights of its key, \
+                 and then run `farshore maintain`; or {keys}"
+            ),
+            None => "check its quota and its permissions, and then have it tested: farshore maintain".into(),
+        }
     }
 
     fn replacement(&self) -> String {
@@ -256,11 +285,12 @@ impl StoreStatus<'_> {
             }
             _ => String::new(),
         };
+        let keys = self.info.new_keys.as_ref().map(|keys| format!("; if its key has changed, {keys}"));
         let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
         self.problem(
             code,
             &format!("{what}: {why}"),
-            &format!("bring it back{deadline}; {}", self.replacement()),
+            &format!("bring it back{deadline}{}; {}", keys.unwrap_or_default(), self.replacement()),
         )
     }
 }
@@ -292,6 +322,7 @@ mod tests {
                 unseen: None,
                 free,
                 error: None,
+                new_keys: None,
             };
             let machine = Machine { stores: vec![store], dir: "/home".into(), ..Machine::default() };
             let mut problems = report(status).on_machine(machine).problems();

@@ -84,6 +84,11 @@ impl Report {
             (Verdict::AtRisk, "Your data is readable, but has less redundancy than it should.".into())
         } else if self.has_store_down() {
             (Verdict::AtRisk, "Your data may be at risk: a store does not work.".into())
+        } else if self
+            .members()
+            .any(|node| self.facts(node).is_some_and(|facts| facts.refused_reads.is_some()))
+        {
+            (Verdict::AtRisk, "Your data may be at risk: a store refuses to be read.".into())
         } else if let Some(names) = overdue {
             (Verdict::AtRisk, format!("Your data may be at risk: there is no heartbeat from {names}."))
         } else if self.has(Code::ListingLate) {

@@ -9,6 +9,7 @@ use crate::store::Store;
 use crate::stores::nodes_of;
 use crate::text::count;
 use farshore_core::topology::Region;
+use farshore_node::__private::shard_dirs;
 use farshore_node::disk::{RealDisk, SHARDS_DIR};
 use farshore_node::store::is_store_of;
 use std::collections::BTreeSet;
@@ -97,12 +98,13 @@ async fn check_complete(member: &Member, moved: &Store) -> Result<(), Error> {
 /// The names and lengths of the shard files.
 async fn shards_in(member: &Member, store: &Store) -> Result<BTreeSet<(String, Option<u64>)>, Error> {
     let (disk, mut shards) = (store.open().await?, BTreeSet::new());
-    for top in member.nodes.iter().map(|node| format!("{}{SHARDS_DIR}", node.prefix)) {
-        for dir in
-            disk.list(&top).await.map_err(Error::failure)?.iter().filter_map(|name| name.strip_suffix('/'))
-        {
-            let names = disk.list_sized(&format!("{top}/{dir}")).await.map_err(Error::failure)?;
-            shards.extend(names.into_iter().filter(|(name, _)| name.ends_with(".shard")));
+    for node in &member.nodes {
+        for dir in shard_dirs(disk.as_ref(), &node.prefix).await.map_err(Error::failure)? {
+            let names = disk.list_sized(&dir).await.map_err(Error::failure)?;
+            // macOS adds a `._NAME` to each file on a share.
+            shards.extend(
+                names.into_iter().filter(|(name, _)| name.ends_with(".shard") && !name.starts_with('.')),
+            );
         }
     }
     Ok(shards)

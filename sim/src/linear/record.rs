@@ -19,7 +19,7 @@ use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::operation::Revision;
 use farshore_core::catalogue::{PackCommit, RepoChange, RepoRecord, RepoSettings, SnapshotRecord};
 use farshore_core::host::task;
-use farshore_core::id::{ChunkId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
+use farshore_core::id::{ChunkId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
 use farshore_core::limits::SESSION_LEASE_MS;
 use farshore_core::topology::{Name, NodeRecord};
 use std::collections::{BTreeMap, BTreeSet};
@@ -463,6 +463,10 @@ impl CatalogueApi for Recorder {
 
     async fn status(&self) -> Result<ClusterStatus> {
         self.api.status().await
+    }
+
+    async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
+        self.api.unwritable_nodes().await
     }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {

@@ -17,7 +17,6 @@ use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
 use farshore_client::__private::Origin;
-use farshore_client::api::ClusterStatus;
 use farshore_client::backup::{Gaps, Options, Parent};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::client::Access;
@@ -26,7 +25,9 @@ use farshore_client::list::Filter;
 use farshore_client::{Backup, BackupReport, Client};
 use farshore_core::policy::Policy;
 use farshore_core::retention::BackupResult;
+use farshore_sdk::health::report::{Report, load_report};
 use farshore_sdk::health::status::until_full;
+use farshore_sdk::health::{Code, Subject};
 use farshore_sdk::local_cluster;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -124,9 +125,9 @@ async fn report(
     let ended_ms = client.host().clock.now_ms();
     // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
     // already saved, so an error is ignored. A put-only key does not query the status.
-    let now = if group.is_some() { client.status().await.ok() } else { None };
-
-    let down = stores_down(client, now.as_ref(), summary.under_target, global).await;
+    let now = if group.is_some() { load_report(client).await.ok() } else { None };
+    let down = stores_left_out(client, now.as_ref(), summary.under_target, global).await;
+    let now = now.as_ref().map(Report::status);
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !dry_run {
         terminal::warn(
@@ -142,7 +143,7 @@ async fn report(
         freeze_error: freeze_error.as_deref(),
         policy,
         survives: match down[..] {
-            [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now.as_ref()),
+            [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now),
             _ if summary.under_target == 0 => format!("the loss of {policy}"),
             _ => format!("fewer losses than it should without {}", down.join(" and ")),
         },
@@ -183,23 +184,41 @@ async fn report(
     }
 }
 
-/// The addresses of the stores that a backup had to do without, if the cluster is on this machine. Warns
-/// if only one is left.
-async fn stores_down(
+/// Warns of each store that does not work, refuses or is full. Returns the addresses of the stores that the
+/// backup had to do without, if the cluster is on this machine.
+async fn stores_left_out(
     client: &Client,
-    now: Option<&ClusterStatus>,
+    now: Option<&Report>,
     degraded: u32,
     global: &Global,
 ) -> Vec<String> {
+    const UNWRITABLE: [Code; 2] = [Code::StoreRefusing, Code::NodeFull];
+    if local_cluster::up(global.profile()).is_none() {
+        now.iter()
+            .flat_map(|now| now.found(Code::StoreRefusing))
+            .for_each(|found| terminal::warn(global, &found.text));
+        return Vec::new();
+    }
     let is_well = now.is_none_or(|now| {
-        now.nodes.iter().all(|n| !n.node.state.counts() || n.heard && n.node.state.takes_shards())
+        !UNWRITABLE.into_iter().any(|code| now.has(code))
+            && now.members().all(|n| !n.node.state.counts() || n.heard && n.node.state.takes_shards())
     });
-    if is_well && degraded == 0 || local_cluster::up(global.profile()).is_none() {
+    if is_well && degraded == 0 {
         return Vec::new();
     }
     let Ok(report) = local_cluster::report(client, global.profile()).await else { return Vec::new() };
     report.describe_only_copy().inspect(|text| terminal::warn(global, text));
-    report.stores().iter().filter(|store| store.is_down()).map(|store| store.info.address.clone()).collect()
+    let problems = report.problems();
+    let mut left_out = Vec::new();
+    for store in report.stores() {
+        let subject = Subject::Store(store.info.label.clone());
+        let cause = problems
+            .iter()
+            .find(|found| found.subject == subject && (store.is_down() || UNWRITABLE.contains(&found.code)));
+        cause.inspect(|cause| terminal::warn(global, &format!("{}; see farshore status", cause.text)));
+        left_out.extend((store.is_down() || cause.is_some()).then(|| store.info.address.clone()));
+    }
+    left_out
 }
 
 /// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.

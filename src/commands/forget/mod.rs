@@ -14,7 +14,7 @@ use crate::install::identity::Identity;
 use crate::jobs::file::JobsFile;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
-use farshore_client::__private::{History, Saved, Selection};
+use farshore_client::__private::{History, Saved, Selection, kept_from_early_purge};
 use farshore_client::Repository;
 use farshore_client::list::{Filter, pick};
 use farshore_client::retention::{ForgetPlan, Keep};
@@ -195,7 +195,7 @@ async fn remove(
         return Ok(exit::OK);
     }
     if args.purge
-        && let Some((id, domain)) = repository.stronger_than_successors(ids).await?.pop_first()
+        && let Some((id, domain)) = kept_from_early_purge(repository, ids).await?.pop_first()
     {
         return Err(Exit::failure(format!(
             "snapshot {} is the last to survive the loss of {domain}, so nothing was removed; repeat this when \

@@ -62,6 +62,7 @@ pub mod compact {
         let (health, peer_health, requests) = (&shared.health, &shared.reached, &shared.collecting);
         let ctx = shared.context();
         gc::compact::Compactor {
+            is_requested: true,
             ctx: &ctx,
             health,
             peer_health,

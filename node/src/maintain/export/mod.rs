@@ -8,11 +8,11 @@ pub mod schedule;
 #[cfg(test)]
 mod large_test;
 
-use crate::catalogue::history::Claim;
 use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
+use crate::maintain::claim::Claims;
 use crate::maintain::context::NodeContext;
-use crate::plan::export::{Export, export_layout_for};
+use crate::plan::export::{Export, export_layout_for, without_unwritable};
 use crate::raft::types::seal_entry;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
@@ -24,6 +24,7 @@ use farshore_core::limits::{EXPORT_FLUSH_MS, EXPORT_MAKE_MS, EXPORT_MAKE_PACK_US
 use farshore_core::placement::{Candidate, candidates};
 use farshore_core::scatter::{floor_holds, scatter};
 use farshore_core::stripe::{Coding, shards_of};
+use farshore_core::topology::NodeRecord;
 use farshore_proto::channel;
 use farshore_proto::wire::FlushExportsRequest;
 use futures_util::future::BoxFuture;
@@ -33,7 +34,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::aliases::maintain::export::*;
 
-/// The least timeout of a full export of a catalogue with this many packs.
+/// The least term of the claims on a full export of a catalogue with this many packs.
 pub fn export_timeout(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
 }
@@ -60,6 +61,11 @@ pub(crate) fn flush_before_stop(ctx: Arc<NodeContext>) -> BoxFuture<'static, ()>
     })
 }
 
+/// The nodes, as the leader's exports count them.
+fn targets(ctx: &NodeContext, view: &View) -> Result<Vec<NodeRecord>, WorkFailed> {
+    Ok(without_unwritable(view.nodes()?, &ctx.is_unwritable))
+}
+
 /// Writes an export and records it in the catalogue.
 pub(crate) async fn write_export(
     ctx: &NodeContext,
@@ -78,21 +84,24 @@ async fn write_unrecorded(
     peer_health: &NodeHealth,
     what: Export,
 ) -> Result<ExportRecord, WorkFailed> {
+    let claims = &Claims::default();
     let made = async {
         match what {
-            Export::Base => base(ctx, peer_health).await,
-            Export::Increment { from } => increment(ctx, peer_health, from).await,
+            Export::Base => base(ctx, peer_health, claims).await,
+            Export::Increment { from } => increment(ctx, peer_health, claims, from).await,
         }
     };
-    // After this timeout, `gc/orphans.rs` may treat the parts as orphans.
-    let limit = if what == Export::Base { recorded_within(&ctx.view()?) } else { export_timeout(0) };
-    let made = tokio::time::timeout(limit, made).await;
-    made.map_err(|_| WorkFailed("the export timed out".into()))?
+    let term = if what == Export::Base { recorded_within(&ctx.view()?) } else { export_timeout(0) };
+    claims.hold(ctx, term, made).await?
 }
 
-async fn base(ctx: &NodeContext, peer_health: &NodeHealth) -> Result<ExportRecord, WorkFailed> {
+async fn base(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    claims: &Claims,
+) -> Result<ExportRecord, WorkFailed> {
     let writer = ImageWriter::begin(ctx.consensus.catalogue())?;
-    let mut upload = Upload::begin(ctx, peer_health, &writer.view()?, None)?;
+    let mut upload = Upload::begin(ctx, peer_health, claims, &writer.view()?, None)?;
     let mut pages = VerifiedPages::of(writer);
     while let Some(page) = pages.next()? {
         for row in &page {
@@ -130,10 +139,11 @@ impl VerifiedPages {
 async fn increment(
     ctx: &NodeContext,
     peer_health: &NodeHealth,
+    claims: &Claims,
     from: u64,
 ) -> Result<ExportRecord, WorkFailed> {
     let view = ctx.view()?;
-    let mut upload = Upload::begin(ctx, peer_health, &view, Some(from))?;
+    let mut upload = Upload::begin(ctx, peer_health, claims, &view, Some(from))?;
     let mut next = from + 1;
     while next <= view.applied() {
         let entries = ctx.consensus.entries(next)?.unwrap_or_default();
@@ -153,6 +163,7 @@ async fn increment(
 struct Upload<'a> {
     ctx: &'a NodeContext,
     peer_health: &'a NodeHealth,
+    claims: &'a Claims,
     scheme: Scheme,
     candidates: Vec<Candidate>,
     /// Number of node failures that each part must survive.
@@ -167,10 +178,12 @@ impl<'a> Upload<'a> {
     fn begin(
         ctx: &'a NodeContext,
         peer_health: &'a NodeHealth,
+        claims: &'a Claims,
         view: &View,
         from: Option<u64>,
     ) -> Result<Self, WorkFailed> {
-        let (candidates, scheme) = export_layout_for(&view.distinct_policies()?, candidates(&view.nodes()?));
+        let (candidates, scheme) =
+            export_layout_for(&view.distinct_policies()?, candidates(&targets(ctx, view)?));
         let export = ExportId(random(ctx.host.entropy.as_ref()));
         let counts = view.counts();
         let exports = view.exports()?;
@@ -199,6 +212,7 @@ impl<'a> Upload<'a> {
         Ok(Upload {
             ctx,
             peer_health,
+            claims,
             scheme,
             floor,
             header,
@@ -234,8 +248,7 @@ impl<'a> Upload<'a> {
         });
         let (pack, puts) = coded.await?;
         // A node that finds an export without this claim takes it for another history.
-        let claim = puts.first().map(|put| Claim::Stripe(put.header.id.stripe));
-        self.ctx.propose_leading(Claim::command(claim)).await?;
+        self.claims.add(self.ctx, puts[0].header.id.stripe).await?;
         // One shard per node, so that any third of the nodes is enough, in any regions.
         let (shards, per_node) = (self.ctx.shards.as_ref(), 1);
         let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;

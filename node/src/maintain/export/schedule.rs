@@ -7,7 +7,7 @@ use crate::catalogue::View;
 use crate::catalogue::history::Claim;
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
-use crate::maintain::export::{write_export, write_unrecorded};
+use crate::maintain::export::{targets, write_export, write_unrecorded};
 use crate::plan::export::{
     Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, plan_export,
     plan_large_export,
@@ -233,12 +233,14 @@ impl Exporter {
     /// the same awaited entry and writable nodes the attempts back off, since a store may refuse them.
     fn must_force_base(&mut self, view: &View, exports: &[ExportRecord]) -> Result<bool, WorkFailed> {
         let exported = exports.last().map_or(0, |newest| newest.to);
-        let nodes = view.nodes()?;
+        let nodes = targets(&self.ctx, view)?;
         let writable: Vec<NodeId> = nodes.iter().filter(|n| n.takes_shards()).map(|n| n.id).collect();
         let is_cut = exported < self.awaited && self.ctx.consensus.entries(exported + 1)?.is_none();
         let is_strong =
             is_chain_durable(exports, &nodes) && chain_keeps(&view.distinct_policies()?, exports, &nodes);
-        if self.base.is_some() || writable.is_empty() || (!is_cut && is_strong) {
+        // Just after a start, the leader has yet to hear which stores refuse writes.
+        let is_early = exported > 0 && self.awaited == 0 && Instant::now() < self.scheduled_from;
+        if self.base.is_some() || is_early || writable.is_empty() || (!is_cut && is_strong) {
             return Ok(false);
         }
         let occasion = (self.awaited, writable);
@@ -310,7 +312,7 @@ impl Exporter {
         let is_scheduled = recorded.is_none() || Instant::now() >= self.scheduled_from;
         let input = ExportView {
             exports: &exports,
-            nodes: &view.nodes()?,
+            nodes: &targets(&self.ctx, &view)?,
             news: (changed && is_scheduled) || urgent,
             entries: recorded.map_or(0, |to| view.applied().saturating_sub(to)),
             may_base: may_base && is_scheduled,

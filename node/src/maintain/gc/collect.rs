@@ -80,6 +80,7 @@ impl Collector {
         &self,
         repo: RepoId,
         sparse_percent: u64,
+        is_requested: bool,
         waiting: &mut Option<Instant>,
         allowance: impl Fn(&Totals) -> Duration,
         on_progress: impl Fn(GcReport),
@@ -143,6 +144,7 @@ impl Collector {
                 requests: &self.requests,
                 repairs: &self.repairs,
                 is_widening: false,
+                is_requested,
             };
             done.compacted = compactor.run(&of, &due, extended_until, until).await?;
             let widener = Compactor { is_widening: true, ..compactor };

@@ -6,8 +6,8 @@
 //! never urgent, and repair needs the bandwidth more. It waits for unreachable nodes if a new pack
 //! would be placed worse without them.
 
-use crate::catalogue::history::Claim;
 use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
+use crate::maintain::claim::{self, Claims};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
@@ -15,6 +15,7 @@ use crate::maintain::repair::budget::Traffic;
 use crate::maintain::repair::status::Repairs;
 use crate::plan::concurrency::compactions_at_once;
 use crate::plan::recoding::Recoder;
+use crate::store::compactions::Task;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord, Upkeep};
@@ -31,7 +32,7 @@ use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Candidate, Level, assign, candidates};
 use farshore_core::policy::{self, Policy};
-use farshore_core::scatter::{floor_holds, narrower_scheme, scatter};
+use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scatter};
 use farshore_core::shard::file_len;
 use farshore_core::stripe::{Coding, Miscoded, Stripe, encode};
 use farshore_core::topology::NodeRecord;
@@ -43,7 +44,7 @@ use tokio::time::Instant;
 /// Free bytes of each node that has reported them.
 pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 
-/// Timeout for storing the shards of a new pack, in garbage collection intervals.
+/// How long the claim of a new pack lasts unless it is renewed, in garbage collection intervals.
 pub const STORE_TIMEOUT_PASSES: u32 = 5;
 
 /// How often re-encoding checks a rate budget.
@@ -59,6 +60,8 @@ pub(crate) struct Compactor<'a> {
     pub repairs: &'a Repairs,
     /// Whether the packs are only narrow. Nobody waits for those.
     pub is_widening: bool,
+    /// Whether an operator has asked for this round, which therefore does not back off.
+    pub is_requested: bool,
 }
 
 impl Compactor<'_> {
@@ -72,6 +75,9 @@ impl Compactor<'_> {
         extended_until: Instant,
         until: Instant,
     ) -> Result<u64, WorkFailed> {
+        let task = (of.repo, self.is_widening);
+        let attempts = &self.ctx.store.compactions;
+        attempts.unfinished().remove(&task);
         let recoded = sparse.iter().filter(|pack| self.is_widening || pack.other_code).map(|pack| pack.no);
         let (mut groups, recoded) = (groups(sparse), &BTreeSet::from_iter(recoded));
         // Start at a random group, so that groups that always fail do not starve the others.
@@ -85,7 +91,10 @@ impl Compactor<'_> {
                 tally.note(copied);
             }
             let has_waiting = self.requests.has_waiting();
+            // The attempts that are running have been charged, but have not failed.
+            let may_pause = tally.failed > 0 || (running.is_empty() && !self.is_requested);
             let is_over = self.ctx.leading().is_none()
+                || (may_pause && attempts.is_paused(task, self.ctx.host.clock.now_ms())?)
                 || (self.is_widening && tally.skipped >= COMPACTIONS_PER_ROUND)
                 || tally.failed >= COMPACTIONS_PER_ROUND;
             // A round's quota grows with the concurrency.
@@ -107,6 +116,7 @@ impl Compactor<'_> {
             at_once = compactions_at_once(nodes.iter().filter(|node| node.takes_shards()).count());
             running.push(async move {
                 let copied = self.copy_group(&view, of, &repo, &group, recoded).await;
+                self.record_attempt(task, &copied)?;
                 copied.inspect_err(|error| tracing::warn!(packs = ?group, %error, "packs not compacted"))
             });
         }
@@ -114,6 +124,16 @@ impl Compactor<'_> {
             tally.note(copied);
         }
         Ok(tally.emptied)
+    }
+
+    fn record_attempt(&self, task: Task, copied: &Result<u64, WorkFailed>) -> Result<(), WorkFailed> {
+        let attempts = &self.ctx.store.compactions;
+        match copied {
+            Ok(0) => {}
+            Ok(_) => attempts.note_success(task)?,
+            Err(why) => attempts.note_failure(task, &why.0, self.ctx.host.clock.now_ms())?,
+        }
+        Ok(())
     }
 
     /// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
@@ -159,6 +179,11 @@ impl Compactor<'_> {
                     break;
                 }
             }
+            self.ctx.store.compactions.charge(
+                (repo.id, self.is_widening),
+                bytes as u64,
+                self.ctx.host.clock.now_ms(),
+            )?;
             let cost = |id| recoder.read_cost(id);
             for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed, &cost).await?) {
                 sums.push(checksum((*id, &sealed)));
@@ -179,22 +204,35 @@ impl Compactor<'_> {
         let coding = Coding { cluster: self.ctx.cluster, repo: repo.id, session: None, scheme };
         let stripe =
             compute(self.ctx.host.compute.as_ref(), move || encode_unchanged(coding, new, &sums)).await?;
-        // The claim makes the shards ordinary orphans if the pack is never committed.
-        let claim = stripe.puts.first().map(|put| Claim::Stripe(put.header.id.stripe));
-        self.ctx.propose_leading(Claim::command(claim)).await?;
-        // After this timeout the first shards may be collected as orphans, so the pack must not be
-        // committed.
-        let time = self.ctx.timing.collect_every * STORE_TIMEOUT_PASSES;
+        let id = stripe.puts[0].header.id.stripe;
         let candidates = candidates(&nodes);
         let per_node = repo.policy.per_node(scheme);
+        let upload = scatter(self.ctx.shards.as_ref(), self.peer_health, per_node, &candidates, &stripe.puts);
+        let claims = Claims::default();
+        claims.add(self.ctx, id).await?;
         let scattered =
-            scatter(self.ctx.shards.as_ref(), self.peer_health, per_node, &candidates, &stripe.puts);
-        let scattered = tokio::time::timeout(time, scattered).await;
-        let scattered =
-            scattered.map_err(|_| WorkFailed("the nodes took too long to store the new pack".into()))?;
-        if !floor_holds(&scattered.shards, scheme, repo.policy.floor_nodes) {
-            return Err(WorkFailed("too few nodes took shards of the new pack".into()));
+            claims.hold(self.ctx, self.ctx.timing.collect_every * STORE_TIMEOUT_PASSES, upload).await?;
+        if let Some(why) = self.find_weakness(&repo.policy, &nodes, scheme, &scattered) {
+            claim::abandon(self.ctx, id, &scattered.shards).await?;
+            let cause = scattered.failed.last().map(|(_, error)| format!(": {error}")).unwrap_or_default();
+            return Err(WorkFailed(format!("{why}{cause}")));
         }
+        let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
+        let compacts = Command::CompactPacks { repo: repo.id, pack, from };
+        match self.ctx.propose_leading(compacts).await? {
+            Reply::PacksCommitted { .. } => Ok(emptied),
+            reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
+        }
+    }
+
+    /// Why a new pack must not replace the old ones, if it must not.
+    fn find_weakness(
+        &self,
+        policy: &Policy,
+        nodes: &[NodeRecord],
+        scheme: Scheme,
+        scattered: &Scattered,
+    ) -> Option<&'static str> {
         // A full node is no reason to wait: compaction frees space on it.
         let became_unreachable = |id| {
             let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
@@ -203,20 +241,15 @@ impl Compactor<'_> {
                 && (self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
                     || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
         };
-        if scattered.level > Level::Full && lacks_unreachable_nodes(&repo.policy, &nodes, became_unreachable)
+        if !floor_holds(&scattered.shards, scheme, policy.floor_nodes) {
+            Some("too few nodes took shards of the new pack")
+        } else if scattered.level > Level::Full && lacks_unreachable_nodes(policy, nodes, became_unreachable)
         {
-            return Err(WorkFailed(
-                "nodes became unreachable; compaction is postponed until they return".into(),
-            ));
-        }
-        if scattered.level > Level::Shared && (scattered.full.is_empty() || self.is_widening) {
-            return Err(WorkFailed("the new pack would survive fewer losses than the old ones".into()));
-        }
-        let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
-        let compacts = Command::CompactPacks { repo: repo.id, pack, from };
-        match self.ctx.propose_leading(compacts).await? {
-            Reply::PacksCommitted { .. } => Ok(emptied),
-            reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
+            Some("nodes became unreachable")
+        } else if scattered.level > Level::Shared && (scattered.full.is_empty() || self.is_widening) {
+            Some("the new pack would survive fewer losses than the old ones")
+        } else {
+            None
         }
     }
 

@@ -32,8 +32,8 @@ use tokio::time::Instant;
 const SHARDS_PER_STEP: usize = 256;
 /// Maximum orphans remembered between passes. Later passes find the rest.
 const NOTICED_MAX: usize = 4_096;
-/// A shard from compaction is abandoned after this many passes. Its pack is committed within
-/// [`STORE_TIMEOUT_PASSES`] or never.
+/// A shard from compaction is abandoned after this many passes. Unless its claim is renewed, its
+/// pack is committed within [`STORE_TIMEOUT_PASSES`] or never.
 const ABANDONED_PASSES: u32 = STORE_TIMEOUT_PASSES + 1;
 /// The pause after a pass is this multiple of its work, so scans take about a tenth of a core.
 const SCAN_PAUSE_FACTOR: u32 = 10;
@@ -116,6 +116,8 @@ struct Sighting {
 struct Due {
     ours: Vec<Orphan>,
     unexplained: Vec<Orphan>,
+    /// Those without a session, each with the renewals of its claim that were counted.
+    renewable: Vec<(Orphan, u32)>,
 }
 
 /// The worker that scans this node's shards for orphans, one page per step.
@@ -153,7 +155,13 @@ impl OrphanScanner {
             if origin == Origin::Ours {
                 // Storing a shard again restarts its writer's timeout.
                 let age_ms = now_ms.saturating_sub(since_ms.max(entry.last_verified_ms));
-                due.ours.extend(self.abandoned(view, *shard, entry, age_ms));
+                if entry.session.is_none() {
+                    let renewals = view.renewals(shard.stripe)?;
+                    due.renewable
+                        .extend(self.abandoned(view, *shard, entry, age_ms, renewals).zip(Some(renewals)));
+                } else {
+                    due.ours.extend(self.abandoned(view, *shard, entry, age_ms, 0));
+                }
                 continue;
             }
             self.unexplained.shards += 1;
@@ -171,12 +179,19 @@ impl OrphanScanner {
 
     /// Returns an explained orphan once its writer must have given up. That takes at least two
     /// passes, which gives a rebuild the time to be recorded. `age_ms` counts across restarts.
-    fn abandoned(&mut self, view: &View, shard: ShardId, entry: &Entry, age_ms: u64) -> Option<Orphan> {
+    fn abandoned(
+        &mut self,
+        view: &View,
+        shard: ShardId,
+        entry: &Entry,
+        age_ms: u64,
+        renewals: u32,
+    ) -> Option<Orphan> {
         // Without a session, only the writer's timeout bounds when the shard may still be recorded.
         let timeout = match (entry.session, entry.repo) {
             (Some(_), _) => Duration::ZERO,
-            (None, EXPORT_REPO) => recorded_within(view) * 2,
-            (None, _) => self.ctx.timing.collect_every * ABANDONED_PASSES,
+            (None, EXPORT_REPO) => recorded_within(view) * 2 * (1 + renewals),
+            (None, _) => self.ctx.timing.collect_every * (ABANDONED_PASSES + renewals * STORE_TIMEOUT_PASSES),
         };
         let known = self.before.get(&shard).copied();
         let sighting = known.unwrap_or(Sighting { at: Instant::now(), applied: view.applied() });
@@ -188,7 +203,13 @@ impl OrphanScanner {
         is_abandoned.then_some(Orphan { shard, session: entry.session, seen: sighting.applied })
     }
 
-    async fn condemn(&self, Due { ours: mut copies, unexplained }: Due) -> Result<(), WorkFailed> {
+    async fn condemn(&self, Due { ours: mut copies, unexplained, renewable }: Due) -> Result<(), WorkFailed> {
+        if !renewable.is_empty() {
+            let view = self.ctx.confirmed_view().await?;
+            for (orphan, renewals) in renewable {
+                copies.extend((view.renewals(orphan.shard.stripe)? == renewals).then_some(orphan));
+            }
+        }
         if !unexplained.is_empty() && !is_held(&self.ctx).await? {
             copies.extend(unexplained);
         }

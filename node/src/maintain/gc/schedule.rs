@@ -121,7 +121,7 @@ impl GcWorker {
             };
             let done = self
                 .collector
-                .run_round(repo, sparse_percent, &mut self.waiting, |_| Duration::ZERO, on_progress)
+                .run_round(repo, sparse_percent, true, &mut self.waiting, |_| Duration::ZERO, on_progress)
                 .await?
                 .after(before);
             sum = Some(done);
@@ -204,7 +204,14 @@ impl Worker for GcWorker {
             let allowance = |totals: &Totals| self.last.allowance(totals);
             let done = self
                 .collector
-                .run_round(repo.id, ctx.timing.compact_below.into(), &mut self.waiting, allowance, |_| {})
+                .run_round(
+                    repo.id,
+                    ctx.timing.compact_below.into(),
+                    false,
+                    &mut self.waiting,
+                    allowance,
+                    |_| {},
+                )
                 .await?;
             self.pass.note(&done);
         }

@@ -10,7 +10,8 @@ use farshore_core::host::waiting;
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, DISK_RESERVE_BYTES, SHARD_BYTES_MAX};
 use farshore_core::topology::{NodeRecord, NodeState, Region};
-use farshore_proto::wire::{NodeStatus, StatusReply};
+use farshore_proto::wire::{NodeFacts, NodeStatus, StatusReply};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
 /// Those of the `leaving` snapshots that must stay, each with a provider or region whose loss it survives
@@ -36,8 +37,14 @@ pub(crate) async fn snapshots_to_keep(
 /// Whether every store is there, and one is full.
 pub(crate) async fn only_space_is_lacking(ctx: &NodeContext) -> bool {
     let nodes = storage_nodes(&ctx.leader_status(CATALOGUE_CALL_MS).await.unwrap_or_default());
-    nodes.iter().all(|node| node.works() || node.record.state == NodeState::Draining)
-        && nodes.iter().any(Observed::is_full)
+    let full = Vec::from_iter(nodes.iter().filter(|node| node.is_full()).map(|node| node.record.id));
+    // A store that refuses writes for an unknown cause also reports no free space. Deleting may not help it.
+    let lacks_space = |facts: Option<NodeFacts>| {
+        facts.is_some_and(|facts| facts.refused_writes.is_none() || facts.is_over_quota)
+    };
+    !full.is_empty()
+        && nodes.iter().all(|node| node.works() || node.record.state == NodeState::Draining)
+        && join_all(full.into_iter().map(|node| ctx.facts_of(node))).await.into_iter().all(lacks_space)
 }
 
 /// The chunks of each repository that can be read now. It is empty while all can.

@@ -12,7 +12,7 @@ use crate::maintain::gc::stronger::reason_to_keep_garbage;
 use crate::store::Removed;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
-use farshore_core::catalogue::{Command, Condemned, ShardRecord};
+use farshore_core::catalogue::{Command, Condemned, EXPORT_REPO, ShardRecord};
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::limits::SWEEP_COPIES_MAX;
 use farshore_core::mutant::{Defect, Mutant, defect, mutant};
@@ -133,7 +133,9 @@ impl Worker for Sweeper {
             ctx.store.renew_ownership().await?;
             self.marker_renewed = Some(Instant::now());
         }
-        ctx.store.recheck_space().await?;
+        if ctx.store.standing().permits_writes() {
+            ctx.store.probe_refusals().await?;
+        }
         // A recovered catalogue may condemn the only copy of a shard that moved after the export. A listing
         // may show that live data is gone.
         if ctx.is_deletion_paused() || ctx.store.awaits_listing()? {
@@ -150,10 +152,13 @@ impl Worker for Sweeper {
         let mut seen = Vec::with_capacity(page.rows.len());
         let classifier = Classifier::of(&view, self.keeps_reclaimable(&view)?)?;
         let mut replaced = Vec::new();
+        // Verifying a replacement downloads it, which is in vain while the copy cannot be deleted.
+        let may_verify = ctx.store.may_try_deleting();
+        let has_no_garbage = self.after.is_none() && page.rows.is_empty();
         for copy in std::mem::take(&mut page.rows) {
             match classifier.classify(&ctx, &view, &copy)? {
                 Verdict::Garbage => seen.push(copy),
-                Verdict::Replaced(copy) if !self.verifier.delays(&copy) => replaced.push(*copy),
+                Verdict::Replaced(copy) if may_verify && !self.verifier.delays(&copy) => replaced.push(*copy),
                 Verdict::Reclaimable => self.kept += 1,
                 Verdict::Replaced(_) | Verdict::Needed => self.spared += 1,
             }
@@ -165,6 +170,9 @@ impl Worker for Sweeper {
         drop(view);
         self.after = page.next;
         self.scanned += began.elapsed();
+        if has_no_garbage {
+            ctx.store.probe_delete().await?;
+        }
         let unconfirmed = mutant(Mutant::SweepUnconfirmed) || mutant(Mutant::SweepFirstLook);
         if !seen.is_empty() && !unconfirmed && self.keeps_garbage().await? {
             seen.clear();
@@ -249,7 +257,13 @@ impl Classifier {
     }
 
     fn classify(&self, ctx: &NodeContext, view: &View, copy: &Condemned) -> Result<Verdict, WorkFailed> {
-        let Some(pack) = view.pack_of_stripe(copy.shard.stripe)? else { return Ok(Verdict::Garbage) };
+        let Some(pack) = view.pack_of_stripe(copy.shard.stripe)? else {
+            return Ok(if is_last_export(ctx, view, copy.shard)? {
+                Verdict::Needed
+            } else {
+                Verdict::Garbage
+            });
+        };
         let Some(record) = pack.stripe.shards.get(usize::from(copy.shard.index)) else {
             return Ok(Verdict::Garbage);
         };
@@ -268,4 +282,11 @@ impl Classifier {
         }
         Ok(Verdict::Replaced(Box::new(Replaced { shard: copy.shard, pack, others })))
     }
+}
+
+/// A store that refuses writes gets no new export. Without its old ones, it could restore nothing by itself.
+fn is_last_export(ctx: &NodeContext, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
+    Ok(ctx.store.refused().writes.is_some()
+        && ctx.store.entry(shard)?.is_some_and(|entry| entry.repo == EXPORT_REPO)
+        && view.node(ctx.own.id)?.is_some_and(|own| own.state != NodeState::Draining))
 }

@@ -147,6 +147,11 @@ impl FailureDetector {
         is_on_time && !table.store_errors.contains_key(&node)
     }
 
+    /// Whether the node has reported no free space at all, as it does while its store refuses writes.
+    pub(crate) fn is_unwritable(&self, node: NodeId) -> bool {
+        self.table().nodes.get(&node).is_some_and(|heard| heard.load.free == 0)
+    }
+
     /// Whether the table was started in this term.
     pub fn tracks_term(&self, term: u64) -> bool {
         self.table().term == Some(term)

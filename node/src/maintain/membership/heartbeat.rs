@@ -143,7 +143,7 @@ impl HeartbeatWorker {
                 }
                 // This asks a bucket only if a request to it has failed since the last check.
                 let free = ctx.host.disk.room().await?;
-                Ok(if ctx.store.is_over_quota()? { 0 } else { free })
+                Ok(if ctx.store.refused().writes.is_some() { 0 } else { free })
             })
         };
         // A leader with a hung disk must keep detecting the failures of other nodes.

@@ -10,14 +10,12 @@ use crate::plan::export::{chain_keeps, is_chain_durable};
 use crate::rpc::internal;
 use crate::store::object_locks::LockStatus;
 use farshore_core::id::NodeId;
-use farshore_core::limits::{STATUS_CONFIRM_MS, STORE_LISTING_MS};
+use farshore_core::limits::STORE_LISTING_MS;
 use farshore_core::topology::NodeState;
-use farshore_proto::channel;
 use farshore_proto::status::ApiError;
-use farshore_proto::wire::{ClusterFacts, ExpiringClient, GetFactsRequest, NodeFacts, UncallableNode};
+use farshore_proto::wire::{ClusterFacts, ExpiringClient, NodeFacts, UncallableNode, UnwritableNodes};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// The facts of every node that answers in time.
 pub(super) async fn of_cluster(
@@ -25,11 +23,9 @@ pub(super) async fn of_cluster(
     call_backs: &CallBacks,
     coverage: &Coverage,
 ) -> Result<ClusterFacts, ApiError> {
-    let mut others = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
-    others.retain(|node| node.state.answers() && node.id != ctx.own.id);
-    let answers = join_all(others.iter().map(|node| of_peer(ctx, node.id))).await;
     let mut facts = ClusterFacts::default();
-    facts.nodes = answers.into_iter().flatten().chain([of_this_node(ctx, call_backs)?]).collect();
+    facts.nodes = of_peers(ctx).await?;
+    facts.nodes.push(of_this_node(ctx, call_backs)?);
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
     if let Some(own) = facts.nodes.last_mut().filter(|_| !locked.is_empty()) {
@@ -38,10 +34,19 @@ pub(super) async fn of_cluster(
     Ok(facts)
 }
 
-async fn of_peer(ctx: &NodeContext, node: NodeId) -> Option<NodeFacts> {
-    let mut peer = channel::observer(ctx.peers.channel(node)?);
-    let call = peer.get_node_facts(GetFactsRequest::default());
-    Some(tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS), call).await.ok()?.ok()?.into_inner())
+async fn of_peers(ctx: &NodeContext) -> Result<Vec<NodeFacts>, ApiError> {
+    let mut others = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
+    others.retain(|node| node.state.answers() && node.id != ctx.own.id);
+    Ok(join_all(others.iter().map(|node| ctx.facts_of(node.id))).await.into_iter().flatten().collect())
+}
+
+/// The nodes whose stores refuse writes.
+pub(super) async fn unwritable(ctx: &NodeContext) -> Result<UnwritableNodes, ApiError> {
+    let peers = of_peers(ctx).await?.into_iter().filter(|facts| facts.refused_writes.is_some());
+    let mut reply = UnwritableNodes::default();
+    reply.nodes =
+        peers.map(|facts| facts.node).chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect();
+    Ok(reply)
 }
 
 pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<NodeFacts, ApiError> {
@@ -49,6 +54,11 @@ pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<
     let mut facts = NodeFacts::default();
     facts.node = ctx.own.id.0;
     facts.fork = ctx.store.fork();
+    let refused = ctx.store.refused();
+    facts.refused_writes = refused.writes;
+    facts.refused_reads = refused.reads;
+    facts.refused_deletes = refused.deletes;
+    facts.is_over_quota = refused.is_full;
     let unexplained = ctx.store.unexplained();
     (facts.unexplained_shards, facts.unexplained_bytes) = (unexplained.shards, unexplained.bytes);
     facts.export_weak = !ctx.timing.export_every.is_zero() && is_export_weak(&view).map_err(internal)?;

@@ -64,6 +64,14 @@ impl observer_server::Observer for ObserverService {
         answer(facts::of_this_node(&self.ctx, &self.call_backs))
     }
 
+    async fn list_unwritable(
+        &self,
+        request: Request<wire::GetFactsRequest>,
+    ) -> Result<Response<wire::UnwritableNodes>, Status> {
+        self.gate.allow(&request, Reach::Anywhere).await?;
+        answer(facts::unwritable(&self.ctx).await)
+    }
+
     async fn plan_recoding(
         &self,
         request: Request<wire::PlanRecodingRequest>,

@@ -136,7 +136,21 @@ async fn a_bucket_stays_full_across_a_restart_until_it_takes_an_upload() {
     wait_for_cleanup(&bench, &store).await;
     drop(store);
     let (store, _) = bench.open().await;
-    assert!(store.is_over_quota().unwrap());
-    store.recheck_space().await.unwrap();
-    assert!(!store.is_over_quota().unwrap());
+    assert!(store.refused().is_full);
+    store.probe_refusals().await.unwrap();
+    assert_eq!(store.refused(), Default::default());
+}
+
+#[tokio::test]
+async fn a_bucket_that_the_last_release_found_full_is_still_full() {
+    let bench = bench_on(&FaultyBucket::new()).await;
+    let (store, _) = bench.open().await;
+    store.index.set_note(crate::store::index::Note::RefusedBytes, 1_000).unwrap();
+    store.close().await.unwrap();
+    drop(store);
+    let (store, _) = bench.open().await;
+    assert!(store.refused().is_full);
+    store.probe_refusals().await.unwrap();
+    drop(store);
+    assert_eq!(bench.open().await.0.refused(), Default::default());
 }

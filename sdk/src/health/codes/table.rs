@@ -9,7 +9,7 @@ pub(super) struct Entry {
     pub advice: &'static str,
 }
 
-pub(super) const TABLE: [Entry; 45] = [
+pub(super) const TABLE: [Entry; 47] = [
     Entry {
         code: Code::NoQuorum,
         headline: "the cluster has lost its quorum",
@@ -649,5 +649,31 @@ pub(super) const TABLE: [Entry; 45] = [
             command: "farshore schedule identity",
         },
         advice: "Say whether it is the same machine or a new one.",
+    },
+    Entry {
+        code: Code::StoreRefusing,
+        headline: "a store refuses requests",
+        about: About {
+            name: "STORE_REFUSING",
+            severity: Severity::Warn,
+            meaning: "A store answers, but has refused a write, a read or a deletion. The finding gives its \
+                message, and lasts until the same operation succeeds.",
+            metrics: &["nodes[].refusal"],
+            command: "farshore status",
+        },
+        advice: "Check its quota, its bill and the rights of its key. `farshore check` then has it tested \
+            at once, and so does `farshore maintain` on one machine.",
+    },
+    Entry {
+        code: Code::KeyExpiring,
+        headline: "the key of a store expires",
+        about: About {
+            name: "KEY_EXPIRING",
+            severity: Severity::Warn,
+            meaning: "The shared access signature of an Azure store on this machine ends within 14 days.",
+            metrics: &[],
+            command: "farshore status",
+        },
+        advice: "Create a new one, and give the store to `farshore setup` again.",
     },
 ];

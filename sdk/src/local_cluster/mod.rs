@@ -1,6 +1,8 @@
 //! What this machine's files say about the profile's cluster: its directory, its stores, and why its
 //! jobs have failed.
 
+pub(crate) mod keys;
+
 use crate::error::Error;
 use crate::files::{self, shell_word};
 use crate::health::machine::{JobCause, Machine, StoreInfo};
@@ -193,6 +195,7 @@ fn describe(dir: &Path) -> Option<Machine> {
             // A disk that is mounted and fails is not away.
             away: store.away().filter(|_| absence.is_some() || !store.is_directory()),
             unseen: seen_ms.map(|ms| Duration::from_millis(SystemClock.now_ms().abs_diff(ms))),
+            new_keys: keys::advice(dir, &label, &store),
             label: label.to_string(),
             address: store.address(),
             absence,
@@ -202,6 +205,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         }
     };
     Some(Machine {
+        expiring_keys: keys::expiring_keys(dir, &up),
         stores: up.stores.into_iter().map(info).collect(),
         witness: up.witness.map(|node| node.name.into()),
         is_on_demand: on_demand::maintained_ms(dir).is_some(),

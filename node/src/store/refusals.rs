@@ -1,0 +1,325 @@
+//! Remembers which operations a store refuses although it answers (docs/explanation/refusing-stores.md).
+//! A refusal outlives the process, and only a success at the same operation ends it.
+
+use super::backoff::{Backoff, CHEAP_PAUSE_MS, COSTLY_PAUSE_MS};
+use super::index::{Index, Note};
+use super::{ShardStore, StoreError, file_name, is_damage};
+use farshore_core::host::{DiskFull, KvError};
+use farshore_core::id::ShardId;
+use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_READ_BYTES, SMALL_TRANSFER_BYTES};
+use farshore_core::mutant::{Defect, defect};
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const PROBE_FILE: &str = "shards/probe";
+/// The key of the [`Record`] in the index.
+const KEY: &[u8] = b"refusals";
+
+/// What a store is asked to do.
+#[derive(Clone, Copy)]
+pub(super) enum Operation {
+    /// A write of this many bytes.
+    Write(u64),
+    Read(ShardId),
+    Delete,
+}
+
+/// The store's message for each operation that it refuses.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Refused {
+    pub writes: Option<String>,
+    pub reads: Option<String>,
+    pub deletes: Option<String>,
+    /// Whether it is known to refuse the writes for lack of space.
+    pub is_full: bool,
+}
+
+/// What is refused, and how to test that again.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Record {
+    refused: Refused,
+    /// It stays after a probe has passed, until a shard has too. A store may take the one and not the other.
+    write: Option<WriteProbe>,
+    read: Option<(ShardId, Backoff)>,
+    delete: Option<Backoff>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct WriteProbe {
+    /// The longest write that was refused.
+    len: u64,
+    /// Even a short write was refused, so a failed probe causes no traffic.
+    is_cheap: bool,
+    /// The bytes of all shards at the last attempt.
+    used: u64,
+    backoff: Backoff,
+}
+
+/// The refusals of one store.
+#[derive(Default)]
+pub(super) struct Refusals {
+    record: Mutex<Record>,
+    is_retry_requested: AtomicBool,
+}
+
+impl Refusals {
+    pub fn load(index: &Index) -> Result<Self, KvError> {
+        let record = match (index.load(KEY)?, index.note(Note::RefusedBytes)?) {
+            (None, Some(len @ 1..)) => Record {
+                refused: Refused { writes: Some("it is full".into()), is_full: true, ..Refused::default() },
+                write: Some(WriteProbe { len, is_cheap: true, used: 0, backoff: Backoff::after(None, 0) }),
+                ..Record::default()
+            },
+            (record, _) => record.unwrap_or_default(),
+        };
+        Ok(Refusals { record: record.into(), ..Refusals::default() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether the error is a final answer, as opposed to a fault of the line or the medium.
+pub(super) fn is_final(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported | ErrorKind::FileTooLarge)
+}
+
+impl ShardStore {
+    pub(crate) fn refused(&self) -> Refused {
+        self.refusals.lock().refused.clone()
+    }
+
+    /// Whether even the ownership marker cannot be written.
+    pub(super) fn refuses_short_writes(&self) -> bool {
+        let record = self.refusals.lock();
+        record.refused.writes.is_some() && record.write.is_some_and(|probe| probe.is_cheap)
+    }
+
+    /// Records a failure if it is a refusal, and returns whether it is.
+    pub(super) async fn note_failure(
+        &self,
+        operation: Operation,
+        error: &io::Error,
+    ) -> Result<bool, StoreError> {
+        if defect(Defect::IgnoreRefusal) || !self.is_refusal(operation, error).await {
+            return Ok(false);
+        }
+        let message = Some(error.to_string());
+        self.change_refusals(&|record| match operation {
+            Operation::Write(len) => {
+                record.write = Some(self.after_write(record.write, len));
+                record.refused.writes = message.clone();
+                record.refused.is_full = DiskFull::is(error);
+            }
+            Operation::Read(shard) => {
+                let earlier = record.read.map(|(_, backoff)| backoff);
+                record.read = Some((shard, Backoff::after(earlier, self.host.clock.now_ms())));
+                record.refused.reads = message.clone();
+            }
+            Operation::Delete => {
+                record.delete = Some(Backoff::after(record.delete, self.host.clock.now_ms()));
+                record.refused.deletes = message.clone();
+            }
+        })
+        .await?;
+        Ok(true)
+    }
+
+    /// A remote store's words do not matter: it refuses whatever fails while its markers can be read.
+    async fn is_refusal(&self, operation: Operation, error: &io::Error) -> bool {
+        let disk = &self.host.disk;
+        match operation {
+            Operation::Write(_) if DiskFull::is(error) && self.is_in_bucket() => true,
+            // The free space of a directory may not show its quota.
+            Operation::Write(len) if DiskFull::is(error) => {
+                disk.room().await.is_ok_and(|free| free > self.options.reserve + len)
+            }
+            _ if self.is_in_bucket() || is_final(error) => {
+                let answers = async { disk.room().await.is_ok() && self.check_present().await.is_ok() };
+                tokio::time::timeout(Duration::from_millis(BUCKET_CONNECT_MS), answers).await == Ok(true)
+            }
+            _ => false,
+        }
+    }
+
+    fn after_write(&self, earlier: Option<WriteProbe>, len: u64) -> WriteProbe {
+        WriteProbe {
+            len: earlier.map_or(len, |earlier| earlier.len.max(len)),
+            is_cheap: len <= SMALL_TRANSFER_BYTES || earlier.is_some_and(|earlier| earlier.is_cheap),
+            used: self.stats().used,
+            backoff: Backoff::after(earlier.map(|earlier| earlier.backoff), self.host.clock.now_ms()),
+        }
+    }
+
+    /// Ends the refusal that the storing of a shard of this length disproves.
+    pub(super) async fn note_stored(&self, len: u64) -> Result<(), StoreError> {
+        if self.refusals.lock().write.is_none_or(|probe| probe.len > len) {
+            return Ok(());
+        }
+        self.change_refusals(&|record| {
+            record.write = None;
+            record.refused.writes = None;
+        })
+        .await
+    }
+
+    pub(super) async fn note_deleted(&self) -> Result<(), StoreError> {
+        if self.refused().deletes.is_none() {
+            return Ok(());
+        }
+        self.change_refusals(&|record| {
+            record.delete = None;
+            record.refused.deletes = None;
+        })
+        .await
+    }
+
+    /// Whether a deletion is worth the traffic that must precede it.
+    pub(crate) fn may_try_deleting(&self) -> bool {
+        self.refusals
+            .lock()
+            .delete
+            .is_none_or(|backoff| backoff.is_over(self.host.clock.now_ms(), COSTLY_PAUSE_MS))
+    }
+
+    /// Tests refused deletions in a store that has no garbage to test them with.
+    pub(crate) async fn probe_delete(&self) -> Result<(), StoreError> {
+        if self.refused().deletes.is_none() || !self.may_try_deleting() {
+            return Ok(());
+        }
+        match self.host.disk.remove(PROBE_FILE).await {
+            Ok(()) => self.note_deleted().await,
+            Err(why) => self.require_refusal(Operation::Delete, why).await,
+        }
+    }
+
+    async fn change_refusals(&self, change: &(dyn Fn(&mut Record) + Sync)) -> Result<(), StoreError> {
+        {
+            let mut record = self.refusals.lock();
+            let before = record.refused.clone();
+            change(&mut record);
+            record.refused.is_full &= record.refused.writes.is_some();
+            if record.refused != before {
+                tracing::warn!(refused = ?record.refused, "what the store refuses has changed");
+            }
+            self.index.save(KEY, &*record)?;
+        }
+        Ok(self.index.flush().await?)
+    }
+
+    /// Ends the pause before the next probes, because the user may have removed the cause.
+    pub(crate) fn request_retry(&self) {
+        self.refusals.is_retry_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Tests the refused reads and writes again, if that is due. The sweep itself retries deletions.
+    pub(crate) async fn probe_refusals(&self) -> Result<(), StoreError> {
+        let is_requested =
+            self.refusals.is_retry_requested.swap(false, Ordering::Relaxed) || defect(Defect::RetryAtOnce);
+        self.refusals.lock().delete.take_if(|_| is_requested);
+        let Record { refused, write, read, .. } = self.refusals.lock().clone();
+        if let Some((shard, backoff)) = read
+            && (is_requested || self.is_cheap_probe_due(backoff))
+        {
+            self.probe_read(shard).await?;
+        }
+        match write.filter(|_| refused.writes.is_some()) {
+            Some(probe) if is_requested || self.is_write_probe_due(probe) => {
+                self.probe_write(probe.len).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_cheap_probe_due(&self, backoff: Backoff) -> bool {
+        let now_ms = self.host.clock.now_ms();
+        (backoff.last_ms + 1..=now_ms).contains(&self.findings.opened_ms)
+            || backoff.is_over(now_ms, CHEAP_PAUSE_MS)
+    }
+
+    fn is_write_probe_due(&self, probe: WriteProbe) -> bool {
+        let has_freed_space = self.stats().used + probe.len < probe.used;
+        has_freed_space
+            || match probe.is_cheap || !self.is_in_bucket() {
+                true => self.is_cheap_probe_due(probe.backoff),
+                false => probe.backoff.is_over(self.host.clock.now_ms(), COSTLY_PAUSE_MS),
+            }
+    }
+
+    /// Reads the very shard, since a store may refuse only some, as in an archive class.
+    async fn probe_read(&self, refused: ShardId) -> Result<(), StoreError> {
+        let shard = match self.entry(refused)? {
+            Some(_) => refused,
+            None => self.list(None, 1)?.pop().map_or(refused, |(other, _)| other),
+        };
+        match self.host.disk.open(&file_name(shard), BUCKET_READ_BYTES).await {
+            Err(why) if !is_damage(&why) => self.require_refusal(Operation::Read(shard), why).await,
+            _ => {
+                self.change_refusals(&|record| {
+                    record.read = None;
+                    record.refused.reads = None;
+                })
+                .await
+            }
+        }
+    }
+
+    /// Writes ever more, up to `len` bytes, so that a failure usually costs little.
+    async fn probe_write(&self, len: u64) -> Result<(), StoreError> {
+        self.check_mounted().await?;
+        let short = async {
+            self.lease.renew(&self.host).await?;
+            Ok(self.write_probe_file(1).await?)
+        };
+        match short.await {
+            Err(StoreError::Io(why)) => return self.require_refusal(Operation::Write(0), why).await,
+            other => other?,
+        }
+        // The attempt counts from its start, because a short run may end during it.
+        self.change_refusals(&|record| {
+            let earlier = record.write.map(|probe| WriteProbe { is_cheap: false, ..probe });
+            record.write = Some(self.after_write(earlier, len));
+        })
+        .await?;
+        let written = async {
+            for len in [len / 64, len / 8, len] {
+                self.write_probe_file(len).await?;
+            }
+            Ok(())
+        };
+        let written = written.await;
+        if let Err(why) = self.host.disk.remove(PROBE_FILE).await {
+            self.note_failure(Operation::Delete, &why).await?;
+        }
+        match written {
+            Ok(()) => self.change_refusals(&|record| record.refused.writes = None).await,
+            Err(why) => self.require_refusal(Operation::Write(len), why).await,
+        }
+    }
+
+    async fn write_probe_file(&self, len: u64) -> io::Result<()> {
+        // A file system that compresses would take any number of zeros.
+        let mut bytes = vec![0; len as usize];
+        self.host.entropy.fill(&mut bytes);
+        let mut file = self.host.disk.create(PROBE_FILE).await?;
+        file.append(bytes.into()).await?;
+        file.sync().await
+    }
+
+    /// Records a refusal, and passes on any other failure. A full disk must go on deleting.
+    pub(super) async fn require_refusal(
+        &self,
+        operation: Operation,
+        error: io::Error,
+    ) -> Result<(), StoreError> {
+        if self.note_failure(operation, &error).await? || DiskFull::is(&error) {
+            Ok(())
+        } else {
+            Err(error.into())
+        }
+    }
+}
