@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::files::{make_dir, read, read_pem};
+use crate::provision::bucket_claim;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
@@ -38,7 +39,9 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Error> {
 pub(crate) async fn prepare_in(path: &Path, env: &Environment) -> Result<Prepared, Error> {
     let mut prepared = prepare_local(path)?;
     if let Some(bucket) = open_store(path, env).await? {
-        let bucket = bucket.claimed_by(prepared.owner()?).await.map_err(Error::failure)?;
+        let bucket = bucket_claim::claim(bucket, prepared.owner()?, prepared.host.disk.as_ref())
+            .await
+            .map_err(Error::failure)?;
         prepared.mount(Arc::new(bucket));
     }
     Ok(prepared)

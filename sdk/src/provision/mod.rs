@@ -6,3 +6,5 @@ pub(crate) mod node_config;
 pub mod object_lock;
 pub mod service;
 pub mod setup;
+
+pub(crate) mod bucket_claim;

@@ -3,6 +3,7 @@
 use super::local_node::{Prepared, credentials, prepare_local, read_config, read_options, read_store};
 use super::object_lock;
 use crate::error::Error;
+use crate::provision::bucket_claim;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
@@ -10,6 +11,7 @@ use farshore_core::host::task::Owned;
 use farshore_core::host::{Disk, Net};
 use farshore_node::cohort::Cohort;
 use farshore_node::config::Config;
+use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::disk::lazy::LazyDisk;
 use farshore_node::{Node, StartError};
@@ -74,7 +76,8 @@ impl Bucket {
     async fn connect(self: Arc<Self>) -> io::Result<Arc<dyn Disk>> {
         let disk = BucketDisk::connect(&self.remote, &self.env).await?.with_connections(self.connections);
         self.client.get_or_init(|| disk.clone());
-        let disk = disk.claimed_by(self.owner.clone()).await?;
+        let disk =
+            bucket_claim::claim(disk, self.owner.clone(), &RealDisk::new(&self.config.data_dir)).await?;
         if let Some((versioned, options)) = disk.versioned().zip(self.config.bucket.as_ref()) {
             let proven = object_lock::prove_once(&versioned, options, &self.env, &self.config.data_dir).await;
             proven.map_err(|error| io::Error::other(error.message))?;

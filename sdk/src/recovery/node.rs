@@ -1,6 +1,7 @@
 //! Runs one node in recovery mode, in which it serves its shards for a rebuild of the catalogue.
 
 use crate::error::Error;
+use crate::provision::bucket_claim;
 use crate::provision::local_node::{self, Prepared, credentials, move_away, prepare_in, read_config};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{Host, KvError, KvRole};
@@ -44,7 +45,9 @@ async fn check_shards(path: &Path, env: &Environment, take_over: bool) -> Result
     if take_over {
         vacate(&local, &config, own).await?;
         if let Some(bucket) = bucket {
-            bucket.take_over(own.to_string()).await.map_err(Error::failure)?;
+            bucket_claim::take_over(&bucket, own.to_string(), local.disk.as_ref())
+                .await
+                .map_err(Error::failure)?;
         }
     }
     // The node has found that the stores are ahead of its replica, which would block the rebuild.

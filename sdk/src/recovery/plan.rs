@@ -65,9 +65,33 @@ pub async fn plan(
     }
     state.add_witness_if_needed()?;
     layout::check(dir, &state)?;
-    probe::try_writing(&added).await?;
+    try_writing(&added, at_ms.is_some()).await?;
     warn_of_unlocked(&added).await;
     Ok(state)
+}
+
+/// A store that is full must still give its shards. One store must take writes, and a rollback needs all.
+async fn try_writing(stores: &[(Region, Store)], rolls_back: bool) -> Result<(), Error> {
+    let Err(error) = probe::try_writing(stores).await else { return Ok(()) };
+    let mut writable = Vec::new();
+    let mut warnings = Vec::new();
+    for (label, store) in stores {
+        match probe::refusal(store).await {
+            Some(why) if has_shards(store, None).await => warnings.push(format!(
+                "store {label} refuses writes: {why}. Its backups are recovered, but the old machine can \
+                 still delete in it; do not use that machine any more"
+            )),
+            _ => writable.push((label.clone(), store.clone())),
+        }
+    }
+    if rolls_back || warnings.is_empty() {
+        return Err(error);
+    } else if writable.is_empty() {
+        return Err(Error::failure(format!("{}. Give a new store too, which takes writes", error.message)));
+    }
+    probe::try_writing(&writable).await?;
+    warnings.iter().for_each(|warning| warn(warning));
+    Ok(())
 }
 
 async fn has_shards(store: &Store, at_ms: Option<u64>) -> bool {

@@ -6,7 +6,7 @@ use crate::provision::object_lock;
 use crate::store::Store;
 use crate::stores::nodes_of;
 use farshore_core::host::real::OsEntropy;
-use farshore_core::host::{Disk, publish, random};
+use farshore_core::host::{Disk, DiskFull, publish, random};
 use farshore_core::topology::Region;
 use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
@@ -82,7 +82,16 @@ pub(crate) async fn write_to(store: &Store, others: &[(Region, Store)]) -> Resul
     Ok(())
 }
 
-fn probe_name() -> String {
+/// Why a remote store, or a directory that is full, does not take even a small file.
+pub(crate) async fn refusal(store: &Store) -> Option<io::Error> {
+    let disk = store.open().await.ok().filter(|_| store.absence().is_none())?;
+    let name = probe_name();
+    let written = disk.replace_slot(&name, b"probe").await;
+    let _ = disk.remove(&name).await;
+    written.err().filter(|why| !store.is_directory() || DiskFull::is(why))
+}
+
+pub(super) fn probe_name() -> String {
     format!("probe-{:016x}", u64::from_le_bytes(random(&OsEntropy)))
 }
 
@@ -97,7 +106,7 @@ async fn rewrite(disk: &dyn Disk, name: &str) -> Result<(), Error> {
 }
 
 /// Does to a directory, or to the one that it would be created in, what a node will do.
-async fn try_directory(dir: &Path) -> Result<(), Error> {
+pub(super) async fn try_directory(dir: &Path) -> Result<(), Error> {
     let root = nearest_existing(dir).join(probe_name());
     let disk = RealDisk::new(&root);
     let store = async {
