@@ -28,6 +28,10 @@ use std::time::Duration;
 const KEY_WORDS: [&str; 8] =
     ["KEY", "SECRET", "TOKEN", "PROFILE", "CREDENTIALS", "SERVICE_ACCOUNT", "CLIENT_ID", "ROLE"];
 
+/// The ends of the names of the variables that name a file.
+const FILE_SUFFIXES: [&str; 7] =
+    ["_CONFIG", "_FILE", "_PATH", "_BUNDLE", "_CERT", "_CREDENTIALS", "SERVICE_ACCOUNT"];
+
 /// With this much free space, the disk of the cluster's directory stops no backup.
 const HOME_FREE_BYTES_MIN: u64 = 1 << 30;
 
@@ -75,9 +79,24 @@ pub fn parse(text: &str) -> Result<(Option<&str>, Store), Error> {
     let mut store = locate(location).map_err(bad)?;
     options.into_iter().try_for_each(|(key, value)| store.set(key, value)).map_err(bad)?;
     if store.credentials.is_none() {
-        store.variables = store.own_variables(Environment::of_process());
+        store.variables = with_absolute_paths(store.own_variables(Environment::of_process()), Path::new("."));
     }
     Ok((label, store))
+}
+
+/// Resolves the variables that name a file in `dir`, because the cluster runs in another directory.
+fn with_absolute_paths(mut variables: BTreeMap<String, String>, dir: &Path) -> BTreeMap<String, String> {
+    for (_, value) in
+        variables.iter_mut().filter(|(name, _)| FILE_SUFFIXES.iter().any(|end| name.ends_with(end)))
+    {
+        if let Ok(path) = std::path::absolute(dir.join(&*value))
+            && Path::new(value).is_relative()
+            && path.is_file()
+        {
+            *value = path.display().to_string();
+        }
+    }
+    variables
 }
 
 /// An address that a program has given, which may be a path.
@@ -190,6 +209,22 @@ impl Store {
         }
     }
 
+    /// The text without the store's keys, which a server may quote in an error.
+    pub(crate) fn redact(&self, text: &str) -> String {
+        let Environment(variables) = self.environment().unwrap_or_default();
+        let is_secret =
+            |name: &str| ["KEY", "SECRET", "TOKEN", "PASS"].iter().any(|word| name.contains(word));
+        let values = variables.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value.trim());
+        let parameters = self
+            .rclone()
+            .and_then(|path| Some(path.rsplit_once(':')?.0))
+            .filter(|remote| remote.contains('='));
+        // A shared access signature is sent field by field.
+        let secrets =
+            values.chain(parameters).flat_map(|value| value.split('&')).filter(|part| part.len() > 3);
+        secrets.fold(text.into(), |text: String, secret| text.replace(secret, "[hidden]"))
+    }
+
     /// Says so if it is a directory that is plainly not there.
     pub fn absence(&self) -> Option<&'static str> {
         let path = Some(PathBuf::from(&self.location)).filter(|_| self.is_directory())?;
@@ -240,7 +275,7 @@ impl Store {
             let prefix = self.url().map_or("RCLONE_CONFIG", |url| url.provider.variable_prefix());
             return Err(bad(format!("it sets no {prefix}* variable")));
         }
-        Ok(Environment(variables))
+        Ok(Environment(with_absolute_paths(variables, file.parent().unwrap_or(file))))
     }
 
     /// The options of the bucket, or `None` for another kind of store.
@@ -294,7 +329,14 @@ impl Store {
             .as_deref()
             .or(env.s3_endpoint())
             .map(|url| url.trim_end_matches('/').to_lowercase());
-        (endpoint, self.account.as_deref().or(env.get("AZURE_STORAGE_ACCOUNT_NAME")).map(String::from))
+        (
+            endpoint,
+            self.account
+                .as_deref()
+                .or(env.get("AZURE_STORAGE_ACCOUNT_NAME"))
+                .or(env.get("AZURE_STORAGE_ACCOUNT"))
+                .map(String::from),
+        )
     }
 
     /// Its provider's prices for its class, unless it states its own.

@@ -1,6 +1,7 @@
 //! A cluster in one process, over the user's buckets and directories: `plan` changes its `state`, `layout`
 //! writes its files, the `supervisor` starts its nodes, and `lifecycle` runs and stops them.
 
+pub(crate) mod conformance;
 pub mod plan;
 
 pub mod note;

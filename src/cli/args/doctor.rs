@@ -11,4 +11,8 @@ pub struct DoctorArgs {
     /// Write a support bundle to this file as JSON, without keys, passphrases or file names
     #[arg(long, value_name = "FILE")]
     pub bundle: Option<PathBuf>,
+    /// Only try every operation on these stores, by label or address [default: those of this machine].
+    /// Writes, reads and deletes 40 MiB in each
+    #[arg(long, value_name = "STORE", num_args = 0.., conflicts_with = "bundle")]
+    pub probe: Option<Vec<String>>,
 }

@@ -566,6 +566,7 @@ pub enum Command {
     /// Diagnose this machine and its connection to the cluster
     #[command(after_help = "Examples:
   farshore doctor
+  farshore doctor --probe s3://my-backups/farshore
   farshore doctor --config /etc/farshore/node.toml --bundle support.json")]
     Doctor(DoctorArgs),
     /// Benchmark backup and restore against a plain copy and restic

@@ -1,6 +1,8 @@
 //! `farshore doctor`: checks this machine's configuration, certificates, disk, clock and
 //! connectivity, and gives advice for each problem.
 
+mod probe;
+
 use crate::args::{DoctorArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::profile::{connect, read_profile};
@@ -48,6 +50,22 @@ enum Output {
         /// What to do if the result is not `ok`.
         next: String,
     },
+}
+
+impl Output {
+    fn print(&self, global: &Global) {
+        if global.json {
+            return json::print(self);
+        }
+        let Output::Finding { severity, code, what, found, next } = self;
+        println!(
+            "{severity:<6} {what}: {found}{}",
+            code.map(|code| format!(" ({code})")).unwrap_or_default()
+        );
+        if !next.is_empty() {
+            println!("       next: {next}");
+        }
+    }
 }
 
 /// The file that `--bundle` writes.
@@ -136,6 +154,9 @@ impl Checks {
 
 /// `farshore doctor`.
 pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
+    if let Some(stores) = &args.probe {
+        return probe::run(stores, global).await;
+    }
     let mut checks = Checks::default();
     if let Some(path) = &args.config {
         node(path, &mut checks).await;
@@ -159,19 +180,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
     if let Some(file) = &args.bundle {
         bundle(file, &args, &lines, global).await?;
     }
-    for line @ Output::Finding { severity, code, what, found, next } in &lines {
-        if global.json {
-            json::print(line);
-            continue;
-        }
-        println!(
-            "{severity:<6} {what}: {found}{}",
-            code.map(|code| format!(" ({code})")).unwrap_or_default()
-        );
-        if !next.is_empty() {
-            println!("       next: {next}");
-        }
-    }
+    lines.iter().for_each(|line| line.print(global));
     // As with `status`, the state of the data does not decide the exit code.
     match checks
         .0
