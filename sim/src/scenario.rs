@@ -6,7 +6,7 @@ use crate::day::day;
 use crate::event;
 use crate::plan::script::Script;
 use crate::plan::{Plan, Profile};
-use crate::story::absences;
+use crate::story;
 use crate::weeks::weeks;
 use crate::world::{Digest, Timeline, World};
 use farshore_core::host::task::set_strict;
@@ -76,7 +76,7 @@ pub fn run_script(script: &Script, options: &mut Options) -> Outcome {
             Profile::Weeks if script.plan.seed.is_multiple_of(16) => {
                 (weeks(&world).await.err(), Tallies::default())
             }
-            Profile::Weeks => (Box::pin(absences::run(&world)).await.err(), Tallies::default()),
+            Profile::Weeks => (story::run(&world).await.err(), Tallies::default()),
             _ => crate::run::run_script(&world, script).await,
         };
         if let Some(violation) = &violation {

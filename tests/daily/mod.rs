@@ -9,5 +9,6 @@ mod last_state;
 mod maintenance;
 mod next_steps;
 mod on_demand;
+mod refusals;
 mod schedule;
 mod serving;

@@ -32,6 +32,8 @@ pub struct Contents {
     /// The storage class of each key that was given one.
     pub classes: BTreeMap<String, String>,
     pub refuses_writes: bool,
+    /// The parts of unfinished uploads, which must arrive in order.
+    parts: BTreeMap<String, Vec<u8>>,
     pub refuses_to_delete_versions: bool,
     pub locks: locks::Locks,
 }
@@ -113,7 +115,20 @@ fn respond(contents: &mut Contents, method: Method, uri: &Uri, headers: &HeaderM
     contents.classes.extend(header("x-amz-storage-class").map(|class| (key.into(), class.into())));
     match (method, version) {
         (method, Some(id)) if query("retention").is_some() => contents.locks.retention(&method, id, &body),
-        (Method::PUT, _) if contents.refuses_writes => StatusCode::FORBIDDEN.into_response(),
+        (Method::PUT, _) if contents.refuses_writes => {
+            let key = &contents.signers.first().unwrap().0;
+            (StatusCode::FORBIDDEN, format!("<Code>Unpaid</Code><Message>Pay for {key}</Message>"))
+                .into_response()
+        }
+        (Method::PUT, _) if query("uploadId").is_some() => {
+            contents.parts.entry(key.into()).or_default().extend_from_slice(&body);
+            [("etag", "e")].into_response()
+        }
+        (Method::DELETE, _) if query("uploadId").is_some() => StatusCode::NO_CONTENT.into_response(),
+        (Method::POST, _) => {
+            contents.parts.remove(key).map(|parts| contents.add(key, Some(parts.into()), headers));
+            "<Result><UploadId>1</UploadId><ETag>e</ETag></Result>".into_response()
+        }
         (Method::PUT, _) if header("if-none-match").is_some() => StatusCode::NOT_IMPLEMENTED.into_response(),
         (Method::PUT, _) => match header("x-amz-copy-source").and_then(|from| from.split_once("?versionId="))
         {

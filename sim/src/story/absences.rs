@@ -11,10 +11,7 @@ use crate::{event, stores_alone, tree};
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
 use farshore_client::{Repository, rewrite};
-use farshore_core::host::task::set_strict;
-use futures_util::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,24 +54,14 @@ impl Kept {
 }
 
 /// Runs the scenario from `setup` to the last check.
-pub(crate) async fn run(world: &World) -> Result<(), Violation> {
-    // The supervisor belongs to no node's scope.
-    set_strict(false);
-    let story = async {
-        let mut weeks = Weeks::begin(world).await;
-        for _ in 0..RUNS {
-            weeks.pass_days();
-            weeks.run_command().await?;
-            weeks.check().await?;
-        }
-        weeks.heal().await
-    };
-    AssertUnwindSafe(story).catch_unwind().await.unwrap_or_else(|panic| {
-        Err(format!(
-            "live: a command has failed: {}",
-            panic.downcast_ref::<String>().map_or("", String::as_str)
-        ))
-    })
+pub(super) async fn run(world: &World) -> Result<(), Violation> {
+    let mut weeks = Weeks::begin(world).await;
+    for _ in 0..RUNS {
+        weeks.pass_days();
+        weeks.run_command().await?;
+        weeks.check().await?;
+    }
+    weeks.heal().await
 }
 
 impl Weeks {

@@ -14,12 +14,22 @@ use object_store::{
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// The entries of a listing's page, and the bytes of each.
 const PAGE_ENTRIES: usize = 1_000;
 const ENTRY_BYTES: u64 = 300;
+
+/// What a bucket refuses, although it answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// Writes of at least this many bytes, once it has received them.
+    Writes(usize),
+    /// Downloads of shards.
+    Reads,
+    Deletes,
+}
 
 /// Clones share its state.
 #[derive(Clone)]
@@ -27,18 +37,45 @@ pub struct SimBucket {
     objects: Arc<InMemory>,
     line: Arc<Line>,
     is_away: Arc<AtomicBool>,
+    refusal: Arc<Mutex<Option<Refusal>>>,
+    has_refused: Arc<AtomicBool>,
     /// A line that only its downloads cross.
     pub own_line: Option<Arc<Line>>,
 }
 
 impl SimBucket {
     pub fn behind(line: Arc<Line>) -> Self {
-        SimBucket { objects: Arc::default(), line, is_away: Arc::default(), own_line: None }
+        SimBucket {
+            objects: Arc::default(),
+            line,
+            is_away: Arc::default(),
+            refusal: Arc::default(),
+            has_refused: Arc::default(),
+            own_line: None,
+        }
     }
 
     /// While it is away, every request fails.
     pub fn set_away(&self, is_away: bool) {
         self.is_away.store(is_away, Ordering::Relaxed);
+    }
+
+    pub fn set_refusal(&self, refusal: Option<Refusal>) {
+        *self.refusal.lock().unwrap() = refusal;
+        self.has_refused.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether a request has met the present refusal.
+    pub fn has_refused(&self) -> bool {
+        self.has_refused.load(Ordering::Relaxed)
+    }
+
+    fn refuse_if(&self, applies: impl FnOnce(Refusal) -> bool) -> Result<()> {
+        if !self.refusal.lock().unwrap().is_some_and(applies) {
+            return Ok(());
+        }
+        self.has_refused.store(true, Ordering::Relaxed);
+        Err(failure("ask your account manager"))
     }
 
     /// Its objects without the line, for checks and for damage.
@@ -79,6 +116,7 @@ fn failure(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
 impl ObjectStore for SimBucket {
     async fn put_opts(&self, key: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.request(payload.content_length() as u64).await?;
+        self.refuse_if(|refusal| matches!(refusal, Refusal::Writes(min) if payload.content_length() >= min))?;
         self.objects.put_opts(key, payload, options).await
     }
 
@@ -89,6 +127,7 @@ impl ObjectStore for SimBucket {
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
         self.request(0).await?;
         let (is_head, found) = (options.head, self.objects.get_opts(key, options).await?);
+        self.refuse_if(|refusal| refusal == Refusal::Reads && !is_head && key.extension() == Some("shard"))?;
         self.receive(if is_head { 0 } else { found.range.end - found.range.start }).await?;
         Ok(found)
     }
@@ -96,6 +135,7 @@ impl ObjectStore for SimBucket {
     fn delete_stream(&self, keys: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let delete = async |(key, bucket): (Result<Path>, Self)| {
             let key = bucket.request(0).await.and(key)?;
+            bucket.refuse_if(|refusal| refusal == Refusal::Deletes)?;
             bucket.objects.delete(&key).await.map(|()| key)
         };
         keys.zip(stream::repeat(self.clone())).then(delete).boxed()

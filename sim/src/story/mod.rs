@@ -2,10 +2,11 @@
 //! nodes, and returns once they have done their maintenance and stopped. Nodes that keep running on
 //! machines of their own are a [`Site`](crate::site::Site). The stories of both are in the `*_test` files.
 
-pub(crate) mod absences;
+mod absences;
 mod bucket;
 mod line;
 mod process;
+mod refusals;
 
 #[cfg(test)]
 mod away_test;
@@ -15,6 +16,8 @@ mod growth_test;
 mod line_test;
 #[cfg(test)]
 mod outages_test;
+#[cfg(test)]
+mod refusals_test;
 #[cfg(test)]
 mod repair_test;
 #[cfg(test)]
@@ -28,28 +31,31 @@ mod years_test;
 
 use crate::agent::{Agent, PASSPHRASE, Promise};
 use crate::clock::now_secs;
-use crate::cluster::{Cluster, Settings, is_shard};
+use crate::cluster::{Cluster, Settings, Violation, is_shard};
 use crate::disk::DiskImage;
 use crate::entropy::Rng;
 use crate::plan::{Layout, repository_name};
 use crate::stores_alone;
 use crate::tree::{self, Tree};
 use crate::world::World;
-use bucket::SimBucket;
+use bucket::{Refusal, SimBucket};
 use farshore_client::api::ClusterStatus;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Error, KdfParams, Repository};
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::Disk;
+use farshore_core::host::task::set_strict;
 use farshore_core::limits::BUCKET_CONNECTIONS;
 use farshore_core::policy::widest_default;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
 use farshore_core::transfer::{Direction, Scheduler};
 use farshore_node::cohort::default_settings;
 use farshore_node::config::parse_timing;
+use futures_util::FutureExt;
 use line::Line;
 use process::SimNode;
 use std::cell::{Cell, RefCell};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -61,6 +67,23 @@ const STORES_MAX: usize = 16;
 const COMMAND_MAX: Duration = Duration::from_secs(1_800);
 /// No shard of a tree is this large.
 const DATA_SHARD_BYTES_MIN: usize = 100_000;
+
+/// Runs the story that the seed draws.
+pub(crate) async fn run(world: &World) -> Result<(), Violation> {
+    // The supervisor belongs to no node's scope.
+    set_strict(false);
+    let story = if world.seed() % 3 == 2 {
+        refusals::run(world).boxed_local()
+    } else {
+        absences::run(world).boxed_local()
+    };
+    AssertUnwindSafe(story).catch_unwind().await.unwrap_or_else(|panic| {
+        Err(format!(
+            "live: a command has failed: {}",
+            panic.downcast_ref::<String>().map_or("", String::as_str)
+        ))
+    })
+}
 
 /// One machine with its stores, which are numbered from 0, and the files that it backs up. A command
 /// that fails panics.
@@ -285,6 +308,10 @@ impl Home {
             Some(bucket) => bucket.set_away(false),
             None => self.cluster.borrow().machines[node].disk.attach(),
         });
+    }
+
+    fn set_refusal(&self, store: usize, refusal: Option<Refusal>) {
+        nodes_of(store).for_each(|node| self.bucket(node).unwrap().set_refusal(refusal));
     }
 
     /// Plugs in these stores, and unplugs the others.
