@@ -70,6 +70,11 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
         "/secret/moved" => ("302 Found\r\nlocation: /json", ""),
         "/secret/unknown" => ("200 OK", "OK (not found)"),
         "/shaky" if requests.iter().all(|request| request.0 != path) => ("503 Unavailable", ""),
+        "/slow" if requests.len() < 2 => ("503 Unavailable", ""),
+        "/slow" => {
+            std::thread::sleep(std::time::Duration::from_secs(5));
+            ("200 OK", "OK")
+        }
         _ => ("200 OK", "OK"),
     };
     requests.push((path.into(), String::from_utf8(body).unwrap()));

@@ -61,6 +61,25 @@ fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
 }
 
 #[test]
+fn a_message_that_is_under_way_when_a_run_ends_is_not_repeated() {
+    let home = Home::set_up(&STORES);
+    let hook = Receiver::start();
+    home.ok(&[
+        "schedule",
+        "source",
+        "--no-timer",
+        "--before=false",
+        "--notify",
+        &format!("{}/slow", hook.url),
+    ]);
+    home.run(&["schedule", "run"]);
+    // The test message and the first attempt were refused. The second begins during this run.
+    home.ok(&["schedule", "--name=source", "--no-timer", "--before=sleep 6; false"]);
+    home.run(&["schedule", "run"]);
+    assert_eq!(hook.bodies("/slow").len(), 3, "{:?}", hook.bodies("/slow"));
+}
+
+#[test]
 fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
     let home = Home::set_up(&STORES);
     home.write("disk/file", "x");

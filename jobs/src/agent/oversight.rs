@@ -13,6 +13,7 @@ use farshore_core::catalogue::JobReport;
 use futures_util::future::{join_all, join3};
 use std::cell::Cell;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often the jobs are looked at.
@@ -32,12 +33,15 @@ struct Oversight<'a> {
     idle_at: Cell<Instant>,
     /// When a delivery may be tried again.
     retry_at: Cell<Instant>,
+    /// Held while [`Self::watch`] delivers a message.
+    sending: Mutex<()>,
 }
 
 /// Returns the last failure once nothing is due. A service never returns.
 pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
     let (agent, now) = (&scheduler.agent, Instant::now());
-    let oversight = Oversight { scheduler, agent, idle_at: now.into(), retry_at: now.into() };
+    let oversight =
+        Oversight { scheduler, agent, idle_at: now.into(), retry_at: now.into(), sending: Mutex::default() };
     if agent.scope == Scope::Service {
         let mut config = agent.config.subscribe();
         loop {
@@ -79,17 +83,12 @@ impl Oversight<'_> {
     async fn check_when_idle(&self) -> Option<Exit> {
         let (mut activity, mut has_checked) = (self.scheduler.activity.subscribe(), false);
         loop {
-            tokio::select! {
-                biased;
-                _ = activity.wait_for(Activity::is_idle) => {}
-                () = self.watch(TICK) => {}
-            }
+            self.watch_during(TICK, async { _ = activity.wait_for(Activity::is_idle).await }).await;
             let needs_check = self.scheduler.take_news();
             if needs_check || !has_checked && upkeep::is_due(self.agent).await {
-                tokio::select! {
-                    () = upkeep::check(self.agent, needs_check, MAINTENANCE_MAX) => has_checked = true,
-                    () = self.watch(CHECK_HOLDS_NEWS_MAX) => {}
-                }
+                let check = Box::pin(upkeep::check(self.agent, needs_check, MAINTENANCE_MAX));
+                self.watch_during(CHECK_HOLDS_NEWS_MAX, check).await;
+                has_checked = true;
             }
             if activity.borrow().has_ended() {
                 self.observe();
@@ -98,6 +97,19 @@ impl Oversight<'_> {
                     return undelivered.map(Exit::failure);
                 }
             }
+        }
+    }
+
+    /// Ends only between deliveries. A message whose answer is not awaited would be sent again.
+    async fn watch_during(&self, delay: Duration, work: impl Future<Output = ()>) {
+        let ended = async {
+            work.await;
+            drop(self.sending.lock().await);
+        };
+        tokio::select! {
+            biased;
+            () = ended => {}
+            () = self.watch(delay) => {}
         }
     }
 
@@ -113,9 +125,11 @@ impl Oversight<'_> {
                 upkeep::poll(self.agent).await;
                 poll_at = Instant::now() + self.agent.config().notify_after.clamp(TICK, RETRY);
             }
+            let sending = self.sending.lock().await;
             if self.retry_at.get() <= Instant::now() && !self.agent.notifier.flush().await.is_empty() {
                 self.retry_at.set(Instant::now() + RETRY);
             }
+            drop(sending);
             sleep(TICK).await;
         }
     }
