@@ -351,6 +351,18 @@ pub struct NodeFacts {
     pub refused_deletes: Option<String>,
     /// Whether the writes are known to be refused for lack of space.
     pub is_over_quota: bool,
+    /// Whether a refusal of writes has just ended. The node's last heartbeat may still report no free space.
+    pub has_resumed_writes: bool,
+    /// Whether it deletes nothing, because the cluster was recovered within the last day.
+    pub is_recently_recovered: bool,
+}
+
+impl NodeFacts {
+    /// Whether the node cannot delete the copies that it has handed over, and is removed with them.
+    #[doc(hidden)]
+    pub fn keeps_old_copies(&self) -> bool {
+        self.refused_deletes.is_some() || self.is_recently_recovered
+    }
 }
 
 /// What the nodes found when they looked for the shards of a snapshot.

@@ -112,6 +112,8 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         refused_reads: facts.refused_reads,
         refused_deletes: facts.refused_deletes,
         is_over_quota: facts.is_over_quota,
+        has_resumed_writes: facts.has_resumed_writes,
+        is_recently_recovered: facts.is_recently_recovered,
         unconfirmed_ms: facts.unconfirmed_ms,
         export_weak: facts.export_weak,
         lock_period_ms: facts.lock_period_ms,

@@ -1,10 +1,11 @@
 //! Decides when a cluster that was started on demand stops. With the shutdown, the bounds here add up to
-//! less than a minute.
+//! less than a minute, unless a store has just begun to fail.
 
 use super::Cohort;
 use super::supervisor::{Launcher, Supervisor};
 use async_trait::async_trait;
-use futures_util::future::join;
+use farshore_core::limits::BUCKET_RETRY_MS;
+use futures_util::future::{join, join_all};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -12,6 +13,8 @@ use tokio::time::{sleep, timeout};
 /// How long the command that started the cluster may take to connect.
 const FIRST_CLIENT_WAIT: Duration = Duration::from_secs(10);
 const MAINTENANCE_MAX: Duration = Duration::from_secs(35);
+/// The retries of a request outlast the maintenance, and only their end shows that a store refuses it.
+const UNDECIDED_MAX: Duration = Duration::from_millis(BUCKET_RETRY_MS);
 const NOTIFICATIONS_MAX: Duration = Duration::from_secs(10);
 /// A client renews its session every 20 seconds, so one that is silent for this long has gone.
 const SESSION_SILENCE: Duration = Duration::from_secs(25);
@@ -50,7 +53,7 @@ pub async fn wait_until_idle(supervisor: &Supervisor<impl Launcher>, host: &dyn 
                 sleep(4 * CALLS_POLL).await;
                 continue;
             }
-            _ = join(timeout(MAINTENANCE_MAX, maintain(supervisor, host)), sleep(linger)) => {}
+            _ = join(maintain_briefly(supervisor, host), sleep(linger)) => {}
         }
         let _ = timeout(NOTIFICATIONS_MAX, host.notify_once()).await;
         if clients.has_changed().is_ok_and(|has_changed| !has_changed) {
@@ -64,6 +67,14 @@ async fn next_call(cohort: &Cohort) {
     let calls = cohort.client_calls();
     while cohort.client_calls() <= calls {
         sleep(CALLS_POLL).await;
+    }
+}
+
+async fn maintain_briefly(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun) {
+    if timeout(MAINTENANCE_MAX, maintain(supervisor, host)).await.is_err() {
+        let stores = Vec::from_iter(supervisor.cohort().members().nodes().map(|node| node.store.clone()));
+        let _ = timeout(UNDECIDED_MAX, join_all(stores.iter().map(|store| store.await_undecided_requests())))
+            .await;
     }
 }
 

@@ -98,7 +98,11 @@ impl NodeContext {
     /// Whether automatic deletion is paused because the catalogue was recovered recently, or does
     /// not explain the exports in this store.
     pub fn is_deletion_paused(&self) -> bool {
-        self.consensus.was_recovered_within(RECOVERY_GRACE_MS) || self.store.standing() != Standing::Current
+        self.is_recently_recovered() || self.store.standing() != Standing::Current
+    }
+
+    pub(crate) fn is_recently_recovered(&self) -> bool {
+        self.consensus.was_recovered_within(RECOVERY_GRACE_MS)
     }
 
     /// The period within which every shard is re-read.

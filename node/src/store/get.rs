@@ -131,7 +131,7 @@ impl ShardStore {
         let read_ahead_permit = self.permit_whole_read(id, payload_len, &runs);
         let is_whole = read_ahead_permit.is_some() || (self.is_in_bucket() && block_count(payload_len) == 1);
         let first_bytes = if is_whole { file_len(payload_len) as usize } else { SHARD_HEADER_BYTES };
-        let opened = self.read_checksums(id, hash, payload_len, first_bytes).await;
+        let opened = self.watch_read(id, self.read_checksums(id, hash, payload_len, first_bytes)).await;
         let (sums, start) = self.record_damage(id, hash, opened).await?;
         Ok(Reader {
             store: self.clone(),
@@ -297,7 +297,9 @@ impl Reader {
         if run.is_empty() {
             self.runs.pop_front();
         }
-        let verified = self.tracker.clone().follow(self.read_verified(piece, rest)).await;
+        let store = self.store.clone();
+        let verified =
+            store.watch_read(self.id, self.tracker.clone().follow(self.read_verified(piece, rest))).await;
         let bytes = self.store.record_damage(self.id, self.hash, verified).await?;
         Ok(Some((first, bytes)))
     }

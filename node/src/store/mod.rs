@@ -156,7 +156,8 @@ impl StoreError {
             StoreError::Full { .. } => ShardError::Full(node, text),
             StoreError::Missing(id) => ShardError::Missing(node, id),
             StoreError::Corrupt(id, what) => ShardError::Corrupt(node, id, what),
-            StoreError::Refused(_) | StoreError::WrongHash(_) => ShardError::Refused(node, text),
+            StoreError::Refused(why) => ShardError::Refused(node, why),
+            StoreError::WrongHash(_) => ShardError::Refused(node, text),
             StoreError::Raced(_)
             | StoreError::Io(_)
             | StoreError::Index(_)
@@ -288,15 +289,13 @@ impl ShardStore {
     /// clones one notices, and on a bucket it no longer starts. Only one task may call this.
     pub async fn renew_ownership(&self) -> Result<(), StoreError> {
         match self.note_write(self.lease.renew(&self.host).await) {
-            Err(StoreError::Io(why)) if self.is_in_bucket() => {
-                self.require_refusal(Operation::Write(0), why).await
-            }
+            Err(StoreError::Io(why)) => self.require_refusal(Operation::Write(0), why).await,
             renewed => renewed,
         }
     }
 
-    /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
-    /// writable. A foreign or failed disk is no evidence that individual shards are lost.
+    /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and has not
+    /// failed. A foreign or failed disk is no evidence that individual shards are lost.
     pub async fn check_disk(&self) -> Result<(), StoreError> {
         self.check_present().await?;
         ownership::check(self.host.disk.as_ref()).await?;
@@ -307,7 +306,7 @@ impl ShardStore {
         // Write one byte only. The full prefix would turn an operator's empty marker into the
         // marker of an earlier release.
         match self.host.disk.write_slot(HERE_FILE, 0, &HERE[..1]).await {
-            Err(why) if !DiskFull::is(&why) => Err(StoreError::Io(why)),
+            Err(why) if !DiskFull::is(&why) => self.require_refusal(Operation::Write(0), why).await,
             _ => Ok(()),
         }
     }
@@ -408,10 +407,7 @@ impl ShardStore {
         self.check_may_delete().await?;
         // Remove the file first. The next start notices an entry without a file, but would re-index
         // a file without an entry.
-        if let Err(why) = self.host.disk.remove(&name).await {
-            self.note_failure(Operation::Delete, &why).await?;
-            return Err(why.into());
-        }
+        self.delete_file(&name).await?;
         self.host.disk.sync_dir(dir_of(&name)).await?;
         self.check_mounted().await?;
         self.drop_entry(id)

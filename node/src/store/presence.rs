@@ -60,7 +60,9 @@ impl ShardStore {
         let len = match evidence {
             Evidence::Indexed => return Ok(true),
             Evidence::Length => self.host.disk.len(&file_name(id)).await,
-            Evidence::Opens => self.host.disk.open(&file_name(id), 1).await.map(|file| Some(file?.0)),
+            Evidence::Opens => {
+                self.watch_read(id, self.host.disk.open(&file_name(id), 1)).await.map(|file| Some(file?.0))
+            }
         };
         match len {
             Err(why) if is_damage(&why) => Ok(false),

@@ -1,7 +1,9 @@
-//! Decides whether the store is up: it is there, it is ours, and if it is a disk, it takes writes.
+//! Decides whether the store is up: it is there, it is ours, and if it is a disk, it has not failed.
+//! The kernel makes a failing file system read-only, so that counts as a failure.
 
+use super::refusals::Operation;
 use super::standing::Standing;
-use super::{ShardStore, StoreError, TEMP_DIR, ownership};
+use super::{ShardStore, StoreError, ownership};
 use farshore_core::host::DiskFull;
 use std::sync::atomic::Ordering;
 
@@ -42,12 +44,13 @@ impl ShardStore {
 
     async fn probe(&self) -> Result<(), StoreError> {
         self.check_disk().await?;
-        let name = format!("{TEMP_DIR}/probe");
-        match self.host.disk.create(&name).await.map(drop) {
-            Ok(()) => self.host.disk.remove(&name).await?,
+        match self.probe_temp_dir().await {
+            Ok(()) => {}
             // A full store still serves its shards, and is reported as full.
             Err(why) if DiskFull::is(&why) => {}
-            Err(why) => return Err(why.into()),
+            // The temp files of a bucket are on the local disk.
+            Err(why) if self.is_in_bucket() => return Err(why.into()),
+            Err(why) => self.require_refusal(Operation::Write(0), why).await?,
         }
         self.write_failed.store(false, Ordering::Relaxed);
         Ok(())

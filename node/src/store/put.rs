@@ -135,7 +135,12 @@ impl ShardStore {
         let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMP_DIR}/{}-{number}", header.id);
         let temp = Temp { host: self.host.clone(), name, reservation: Some(reservation) };
-        let mut file = self.host.disk.create(&temp.name).await.map_err(full)?;
+        let mut file = match self.host.disk.create(&temp.name).await {
+            Err(error) if !self.is_in_bucket() && is_final(&error) => {
+                return Err(self.failed_write(0, error).await);
+            }
+            created => created.map_err(full)?,
+        };
         file.append(Bytes::copy_from_slice(&header.encode())).await.map_err(full)?;
         Ok(Upload { file, sums: SumBuilder::new(), temp })
     }
@@ -143,7 +148,7 @@ impl ShardStore {
     /// Records that the store has failed a write of `len` bytes. Senders do not repeat one that it has refused.
     async fn failed_write(&self, len: u64, error: std::io::Error) -> StoreError {
         match self.note_failure(Operation::Write(len), &error).await {
-            Ok(true) if self.is_in_bucket() && is_final(&error) => StoreError::Refused(error.to_string()),
+            Ok(true) if is_final(&error) => StoreError::Refused(error.to_string()),
             _ => full(error),
         }
     }

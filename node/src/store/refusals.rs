@@ -3,7 +3,7 @@
 
 use super::backoff::{Backoff, CHEAP_PAUSE_MS, COSTLY_PAUSE_MS};
 use super::index::{Index, Note};
-use super::{ShardStore, StoreError, file_name, is_damage};
+use super::{ShardStore, StoreError, TEMP_DIR, file_name, is_damage};
 use farshore_core::host::{DiskFull, KvError};
 use farshore_core::id::ShardId;
 use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_READ_BYTES, SMALL_TRANSFER_BYTES};
@@ -13,6 +13,8 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::RwLock;
+use tokio::time::Instant;
 
 const PROBE_FILE: &str = "shards/probe";
 /// The key of the [`Record`] in the index.
@@ -43,8 +45,12 @@ struct Record {
     refused: Refused,
     /// It stays after a probe has passed, until a shard has too. A store may take the one and not the other.
     write: Option<WriteProbe>,
+    /// The shard whose read was refused or abandoned.
     read: Option<(ShardId, Backoff)>,
     delete: Option<Backoff>,
+    /// When the last refusal of writes ended.
+    #[serde(skip)]
+    resumed_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -63,6 +69,19 @@ struct WriteProbe {
 pub(super) struct Refusals {
     record: Mutex<Record>,
     is_retry_requested: AtomicBool,
+    /// Shared by the requests of maintenance that may show a new refusal.
+    undecided: RwLock<()>,
+}
+
+/// Schedules a probe of its shard if it is dropped with one.
+struct PendingRead<'a>(&'a Refusals, Option<ShardId>);
+
+impl Drop for PendingRead<'_> {
+    fn drop(&mut self) {
+        if let Some(shard) = self.1 {
+            self.0.lock().read.get_or_insert((shard, Backoff::after(None, 0)));
+        }
+    }
 }
 
 impl Refusals {
@@ -91,6 +110,31 @@ pub(super) fn is_final(error: &io::Error) -> bool {
 impl ShardStore {
     pub(crate) fn refused(&self) -> Refused {
         self.refusals.lock().refused.clone()
+    }
+
+    pub(crate) fn has_resumed_writes(&self, within: Duration) -> bool {
+        self.refusals.lock().resumed_at.is_some_and(|at| at.elapsed() < within)
+    }
+
+    /// Runs a read. Clients turn to other shards long before a server error has outlasted its retries, so a
+    /// read that they abandon is repeated as a probe.
+    pub(super) async fn watch_read<T>(&self, shard: ShardId, read: impl Future<Output = T>) -> T {
+        let mut pending = PendingRead(&self.refusals, self.is_in_bucket().then_some(shard));
+        let result = read.await;
+        pending.1 = None;
+        result
+    }
+
+    /// Deletes a file, and records a refusal.
+    pub(super) async fn delete_file(&self, name: &str) -> Result<(), StoreError> {
+        let _undecided = self.refusals.undecided.try_read().ok().filter(|_| self.refused().deletes.is_none());
+        let Err(why) = self.host.disk.remove(name).await else { return Ok(()) };
+        self.note_failure(Operation::Delete, &why).await.and(Err(why.into()))
+    }
+
+    /// Waits for the requests under way that may show a new refusal.
+    pub(crate) async fn await_undecided_requests(&self) {
+        drop(self.refusals.undecided.write().await);
     }
 
     /// Whether even the ownership marker cannot be written.
@@ -203,6 +247,9 @@ impl ShardStore {
             let before = record.refused.clone();
             change(&mut record);
             record.refused.is_full &= record.refused.writes.is_some();
+            if before.writes.is_some() && record.refused.writes.is_none() {
+                record.resumed_at = Some(Instant::now());
+            }
             if record.refused != before {
                 tracing::warn!(refused = ?record.refused, "what the store refuses has changed");
             }
@@ -256,8 +303,14 @@ impl ShardStore {
             Some(_) => refused,
             None => self.list(None, 1)?.pop().map_or(refused, |(other, _)| other),
         };
-        match self.host.disk.open(&file_name(shard), BUCKET_READ_BYTES).await {
+        // Most reads are abandoned only because other shards were faster.
+        let is_abandoned = self.refused().reads.is_none();
+        let _undecided = self.refusals.undecided.try_read().ok().filter(|_| is_abandoned);
+        let len = if is_abandoned { 1 } else { BUCKET_READ_BYTES };
+        match self.host.disk.open(&file_name(shard), len).await {
             Err(why) if !is_damage(&why) => self.require_refusal(Operation::Read(shard), why).await,
+            // One byte does not disprove a refusal that has come meanwhile.
+            _ if is_abandoned && self.refused().reads.is_some() => Ok(()),
             _ => {
                 self.change_refusals(&|record| {
                     record.read = None;
@@ -273,6 +326,7 @@ impl ShardStore {
         self.check_mounted().await?;
         let short = async {
             self.lease.renew(&self.host).await?;
+            self.probe_temp_dir().await?;
             Ok(self.write_probe_file(1).await?)
         };
         match short.await {
@@ -299,6 +353,12 @@ impl ShardStore {
             Ok(()) => self.change_refusals(&|record| record.refused.writes = None).await,
             Err(why) => self.require_refusal(Operation::Write(len), why).await,
         }
+    }
+
+    pub(super) async fn probe_temp_dir(&self) -> io::Result<()> {
+        let name = format!("{TEMP_DIR}/probe");
+        self.host.disk.create(&name).await.map(drop)?;
+        self.host.disk.remove(&name).await
     }
 
     async fn write_probe_file(&self, len: u64) -> io::Result<()> {

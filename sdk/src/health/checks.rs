@@ -382,8 +382,8 @@ fn check_budget(status: &ClusterStatus) -> Option<Finding> {
 
 fn check_space(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {
     let is_full = |node: &NodeStatus| match details.facts.get(&node.node.id) {
-        Some(facts) if facts.refused_writes.is_some() => !only_seems_full(facts),
-        _ => is_full(node),
+        Some(facts) => facts.is_over_quota || (is_full(node) && !only_seems_full(facts)),
+        None => is_full(node),
     };
     let text = format!("no space left on {}", names(status, is_full)?);
     Some(Finding::new(

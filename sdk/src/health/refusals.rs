@@ -15,7 +15,8 @@ pub fn describe_refusal(nodes: &[&NodeFacts]) -> Option<String> {
     (!refused.is_empty()).then(|| refused.join("; and "))
 }
 
-/// Whether a node reports no free space only because its store refuses writes for another or an unknown cause.
+/// Whether a node reports no free space only because its store refuses writes for another or an unknown cause,
+/// or did until just now.
 pub(super) fn only_seems_full(facts: &NodeFacts) -> bool {
-    facts.refused_writes.is_some() && !facts.is_over_quota
+    (facts.refused_writes.is_some() || facts.has_resumed_writes) && !facts.is_over_quota
 }

@@ -232,13 +232,17 @@ impl StoreStatus<'_> {
         let refusal = describe_refusal(&Vec::from_iter(self.facts())).unwrap_or_default();
         let cause =
             self.facts().find_map(|facts| facts.refused_writes.as_ref()).map(|why| format!(": {why}"));
+        let pause = match self.facts().any(|facts| facts.is_recently_recovered) {
+            true => " (for a day after a recovery, forgetting snapshots frees no space)",
+            false => "",
+        };
         let all = [
             (
                 Code::ShardsMissing,
                 &*format!("has {missing} missing or corrupt"),
                 "check that nothing else changes its files, and repair it: farshore maintain",
             ),
-            (Code::StoreRefusing, &refusal, &self.advice_for_refusal()),
+            (Code::StoreRefusing, &refusal, &self.advice_for_refusal(pause)),
             (Code::ListingLate, "has not been listed for days", "farshore check"),
             (
                 Code::LockExpiring,
@@ -248,7 +252,10 @@ impl StoreStatus<'_> {
             (
                 Code::NodeFull,
                 &format!("is full{}", cause.unwrap_or_default()),
-                &*format!("free space there, or forget old snapshots with --purge; {}", self.replacement()),
+                &*format!(
+                    "free space there, or forget old snapshots with --purge{pause}; {}",
+                    self.replacement()
+                ),
             ),
             (Code::NodeSlow, "is slow", "check its disk and its connection"),
             (Code::NodeFlapping, "keeps failing and returning", "check its disk and its connection"),
@@ -258,13 +265,15 @@ impl StoreStatus<'_> {
         found.map(|(code, what, next)| self.problem(code, what, next)).collect()
     }
 
-    fn advice_for_refusal(&self) -> String {
+    fn advice_for_refusal(&self, pause: &str) -> String {
         match &self.info.new_keys {
             Some(keys) => format!(
-                "check its quota, its bill and the rights of its key, \
+                "check its quota{pause}, its bill and the rights of its key, \
                  and then run `farshore maintain`; or {keys}"
             ),
-            None => "check its quota and its permissions, and then have it tested: farshore maintain".into(),
+            None => format!(
+                "check its quota{pause} and its permissions, and then have it tested: farshore maintain"
+            ),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::line::Line;
 use async_trait::async_trait;
+use farshore_core::limits::BUCKET_RETRY_MS;
 use farshore_core::transfer::Scheduler;
 use farshore_node::disk::bucket::BucketDisk;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -39,6 +40,8 @@ pub struct SimBucket {
     is_away: Arc<AtomicBool>,
     refusal: Arc<Mutex<Option<Refusal>>>,
     has_refused: Arc<AtomicBool>,
+    /// Whether it refuses with a server error, which is retried first.
+    pub is_retried: Arc<AtomicBool>,
     /// A line that only its downloads cross.
     pub own_line: Option<Arc<Line>>,
 }
@@ -51,6 +54,7 @@ impl SimBucket {
             is_away: Arc::default(),
             refusal: Arc::default(),
             has_refused: Arc::default(),
+            is_retried: Arc::default(),
             own_line: None,
         }
     }
@@ -70,9 +74,12 @@ impl SimBucket {
         self.has_refused.load(Ordering::Relaxed)
     }
 
-    fn refuse_if(&self, applies: impl FnOnce(Refusal) -> bool) -> Result<()> {
+    async fn refuse_if(&self, applies: impl FnOnce(Refusal) -> bool) -> Result<()> {
         if !self.refusal.lock().unwrap().is_some_and(applies) {
             return Ok(());
+        }
+        if self.is_retried.load(Ordering::Relaxed) {
+            tokio::time::sleep(std::time::Duration::from_millis(BUCKET_RETRY_MS)).await;
         }
         self.has_refused.store(true, Ordering::Relaxed);
         Err(failure("ask your account manager"))
@@ -116,7 +123,8 @@ fn failure(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
 impl ObjectStore for SimBucket {
     async fn put_opts(&self, key: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.request(payload.content_length() as u64).await?;
-        self.refuse_if(|refusal| matches!(refusal, Refusal::Writes(min) if payload.content_length() >= min))?;
+        self.refuse_if(|refusal| matches!(refusal, Refusal::Writes(min) if payload.content_length() >= min))
+            .await?;
         self.objects.put_opts(key, payload, options).await
     }
 
@@ -127,7 +135,8 @@ impl ObjectStore for SimBucket {
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
         self.request(0).await?;
         let (is_head, found) = (options.head, self.objects.get_opts(key, options).await?);
-        self.refuse_if(|refusal| refusal == Refusal::Reads && !is_head && key.extension() == Some("shard"))?;
+        self.refuse_if(|refusal| refusal == Refusal::Reads && !is_head && key.extension() == Some("shard"))
+            .await?;
         self.receive(if is_head { 0 } else { found.range.end - found.range.start }).await?;
         Ok(found)
     }
@@ -135,7 +144,7 @@ impl ObjectStore for SimBucket {
     fn delete_stream(&self, keys: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let delete = async |(key, bucket): (Result<Path>, Self)| {
             let key = bucket.request(0).await.and(key)?;
-            bucket.refuse_if(|refusal| refusal == Refusal::Deletes)?;
+            bucket.refuse_if(|refusal| refusal == Refusal::Deletes).await?;
             bucket.objects.delete(&key).await.map(|()| key)
         };
         keys.zip(stream::repeat(self.clone())).then(delete).boxed()

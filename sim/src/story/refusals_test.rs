@@ -1,6 +1,8 @@
 //! Widening on a slow line, and maintenance of a store that refuses it.
 
 use super::*;
+use farshore_sdk::health::Code;
+use farshore_sdk::health::report::load_report;
 
 /// A backup that the third bucket has missed.
 async fn with_narrow_pack(bytes: usize) -> (Home, Arc<Line>) {
@@ -48,4 +50,28 @@ async fn a_store_that_cannot_delete_can_be_replaced() {
     let new = home.add_store();
     home.remove_store(2).await;
     home.restore_from(&[0, new], &saved).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_error_is_noticed_although_its_retries_outlast_the_command() {
+    for refusal in [Refusal::Reads, Refusal::Deletes] {
+        let home = Home::with_buckets(3, &office_line()).await;
+        home.write("large", 1_000_000);
+        let saved = home.back_up().await;
+        home.set_refusal(2, Some(refusal));
+        for node in nodes_of(2) {
+            home.bucket(node).unwrap().is_retried.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
+        home.restore(&saved).await;
+        if refusal == Refusal::Deletes {
+            home.command(async |agent| {
+                let ids = [saved.snapshot.id.parse().unwrap()];
+                agent.repository(0).forget(&ids, false).await.unwrap();
+                agent.repository(0).purge(&ids, true).await.unwrap();
+            })
+            .await;
+        }
+        let report = home.command(async |agent| load_report(agent.client()).await.unwrap()).await;
+        assert!(report.has(Code::StoreRefusing), "{refusal:?}");
+    }
 }

@@ -40,7 +40,9 @@ pub(crate) async fn only_space_is_lacking(ctx: &NodeContext) -> bool {
     let full = Vec::from_iter(nodes.iter().filter(|node| node.is_full()).map(|node| node.record.id));
     // A store that refuses writes for an unknown cause also reports no free space. Deleting may not help it.
     let lacks_space = |facts: Option<NodeFacts>| {
-        facts.is_some_and(|facts| facts.refused_writes.is_none() || facts.is_over_quota)
+        facts.is_some_and(|facts| {
+            facts.is_over_quota || (facts.refused_writes.is_none() && !facts.has_resumed_writes)
+        })
     };
     !full.is_empty()
         && nodes.iter().all(|node| node.works() || node.record.state == NodeState::Draining)

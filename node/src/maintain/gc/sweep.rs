@@ -59,7 +59,8 @@ pub struct Sweeper {
 impl Sweeper {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
         // A bucket's marker is renewed before the first change, so a run that only reads costs no write.
-        let marker_renewed = ctx.store.is_in_bucket().then(Instant::now);
+        // A recovery may have failed to write it, which leaves the old machine free to delete.
+        let marker_renewed = (ctx.store.is_in_bucket() && !ctx.is_recently_recovered()).then(Instant::now);
         Sweeper {
             ctx,
             after: None,

@@ -59,6 +59,8 @@ pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<
     facts.refused_reads = refused.reads;
     facts.refused_deletes = refused.deletes;
     facts.is_over_quota = refused.is_full;
+    facts.has_resumed_writes = ctx.store.has_resumed_writes(ctx.timing.suspect_after);
+    facts.is_recently_recovered = ctx.is_recently_recovered();
     let unexplained = ctx.store.unexplained();
     (facts.unexplained_shards, facts.unexplained_bytes) = (unexplained.shards, unexplained.bytes);
     facts.export_weak = !ctx.timing.export_every.is_zero() && is_export_weak(&view).map_err(internal)?;

@@ -30,6 +30,8 @@ struct FaultyDisk {
     bad_sectors: Arc<Mutex<BTreeSet<String>>>,
     /// Directories that were synced.
     synced: Arc<Mutex<BTreeSet<String>>>,
+    /// The error of every write below `shards`.
+    write_error: Arc<Mutex<Option<io::ErrorKind>>>,
     /// Makes directory syncs fail.
     fail_dir_sync: Arc<AtomicBool>,
     /// A rename to perform at the next listing or after the next removal. It simulates an unmount
@@ -45,6 +47,7 @@ impl FaultyDisk {
             calls_left,
             bad_sectors: Arc::default(),
             synced: Arc::default(),
+            write_error: Arc::default(),
             fail_dir_sync: Arc::default(),
             moves: Arc::default(),
         }
@@ -57,6 +60,10 @@ impl FaultyDisk {
             return Err(io::Error::other("the process has died"));
         }
         Ok(())
+    }
+    fn check_writable(&self, name: &str) -> io::Result<()> {
+        let error = self.write_error.lock().unwrap().filter(|_| name.starts_with(SHARDS_DIR));
+        error.map_or_else(|| self.live(), |kind| Err(kind.into()))
     }
     fn remount(&self) -> io::Result<()> {
         let moves = self.moves.lock().unwrap().take();
@@ -83,7 +90,7 @@ impl DiskFile for FaultyFile {
 #[async_trait]
 impl Disk for FaultyDisk {
     async fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        self.live()?;
+        self.check_writable(name)?;
         Ok(Box::new(FaultyFile(self.disk.create(name).await?, self.clone())))
     }
     async fn read(&self, name: &str, offset: u64, len: usize) -> io::Result<Bytes> {
@@ -98,7 +105,7 @@ impl Disk for FaultyDisk {
         self.disk.len(name).await
     }
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.live()?;
+        self.check_writable(name)?;
         self.disk.write_slot(name, offset, bytes).await
     }
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -468,4 +475,27 @@ async fn foreign_files_and_folders_do_no_harm_and_stay() {
     assert_eq!(get(&store, &header).await.unwrap(), payload);
     remove(&store, header.id).await.unwrap();
     assert!(foreign.iter().all(|path| path.exists()));
+}
+
+#[tokio::test]
+async fn a_directory_that_denies_writes_stays_up_and_a_read_only_file_system_does_not() {
+    for (kind, is_refusal) in
+        [(io::ErrorKind::PermissionDenied, true), (io::ErrorKind::ReadOnlyFilesystem, false)]
+    {
+        let bench = Bench::directory().await;
+        let disk = FaultyDisk::healthy(&bench);
+        let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
+        let (header, payload) = shard(1, 1000, 1);
+        *disk.write_error.lock().unwrap() = Some(kind);
+        put(&store, &header, &payload).await.unwrap_err();
+        assert_eq!(store.refused().writes.is_some(), is_refusal);
+        assert_eq!(store.renew_ownership().await.is_ok(), is_refusal);
+        assert_eq!(store.check_up().await.is_ok(), is_refusal);
+        *disk.write_error.lock().unwrap() = None;
+        store.request_retry();
+        store.probe_refusals().await.unwrap();
+        store.check_up().await.unwrap();
+        assert_eq!(store.refused(), Default::default());
+        assert_eq!(store.has_resumed_writes(std::time::Duration::MAX), is_refusal);
+    }
 }
