@@ -1,5 +1,6 @@
 //! Takes the nodes of a store out of a cluster, one change at a time.
 
+use crate::api::NodeFacts;
 use crate::api::NodeStatus;
 use crate::client::Client;
 use crate::error::Error;
@@ -25,8 +26,7 @@ pub enum Removal {
 /// other error, call it again. With `accept_loss`, lost nodes go although packs may need them.
 pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Result<Removal, Error> {
     let (status, details) = client.detailed_status().await?;
-    let cannot_delete =
-        |node: &NodeId| details.facts.get(node).is_some_and(|facts| facts.refused_deletes.is_some());
+    let cannot_delete = |node: &NodeId| details.facts.get(node).is_some_and(NodeFacts::keeps_old_copies);
     let is_own = |known: &&NodeStatus| nodes.contains(&known.node.id);
     let own = status.nodes.iter().filter(is_own).filter(|known| known.node.state != NodeState::Retired);
     let own: Vec<&NodeStatus> = own.collect();

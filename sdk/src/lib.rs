@@ -100,7 +100,7 @@ pub use stores::Stores;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::health::refusals::describe_refusal;
-    pub use crate::local_cluster::keys::expiring_keys;
+    pub use crate::local_cluster::keys::{expiring_keys, still_refusing};
     pub use crate::provision::node_config::NodeConfig;
     pub use crate::up::conformance::{Step, try_every_operation};
     pub use crate::up::lifecycle::{Ended, Lifecycle, settle};

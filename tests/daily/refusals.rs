@@ -44,6 +44,7 @@ fn a_refusal_is_reported_until_it_ends_and_the_store_can_be_emptied() {
     home.wait_until_stopped();
     mailbox.wait_for("Unpaid");
     assert_eq!(state(&home), "down");
+    failed(home.run(&["setup"]), 0, "c/x still refuses writes");
     home.ok(&["forget", "--keep-last", "1", "--purge"]);
     failed(home.run(&["maintain"]), 14, "refuses writes");
     assert!(stored_bytes(&server) < 500_000);
@@ -84,6 +85,16 @@ fn a_recovery_uses_a_store_that_refuses_writes_and_locks_the_old_machine_out_lat
     home.run(&["maintain"]);
     assert_eq!(state(&home), "ok");
     assert_ne!(owner(), old);
+}
+
+#[test]
+fn a_store_can_be_replaced_on_the_day_of_a_recovery() {
+    let (home, server) = refusing(&[]);
+    [".local", ".config"].iter().for_each(|lost| fs::remove_dir_all(home.path(lost)).unwrap());
+    home.run_setup(&["--recover", "a/x=./a", "b/x=./b", &bucket(&home, &server)]);
+    let said = home.ok(&["setup", "--remove", "c/x", "d/x=./d"]);
+    assert!(said.contains("once `farshore check --read-data` has passed"), "{said}");
+    assert_restores(home.command().args(["--store", "./a", "--store", "./d"]), &home.path("source"));
 }
 
 #[test]

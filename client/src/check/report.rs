@@ -99,7 +99,7 @@ impl Report {
         match self.damaged.len() {
             0 => Ok(()),
             damaged => Err(Error::CheckFailed(format!(
-                "{damaged} packs have bad, missing or unreachable shards, all still readable; the cluster repairs them, so check again later"
+                "{damaged} packs have bad, missing or unreachable shards, all still readable; the cluster repairs them, so check again later; `farshore status` names any store that fails"
             ))),
         }
     }

@@ -44,10 +44,8 @@ pub async fn remove_leaving(
             supervisor.cohort().give_up(&ids);
         }
         if let Ok((_, details)) = client.detailed_status().await {
-            keeps_copies |= ids
-                .iter()
-                .filter_map(|id| details.facts.get(id))
-                .any(|facts| facts.refused_deletes.is_some());
+            keeps_copies |=
+                ids.iter().filter_map(|id| details.facts.get(id)).any(|facts| facts.keeps_old_copies());
         }
         match removal::step(client, &ids, accepts_loss).await {
             Ok(Removal::Done) => {
@@ -101,8 +99,8 @@ pub async fn remove_leaving(
                     }
                     Err(error) => eprintln!("warning: store {label} is not removed yet: {error}"),
                     Ok(_) => eprintln!(
-                        "warning: store {label} is not removed yet. It must delete its old copies first, which waits \
-                         for a day after a recovery. You may stop this command, and run it again later"
+                        "warning: store {label} is not removed yet; see `farshore status`. You may stop this command, \
+                         and run it again later"
                     ),
                 }
                 tokio::time::sleep(POLL).await;

@@ -6,8 +6,10 @@ use crate::health::{Code, Finding, Subject};
 use crate::on_demand;
 use crate::store::Store;
 use crate::text::span;
+use crate::up::probe;
 use crate::up::state::{Member, State};
 use farshore_bucket::__private::sas_expiry_ms;
+use farshore_client::Client;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Region;
 use farshore_core::units::DAY_MS;
@@ -43,4 +45,19 @@ pub fn expiring_keys(dir: &Path, state: &State) -> Vec<Finding> {
         Some(Subject::Store(label.to_string()).finding(Code::KeyExpiring, &what, advice(dir, label, store)?))
     };
     state.staying().filter_map(finding).collect()
+}
+
+/// Tests the stores that are known to refuse writes, since their keys may be new. Describes those that still do.
+pub async fn still_refusing(client: &Client, state: &State) -> Vec<String> {
+    let Ok((_, details)) = client.detailed_status().await else { return Vec::new() };
+    let mut warnings = Vec::new();
+    for Member { label, store, nodes, .. } in state.staying() {
+        let mut facts = nodes.iter().filter_map(|node| details.facts.get(&node.id.as_ref()?.parse().ok()?));
+        if facts.any(|facts| facts.refused_writes.is_some())
+            && let Some(why) = probe::refusal(store).await
+        {
+            warnings.push(format!("store {label} still refuses writes: {why}"));
+        }
+    }
+    warnings
 }

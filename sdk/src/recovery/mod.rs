@@ -50,7 +50,7 @@ impl<'a> Request<'a> {
 pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Result<()> {
     let Some(pending) = state.recovery.clone() else { return Ok(()) };
     rollback::run(state).await?;
-    (request.inform)("Taking over the stores. The original cluster can no longer change them.");
+    (request.inform)("Taking over the stores, which locks the original cluster out.");
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
     let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);

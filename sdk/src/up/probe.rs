@@ -22,21 +22,27 @@ const DIRECTORY_WAIT: Duration = Duration::from_secs(60);
 
 /// Lists each store and returns the node directories that it has. Writes nothing.
 pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Error> {
-    let inspected = stores.iter().map(async |(_, store)| {
-        if store.is_directory() {
-            check_writable(Path::new(&store.location))?;
-        }
-        nodes_of(store).await
-    });
+    let inspected = stores.iter().map(|(_, store)| nodes_of_writable(store));
     all_or_every_failure(stores, join_all(inspected).await)
+}
+
+async fn nodes_of_writable(store: &Store) -> Result<Vec<NodeDir>, Error> {
+    let nodes = nodes_of(store).await;
+    let Some(Err(error)) = store.is_directory().then(|| check_writable(Path::new(&store.location))) else {
+        return nodes;
+    };
+    let advice = match nodes.is_ok_and(|nodes| !nodes.is_empty()) {
+        true => {
+            ". Make it writable, or give a copy of it; `farshore restore --all --store` reads it as it is"
+        }
+        false => "",
+    };
+    Err(Error::failure(format!("{}{advice}", error.message)))
 }
 
 /// Tests one store for a user who is waiting. Returns whether it holds shards already.
 pub async fn test(store: &Store) -> Result<bool, Error> {
-    if store.is_directory() {
-        check_writable(Path::new(&store.location))?;
-    }
-    if !nodes_of(store).await?.is_empty() {
+    if !nodes_of_writable(store).await?.is_empty() {
         return Ok(true);
     }
     match store.is_directory() {

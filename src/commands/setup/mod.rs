@@ -20,6 +20,7 @@ use crate::output::terminal::{print_info, warn};
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::Name;
+use farshore_sdk::__private::still_refusing;
 use farshore_sdk::home::Defaults;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
@@ -76,7 +77,11 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     sheet::write(&dir)?;
     sheet::update(&own).await;
     make_default(&dir, &repository, global)?;
-    let has_stores = State::load(&dir)?.is_some();
+    let state = State::load(&dir)?;
+    let has_stores = state.is_some();
+    if let Some(state) = state.filter(|_| !args.recover) {
+        Box::pin(still_refusing(&client, &state)).await.iter().for_each(|warning| warn(global, warning));
+    }
     let notes = match (is_created, args.recover) {
         (true, false) if is_guided && has_stores => Box::pin(first_job::offer(&own)).await?,
         (false, true) => Box::pin(recover_jobs(flags, has_stores, &own)).await?,
