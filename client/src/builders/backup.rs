@@ -408,6 +408,9 @@ impl Backup {
         let (mut options, mut known) = (self.options.clone(), BTreeSet::new());
         options.paths.extend(BTreeSet::from_iter(urls.iter().map(|url| url.path().into_bytes())));
         for path in self.paths.iter().filter(|_| urls.is_empty()) {
+            if path.as_os_str().is_empty() {
+                return Err(Error::Invalid("a path is empty; the current directory is \".\"".into()));
+            }
             let path = absolute(path.as_os_str()).map_err(|e| Error::local(path.display().to_string(), e))?;
             options.paths.push(path);
         }

@@ -9,7 +9,7 @@ use crate::files::{RealTarget, TargetOptions, WriteMode, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::pattern::{Case, Pattern};
-use crate::progress::{Progress, Silent};
+use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Options, Overwrite, Summary};
 use farshore_core::catalogue::Upkeep;
 use farshore_core::host::{compute, real};
@@ -17,7 +17,7 @@ use farshore_core::topology::Region;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A restore into a local directory, started with [`run`](Restore::run) or previewed with
 /// [`plan`](Restore::plan).
@@ -156,12 +156,13 @@ impl Restore {
     /// Like [`Restore::run`], but after restoring all that it can, fails with [`Error::CheckFailed`] if a path
     /// has failed.
     pub async fn run_strict(self) -> Result<Summary> {
-        let summary = self.run().await?;
+        let watcher = Arc::new(FirstProblem { progress: self.progress.clone(), text: OnceLock::new() });
+        let summary = self.progress(watcher.clone()).run().await?;
+        let first = watcher.text.get().map_or("a path", String::as_str);
         match summary.problems {
             0 => Ok(summary),
-            failed => Err(Error::CheckFailed(format!(
-                "{failed} paths could not be restored; `Restore::progress` reports each"
-            ))),
+            1 => Err(Error::CheckFailed(format!("cannot restore {first}"))),
+            all => Err(Error::CheckFailed(format!("{all} paths could not be restored, first {first}"))),
         }
     }
 
@@ -207,6 +208,20 @@ impl Restore {
         .await?;
         let target = RealTarget::open_with(&host, &self.dir, self.how, self.target_options.clone()).await;
         target.map_err(|e| Error::local(format!("cannot use {}", self.dir.display()), e))
+    }
+}
+
+struct FirstProblem {
+    progress: Arc<dyn Progress>,
+    text: OnceLock<String>,
+}
+
+impl Progress for FirstProblem {
+    fn event(&self, event: Event<'_>) {
+        if let Event::Problem { path, why } = event {
+            self.text.get_or_init(|| format!("{}: {why}", String::from_utf8_lossy(path)));
+        }
+        self.progress.event(event);
     }
 }
 

@@ -47,6 +47,9 @@ impl Client {
     ) -> Result<Repository> {
         let secret = secret.into();
         let sealed = match self.find_repository(name).await {
+            Err(Error::RepositoryMissing(_)) if secret.is_empty() => {
+                return Err(Error::Invalid("the passphrase is empty".into()));
+            }
             Err(Error::RepositoryMissing(_)) => match self.create(name, secret.clone(), options).await {
                 // Another program was faster.
                 Err(Error::RepositoryExists(_)) => self.find_repository(name).await?,

@@ -143,6 +143,9 @@ impl Secret {
     pub fn kind(&self) -> SlotKind {
         self.kind
     }
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
 
     /// Derives the key of the slot with this salt; `None` if the costs are out of bounds. Only
     /// passphrases are stretched: 256 random bits cannot be guessed, and a recovery may run on a

@@ -21,7 +21,7 @@ pub async fn apply(
     let replaced = update::find_replaced(dir, state, &given, removed).await;
     let added = state.merge_replacing(given, removed, &replaced)?;
     update::confirm(dir, &before, state).await?;
-    refuse_used(&added, is_new).await?;
+    refuse_used(dir, &added, is_new).await?;
     let is_only = is_new && added.len() == 1;
     for (label, store) in added.iter().cloned() {
         state.add(label, store, Vec::new(), is_only)?;
@@ -33,7 +33,7 @@ pub async fn apply(
     Ok(has_new_lock || !added.is_empty())
 }
 
-async fn refuse_used(added: &[(Region, Store)], is_new: bool) -> Result<(), Error> {
+async fn refuse_used(dir: &Path, added: &[(Region, Store)], is_new: bool) -> Result<(), Error> {
     let found = probe::inspect(added).await?;
     as_of::suggest(&Vec::from_iter(added.iter().map(|(_, store)| store.clone()))).await;
     let Some((_, (_, store))) = found.iter().zip(added).find(|(nodes, _)| !nodes.is_empty()) else {
@@ -41,6 +41,8 @@ async fn refuse_used(added: &[(Region, Store)], is_new: bool) -> Result<(), Erro
     };
     let advice = if is_new {
         "If that cluster is lost, take its stores over with --recover"
+    } else if !crate::on_demand::is_enabled(dir) {
+        "If it was a store of this cluster, run `farshore up` to take it back with --recover and without --remove"
     } else {
         "If it was a store of this cluster, take it back with --recover and without --remove"
     };
