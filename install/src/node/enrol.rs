@@ -3,7 +3,7 @@
 use crate::exit::{self, Exit};
 use crate::input::passphrase::ask;
 use farshore_client::local::host_with_proxy;
-use farshore_proto::join::{JoinCode, JoinError, Joined, join};
+use farshore_proto::join::{BadCode, JoinCode, JoinError, Joined, join};
 use farshore_proto::pki::{Authority, NewKey};
 use farshore_proto::profile::Profile;
 use farshore_sdk::files::{read_pem, write};
@@ -61,7 +61,10 @@ pub fn profile_of(joined: &Joined, endpoints: Vec<String>) -> Profile {
 
 /// Redeems a one-time code.
 pub async fn redeem(code: &str, key: Option<NewKey>) -> Result<Joined, Exit> {
-    let (code, host): (JoinCode, _) = (code.parse().map_err(Exit::failure)?, host_with_proxy()?);
+    // The whole command may be pasted in place of its code.
+    let mut words = code.split_whitespace().map(|word| word.trim_matches(['\'', '"']));
+    let code: JoinCode = words.find_map(|word| word.parse().ok()).ok_or_else(|| Exit::failure(BadCode))?;
+    let host = host_with_proxy()?;
     let unreachable = |why: std::io::Error| {
         let next = "the inviter's --advertise names its address, and `farshore invite --ssh` needs none";
         Exit::code(exit::UNAVAILABLE, format!("cannot reach {}: {why}; {next}", code.addr))

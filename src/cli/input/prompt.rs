@@ -5,9 +5,11 @@ use super::signals::stop_signal;
 use crate::exit::{self, Exit};
 use crate::output::terminal::sanitize;
 use dialoguer::console::Term;
-use dialoguer::{Confirm, Input, Select};
+use dialoguer::{Confirm, Select};
 use farshore_client::local::host_name;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
+use rustyline::error::ReadlineError;
+use rustyline::{Behavior, Config, DefaultEditor};
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, IsTerminal, stderr, stdin};
 
@@ -31,9 +33,18 @@ pub async fn confirm(question: &str, default: bool) -> Result<bool, Exit> {
 
 /// A line that starts as `initial` and can be edited. It is trimmed, and may be empty.
 pub async fn text(question: &str, initial: &str) -> Result<String, Exit> {
-    let (question, initial) = (question.to_owned(), initial.to_owned());
-    let prompt = move || Input::<String>::new().with_prompt(question).with_initial_text(initial);
-    Ok(ask(move || prompt().allow_empty(true).interact_text().map_err(failed)).await?.trim().into())
+    let question = format!("{question}: ");
+    let initial = initial.to_owned();
+    let read = move || {
+        let config = Config::builder().behavior(Behavior::PreferTerm).bracketed_paste(false).build();
+        DefaultEditor::with_config(config)?.readline_with_initial(&question, (&initial, ""))
+    };
+    ask(move || match read() {
+        Ok(line) => Ok(line.trim().into()),
+        Err(ReadlineError::Interrupted | ReadlineError::Eof) => Err(interrupted()),
+        Err(error) => Err(Exit::failure(format!("cannot prompt on the terminal: {error}"))),
+    })
+    .await
 }
 
 /// A line without echo.

@@ -7,7 +7,6 @@ use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
 use crate::monitor::notify::{Message, Target, send};
-use farshore_bucket::address::absolute;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 const RETENTION: &str = "It keeps a snapshot for each of 7 days, 4 weeks and 12 months.";
@@ -38,7 +37,7 @@ pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
 
 async fn create(path: &str, at: &str, notify: Vec<String>, global: &Global) -> Result<Notes, Exit> {
     let [keep_daily, keep_weekly, keep_monthly] = ["7", "4", "12"].map(|count| Some(count.into()));
-    let (paths, at) = (vec![absolute(path).map_err(Exit::failure)?], Some(at.into()));
+    let (paths, at) = (vec![super::answers::path(path)?.into()], Some(at.into()));
     let args = JobArgs { paths, at, notify, keep_daily, keep_weekly, keep_monthly, ..JobArgs::default() };
     let (name, mut notes) = Box::pin(save(&mut JobsFile::read(None)?, args, global, true)).await?;
     notes.info.insert(0, format!("Saved job {name}. {RETENTION}"));

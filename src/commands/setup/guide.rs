@@ -1,13 +1,12 @@
 //! Asks for the stores of `setup`, and tests each at once. A mistake costs no other answer.
 
-use super::providers::{Field, GOOGLE_KEY_FILE, Provider, STORES};
+use super::providers::{Field, Provider, STORES};
 use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
 use crate::install::local::labels;
 use crate::install::ssh::GivenNode;
 use crate::output::text::count;
-use farshore_bucket::address::absolute;
 use farshore_core::topology::Region;
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::{label, probe};
@@ -97,20 +96,9 @@ async fn test(
     others: &[Store],
     recovers: bool,
 ) -> Result<(String, Store), Exit> {
-    // A bucket's client without keys would ask a cloud's metadata service.
-    let lacks = |(field, answer): &(&Field, &String)| answer.is_empty() && field.initial.is_empty();
-    if let Some((field, _)) = provider.fields.iter().zip(answers).find(lacks) {
-        return Err(Exit::failure(format!("an answer is missing: {}", field.question)));
-    }
-    let (address, mut keys) = provider.store(answers);
-    if let Some(file) = keys.get_mut(GOOGLE_KEY_FILE) {
-        *file = absolute(file).map_err(Exit::failure)?.display().to_string();
-    }
-    let (label, mut store) = store::parse(&address)?;
-    // A mistyped relative path would be created on this machine's own disk.
-    if label.is_some() || (store.is_directory() && !address.starts_with('/') && !address.starts_with("~/")) {
-        return Err(Exit::failure("give only the directory, starting with /"));
-    }
+    let answers = provider.fields.iter().zip(answers).map(|(field, answer)| field.read(answer));
+    let (address, keys) = provider.store(&answers.collect::<Result<Vec<_>, _>>()?);
+    let (_, mut store) = store::parse(&address)?;
     if !keys.is_empty() {
         // This shell's other variables may be meant for another store.
         store.variables.retain(|name, _| name.ends_with("_CA_BUNDLE"));

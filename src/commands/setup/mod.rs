@@ -1,5 +1,6 @@
 //! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
+mod answers;
 mod first_job;
 mod guide;
 mod providers;

@@ -1,5 +1,7 @@
 //! The places that the guide offers, and what it must ask for each.
 
+use super::answers;
+use crate::exit::Exit;
 use std::collections::BTreeMap;
 
 /// A question about a store.
@@ -10,6 +12,31 @@ pub(super) struct Field {
     /// The provider's variable that takes the answer, if it is no part of the address.
     pub variable: Option<&'static str>,
     pub is_secret: bool,
+    form: Form,
+}
+
+/// What an answer must look like.
+#[derive(Clone, Copy)]
+enum Form {
+    Any,
+    Part,
+    Path,
+}
+
+impl Field {
+    /// What the user means by an answer.
+    pub fn read(&self, typed: &str) -> Result<String, Exit> {
+        // A bucket's client without keys would ask a cloud's metadata service.
+        let typed = self.variable.map_or(typed.into(), |variable| answers::key(typed, variable));
+        match self.form {
+            _ if typed.is_empty() && self.initial.is_empty() => {
+                Err(Exit::failure(format!("an answer is missing: {}", self.question)))
+            }
+            Form::Any => Ok(typed),
+            Form::Part => answers::part(&typed, self.question),
+            Form::Path => answers::path(&typed),
+        }
+    }
 }
 
 pub(super) struct Provider {
@@ -22,26 +49,26 @@ pub(super) struct Provider {
 }
 
 const fn part(question: &'static str, initial: &'static str) -> Field {
-    Field { question, initial, variable: None, is_secret: false }
+    Field { question, initial, variable: None, is_secret: false, form: Form::Part }
 }
 
 const fn key(question: &'static str, variable: &'static str, is_secret: bool) -> Field {
-    Field { question, initial: "", variable: Some(variable), is_secret }
+    Field { question, initial: "", variable: Some(variable), is_secret, form: Form::Any }
 }
 
 const BUCKET: Field = part("Bucket", "");
-const FOLDER: Field = part("Folder in it", "farshore");
+const FOLDER: Field = Field { form: Form::Any, ..part("Folder in it", "farshore") };
 const KEY_ID: Field = key("Access key ID", "AWS_ACCESS_KEY_ID", false);
 const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY", true);
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
-pub(super) const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
+const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
 pub(super) const STORES: [Provider; 12] = [
     Provider {
         name: "A directory: a disk, or a mounted NAS",
         advice: "Mount it first. It should not be the disk that you back up.",
         address: "{0}",
-        fields: &[part("Directory, such as /mnt/usb/farshore", "")],
+        fields: &[Field { form: Form::Path, ..part("Directory, such as /mnt/usb/farshore", "") }],
     },
     Provider {
         name: "Amazon S3",
@@ -86,7 +113,10 @@ pub(super) const STORES: [Provider; 12] = [
         fields: &[
             BUCKET,
             FOLDER,
-            key("File of the account's JSON key, which must stay there", GOOGLE_KEY_FILE, false),
+            Field {
+                form: Form::Path,
+                ..key("File of the account's JSON key, which must stay there", GOOGLE_KEY_FILE, false)
+            },
         ],
     },
     Provider {
@@ -128,7 +158,13 @@ pub(super) const STORES: [Provider; 12] = [
         name: "Another S3 server: Hetzner, MinIO, Garage, ...",
         advice: CREATE_BUCKET,
         address: "s3://{0}/{1}?endpoint={2}",
-        fields: &[BUCKET, FOLDER, part("Endpoint, such as https://s3.example.org", ""), KEY_ID, SECRET_KEY],
+        fields: &[
+            BUCKET,
+            FOLDER,
+            Field { form: Form::Any, ..part("Endpoint, such as https://s3.example.org", "") },
+            KEY_ID,
+            SECRET_KEY,
+        ],
     },
     Provider {
         name: "SFTP, WebDAV, Google Drive or OneDrive, through rclone",

@@ -1,0 +1,57 @@
+//! Reads what people type or paste at the guide's questions.
+
+use crate::exit::Exit;
+
+/// Undoes the quotes and escapes of a shell.
+fn unquoted(typed: &str) -> String {
+    typed.trim().trim_matches(['\'', '"']).replace("\\ ", " ")
+}
+
+/// An absolute path. A mistyped relative one would be created on this machine's own disk.
+pub(super) fn path(typed: &str) -> Result<String, Exit> {
+    let typed = unquoted(typed);
+    let mut in_home = ["~", "$HOME", "${HOME}"].iter().filter_map(|home| typed.strip_prefix(home));
+    let path = match in_home.find(|rest| rest.is_empty() || rest.starts_with('/')).zip(std::env::home_dir()) {
+        Some((rest, home)) => format!("{}{rest}", home.display()),
+        None => typed,
+    };
+    if ["\\\\", "//", "smb:", "nfs:"].iter().any(|start| path.starts_with(start)) {
+        Err(Exit::failure("that is the name of a share; mount it, and give a directory on that mount"))
+    } else if path.split('/').any(|name| name.starts_with('$')) {
+        Err(Exit::failure("variables are not expanded here; write out the path"))
+    } else if !path.starts_with('/') {
+        Err(Exit::failure("give the whole path, starting with /"))
+    } else {
+        Ok(path)
+    }
+}
+
+/// A key, which may be pasted with the name of its variable.
+pub(super) fn key(typed: &str, variable: &str) -> String {
+    let named = typed.split_once('=').filter(|(name, _)| name.trim().to_uppercase().ends_with(variable));
+    unquoted(named.map_or(typed, |(_, value)| value))
+}
+
+/// One part of an address, such as a bucket, a region or a remote.
+pub(super) fn part(typed: &str, question: &str) -> Result<String, Exit> {
+    let part = unquoted(typed).trim_end_matches([':', '/']).to_owned();
+    match part.contains([':', '/', '=', '?', '&']) {
+        true => Err(Exit::failure(format!("give only this part, not a whole address: {question}"))),
+        false => Ok(part),
+    }
+}
+
+#[test]
+fn an_answer_is_read_as_meant_or_refused() {
+    assert_eq!(path(r"'/mnt/My\ Disk'").unwrap(), "/mnt/My Disk");
+    assert_eq!(path("$HOME/x").unwrap(), path("~/x").unwrap());
+    for typed in [r"\\nas\backup", "//nas/backup", "mnt/usb", "/media/$USER/x", "a/b=/x", "~other/x"] {
+        assert!(path(typed).is_err(), "{typed}");
+    }
+    assert_eq!(
+        [key("export A_KEY='k=='", "A_KEY"), key("a_key = k==", "A_KEY"), key("k==", "A_KEY")],
+        ["k=="; 3]
+    );
+    assert_eq!(part("nas:", "").unwrap(), "nas");
+    assert!(part("s3://bucket/x", "").is_err());
+}
