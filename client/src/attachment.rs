@@ -31,7 +31,11 @@ impl Repository {
     pub async fn attachments(&self) -> Result<Vec<Attachment>> {
         let (keys, mut listed) =
             (self.newest_keys().await?, records(self.catalogue(), self.id(), false).await?);
-        listed.sort_by_key(|(record, _)| Reverse(record.committed_ms));
+        // A copy or a rewrite is committed long after its original was made.
+        let dates = self.dates().await?;
+        listed.sort_by_key(|(record, _)| {
+            Reverse((dates.of(record.id, record.committed_ms), record.committed_ms))
+        });
         let mut seen = BTreeSet::new();
         let opened = listed.into_iter().filter_map(|(record, _)| {
             let (info, bytes) = SnapshotInfo::open_with_attachment(&keys, &record.id, &record.sealed).ok()?;

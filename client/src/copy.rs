@@ -94,7 +94,7 @@ impl Repository {
         let summary = failures
             .watch(self.backup_copy(
                 date_ms,
-                &from.scope_of(snapshot).await?,
+                &from.appended_fields(snapshot).await?,
                 &options,
                 Arc::new(source),
                 progress,

@@ -152,12 +152,12 @@ impl Rewrite<'_> {
             repository.forget(forget.as_slice(), false).await?;
         } else {
             let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
-            let mut scope = repository.scope_of(original).await?;
+            let (attachment, mut scope) = repository.appended_fields(original).await?;
             scope.origin.installation.take_if(|_| info.host != original.info.host);
             replay
                 .commit(
                     &draft,
-                    backup::record(ctx, id, &info, None, &scope)?,
+                    backup::record(ctx, id, &info, attachment.as_deref(), &scope)?,
                     Revision::Dated { date_ms, forget },
                 )
                 .await?;

@@ -200,12 +200,14 @@ impl Repository {
         Ok(history)
     }
 
-    /// The scope of a snapshot, which may have gone to the trash since it was listed.
-    pub(crate) async fn scope_of(&self, snapshot: &Snapshot) -> Result<Scope> {
+    /// The attachment and the scope of a snapshot, which may have gone to the trash since it was listed.
+    pub(crate) async fn appended_fields(&self, snapshot: &Snapshot) -> Result<(Option<Vec<u8>>, Scope)> {
         for is_trash in [false, true] {
             let listed = list::records(self.catalogue(), self.id(), is_trash).await?;
             if let Some((record, _)) = listed.iter().find(|(record, _)| record.id == snapshot.id) {
-                return Ok(SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?.2);
+                let (_, attachment, scope) =
+                    SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?;
+                return Ok((attachment, scope));
             }
         }
         Err(Error::SnapshotMissing(snapshot.id.short()))
@@ -474,20 +476,25 @@ impl Repository {
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        self.backup_copy(date_ms, &Scope::default(), options, source, progress).await
+        self.backup_copy(date_ms, &Default::default(), options, source, progress).await
     }
 
-    /// Like [`Self::backup_dated`], with the scope of the original.
+    /// Like [`Self::backup_dated`], with the attachment and the scope of the original.
     pub(crate) async fn backup_copy(
         &self,
         date_ms: u64,
-        scope: &Scope,
+        (attachment, scope): &(Option<Vec<u8>>, Scope),
         options: &backup::Options,
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
-        let extras = backup::Extras { date_ms, copied: Some(scope), ..Default::default() };
+        let extras = backup::Extras {
+            date_ms,
+            copied: Some(scope),
+            attachment: attachment.as_deref(),
+            ..Default::default()
+        };
         backup::run_with(&self.backup_context(source, progress).await?, options, extras, Default::default())
             .await
     }
