@@ -69,6 +69,11 @@ impl Pattern {
         Pattern { text: glob::escape(path).into(), case: Case::Kept, negated: false }
     }
 
+    /// Whether it spells out the last name of this path.
+    pub(crate) fn ends_like(&self, path: &[u8]) -> bool {
+        names(&self.text).last() == names(path).last()
+    }
+
     /// Whether it matches this path itself, given by its names from the root.
     pub fn matches(&self, path: &[&[u8]]) -> bool {
         self.alone().matches_below(path, path.len())

@@ -2,6 +2,7 @@
 //! done in `backup` and `restore`.
 
 mod backup;
+mod live_settings;
 mod machine;
 mod open_restore;
 mod rename;

@@ -1,10 +1,12 @@
 //! The [`Restore`] builder, and the plan of what it would read from each region.
 
+use super::live_settings;
 use super::open_restore::{Destination, OpenRestore};
 use crate::bucket::{BucketTarget, Environment, ObjectUrl};
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
+use crate::files::source::join;
 use crate::files::{RealTarget, TargetOptions, WriteMode, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
@@ -27,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 /// downloaded.
 ///
 /// The stores and the state of any Farshore cluster in the directory are neither deleted nor
-/// overwritten.
+/// overwritten. Nor are this user's defaults and jobs, unless the path or an include pattern names their file.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -179,8 +181,31 @@ impl Restore {
             true => Destination::Bucket(self.open_bucket().await?.into()),
             false => Destination::Directory(self.open_dir(root).await?),
         };
+        self.keep_settings(&mut options).await;
         let Restore { repository, snapshot, progress, .. } = self;
         Ok(OpenRestore { repository, snapshot, options, target, progress })
+    }
+
+    async fn keep_settings(&self, Options { root, select, .. }: &mut Options) {
+        let root = root.as_deref().unwrap_or(b"/");
+        let dir = self.dir.clone();
+        let more = self.target_options.settings.clone();
+        for path in compute(&*self.repository.host().compute, move || live_settings::below(&dir, more)).await
+        {
+            if select.include.iter().chain([&Pattern::exactly(root)]).any(|asked| asked.ends_like(&path)) {
+                continue;
+            }
+            select.exclude.push(Pattern::exactly(&join(b"/", &path)));
+            if select.include.is_empty()
+                && self.repository.entry(&self.snapshot, &join(root, &path)).await.is_ok()
+            {
+                let name = String::from_utf8_lossy(&path);
+                let text = &format!(
+                    "Farshore runs with {name}, so that is kept; include it by its name to replace it"
+                );
+                self.progress.event(Event::Notice { text });
+            }
+        }
     }
 
     async fn open_bucket(&self) -> Result<BucketTarget> {

@@ -97,6 +97,9 @@ pub struct TargetOptions {
     pub in_place: bool,
     /// Extended attributes that it rejects are neither set nor removed.
     pub xattr_filter: Option<XattrFilter>,
+    /// Further files that count as the live settings of Farshore.
+    #[doc(hidden)]
+    pub settings: Vec<PathBuf>,
 }
 
 struct Ids {

@@ -19,11 +19,9 @@ use farshore_client::__private::{
     History, LastState, MachinePlan, Part, RestoreStep, Role, Wanted, job_of, source_of,
 };
 use farshore_client::list::pick;
-use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::units::Bytes;
 use rustix::fs::{Access, access};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
@@ -133,9 +131,9 @@ async fn restore_part(
     file: Option<&JobsFile>,
 ) -> Result<bool, Exit> {
     let snapshot = &step.part.snapshot;
-    let mut options = Options { select: step.select.clone(), ..request.options.clone() };
+    let options = Options { select: step.select.clone(), ..request.options.clone() };
     let target = step.target(&match file {
-        Some(file) => in_place(step, file, &mut options.select, request.global).await,
+        Some(file) => in_place(step, file, request.global),
         None => request.args.target.clone(),
     });
     if step.part.is_diverted {
@@ -188,16 +186,10 @@ fn print_remarks(remarks: &[Remark], global: &Global) {
     }
 }
 
-/// The target for a restore to `/`, which leaves this machine's own settings alone. A dump has no place of its
-/// own, so it goes to the current directory if this user cannot write to `/`.
-async fn in_place(step: &RestoreStep, file: &JobsFile, select: &mut Select, global: &Global) -> PathBuf {
+/// The target for a restore to `/`. A dump has no place of its own, so it goes to the current directory
+/// if this user cannot write to `/`.
+fn in_place(step: &RestoreStep, file: &JobsFile, global: &Global) -> PathBuf {
     let snapshot = &step.part.snapshot;
-    for path in source::settings_files(file) {
-        if step.repository.entry(snapshot, path.as_os_str().as_bytes()).await.is_ok() {
-            print_info(global, &format!("Keeping this machine's {}", path.display()));
-            select.exclude.push(Pattern::exactly(path.as_os_str().as_bytes()));
-        }
-    }
     let job = job_of(&snapshot.info).and_then(|name| file.config.job(name).ok());
     if !step.part.is_dump && job.is_none_or(|job| job.has_files()) || access("/", Access::WRITE_OK).is_ok() {
         return "/".into();

@@ -9,6 +9,8 @@ use crate::exit::{self, Exit};
 use crate::input::filter::{filter_with_default_host, name_other_snapshot};
 use crate::input::signals::{interruptible, run_with_progress};
 use crate::input::{patterns, profile};
+use crate::jobs::file::JobsFile;
+use crate::jobs::recovery::source::settings_files;
 use crate::output::entry::size;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
@@ -62,6 +64,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         return Err(Exit::failure("--ignore-format applies only to a block device or an NBD address"));
     }
     let mut target_options = TargetOptions::default();
+    target_options.settings = JobsFile::read(None).iter().flat_map(settings_files).collect();
     target_options.in_place = args.in_place;
     target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;
     let repository = &open(&args, global).await?;
