@@ -42,6 +42,21 @@ impl JobsFile {
         suffix(&self.path).is_empty()
     }
 
+    /// Refuses root the jobs of another user, as under `sudo -E`. Its files in their state would stop them.
+    pub fn check_owner(&self) -> Result<(), Exit> {
+        let is_others = self.text.is_some()
+            && self.is_usual()
+            && home::is_borrowed(&self.path)
+            && home::is_borrowed(&self.config.state);
+        match is_others {
+            true => Err(Exit::failure(format!(
+                "{} belongs to another user; run this command as that user",
+                self.path.display()
+            ))),
+            false => Ok(()),
+        }
+    }
+
     pub(crate) fn document(&self) -> Result<DocumentMut, Exit> {
         let text = self.text.clone().map_or_else(|| template(&self.path), Ok)?;
         text.parse().map_err(|why: toml_edit::TomlError| invalid(&self.path, why.message()))

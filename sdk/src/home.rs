@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::files;
 use farshore_client::files::own::{JOBS, SECRETS};
 use serde::{Deserialize, Serialize};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// An XDG base directory. Without `HOME`, as under `env -i`, the user database names the home.
@@ -40,7 +41,7 @@ pub fn bitmaps_dir() -> Result<PathBuf, Error> {
 
 /// The addresses that this user has learnt from each cluster.
 pub(crate) fn known_nodes_dir() -> Result<PathBuf, Error> {
-    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/nodes"))
+    Ok(unshared_base("XDG_STATE_HOME", ".local/state")?.join("farshore/nodes"))
 }
 
 /// The state and the history of jobs. Backups leave it out.
@@ -48,10 +49,21 @@ pub fn state_dir() -> Result<PathBuf, Error> {
     Ok(base(JOBS.variable, JOBS.in_home)?.join(JOBS.name))
 }
 
-/// The default directory of the local cache. `None` if the environment names none.
+/// The default directory of the local cache. `None` if this user has no home.
 pub fn cache_dir() -> Option<PathBuf> {
-    let named = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
-    Some(named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")))?.join("farshore"))
+    Some(unshared_base("XDG_CACHE_HOME", ".cache").ok()?.join("farshore"))
+}
+
+/// Under `sudo -E`, root uses its own directory, since its files would lock the user out.
+fn unshared_base(variable: &str, in_home: &str) -> Result<PathBuf, Error> {
+    let dir = base(variable, in_home)?;
+    Ok(if is_borrowed(&dir) { Path::new("/root").join(in_home) } else { dir })
+}
+
+/// Whether root runs this, and the path is another user's or would be created in another user's directory.
+pub fn is_borrowed(path: &Path) -> bool {
+    rustix::process::geteuid().is_root()
+        && path.ancestors().find_map(|path| path.metadata().ok()).is_some_and(|found| found.uid() != 0)
 }
 
 /// The contents of `defaults.toml`.

@@ -23,6 +23,13 @@ use serde::Serialize;
 /// Runs `farshore schedule`.
 pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
     let mut file = JobsFile::read(args.config.as_deref())?;
+    let only_reads = matches!(
+        args.command,
+        None | Some(ScheduleCommand::List | ScheduleCommand::History { .. } | ScheduleCommand::Log { .. })
+    );
+    if !only_reads || args.job != JobArgs::default() {
+        file.check_owner()?;
+    }
     match (args.command, args.job == JobArgs::default()) {
         (None, false) => change(&mut file, args.job, global).await?,
         (Some(_), false) => {

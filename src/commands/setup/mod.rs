@@ -72,6 +72,17 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     if !global.repo_typed {
         repository = existing_or(&client, repository).await?;
     }
+    if let Some(other) = global.repo.as_ref().filter(|name| {
+        **name != repository && global.given.iter().any(|given| given.long.starts_with("repo"))
+    }) {
+        warn(
+            global,
+            &format!(
+                "the default repository is {repository}, but FARSHORE_REPOSITORY makes other commands use {other}; \
+                 unset it, or run `farshore -r {other} setup`"
+            ),
+        );
+    }
     save_repository(&dir, &repository)?;
     let mut own = Global { repo: Some(repository.clone()), is_default_profile: true, ..own };
     let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
