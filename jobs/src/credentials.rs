@@ -1,11 +1,13 @@
 //! Gives the jobs a secret that opens their repositories, with nobody there to type it.
 
 use crate::agent::config::{ConfigFile, Job};
+use crate::agent::state::Request;
 use crate::args::{Global, SECRET_FLAGS};
 use crate::edit::set;
 use crate::exit::{self, Exit};
-use crate::file::path_text;
+use crate::file::{JobsFile, path_text};
 use crate::input::{passphrase, profile, secret};
+use crate::view::JobView;
 use farshore_sdk::{files, home};
 use std::collections::BTreeSet;
 use toml_edit::DocumentMut;
@@ -63,6 +65,27 @@ pub(crate) async fn ensure(
         set(document.as_table_mut(), name, (name == key).then(|| (&value).into()));
     }
     Ok(note)
+}
+
+/// Gives this machine's jobs the secret in `new`, if a change of keys has voided theirs. Returns whether it has.
+pub async fn renew(new: &Global) -> Result<bool, Exit> {
+    let mut file = JobsFile::read(None)?;
+    let jobs = JobView::of_cluster(&file, new);
+    let Some(view) = jobs.iter().find(|job| Some(&job.repository) == new.repo.as_ref()) else {
+        return Ok(false);
+    };
+    let job = file.config.job(&view.name)?.clone();
+    if !file.config.has_secret() || file.config.password_command.is_some() {
+        return Err(Exit::failure("they get it from a command or a variable, so change it there"));
+    } else if profile::open_any_key(&file.config.global(new, &job)).await.is_ok() {
+        return Ok(false);
+    }
+    file.check_owner()?;
+    let mut document = file.document()?;
+    ensure(&mut document, &file.config, &job, new, false).await?;
+    file.write(&document)?;
+    Request::reload(&file.config.state).submit()?;
+    profile::open_any_key(&file.config.global(new, &job)).await.map(|_| true)
 }
 
 /// Copies the passphrase, since the user's own file may be a temporary one. Returns the path of the copy.

@@ -47,6 +47,9 @@ pub mod __private {
     pub mod control {
         pub use crate::control::{Notes, accept, cancel, is_running, remove, set_paused};
     }
+    pub mod credentials {
+        pub use crate::credentials::renew;
+    }
     pub mod edit {
         pub use crate::edit::{EXCLUDE, KEEP};
     }

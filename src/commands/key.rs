@@ -5,10 +5,9 @@ use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::exit::{self, Exit};
 use crate::input::secret::{self, KEY_SAVED, SHOWN_ONCE};
 use crate::input::{passphrase, profile};
-use crate::jobs::file::JobsFile;
-use crate::jobs::view::JobView;
+use crate::jobs::credentials;
 use crate::output::table::{Table, left};
-use crate::output::terminal::warn;
+use crate::output::terminal::{print_info, warn};
 use crate::output::{json, zone};
 use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
@@ -33,15 +32,11 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     match command {
         KeyCommand::List => list(&repository, global).await,
-        KeyCommand::Add(args) if args.put_only => {
-            write(&repository, args.new, Write::AddPutOnly, global).await
+        KeyCommand::Add(args) => {
+            let how = if args.put_only { Write::AddPutOnly } else { Write::Add };
+            write(&repository, new_secret(&args.new)?, args.new, how, global).await
         }
-        KeyCommand::Add(args) => write(&repository, args.new, Write::Add, global).await,
-        KeyCommand::Passwd(args) => {
-            let code = write(&repository, args, Write::Change, global).await?;
-            warn_of_old_secret(global).await;
-            Ok(code)
-        }
+        KeyCommand::Passwd(args) => Box::pin(change(&repository, args, global)).await,
         KeyCommand::Rotate => rotate(&repository, global).await,
         KeyCommand::Remove(args) => {
             let removed = repository.remove_key(&args.id).await?;
@@ -55,16 +50,36 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// `schedule` and `invite` have reused the old secret, which the user may now forget.
+/// Replaces the key in use, also for this machine's jobs.
+async fn change(repository: &Repository, args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
+    let secret = new_secret(&args)?;
+    let new = Global {
+        password: secret.passphrase.clone(),
+        password_file: None,
+        password_command: None,
+        key_file: args.new_key_file.clone(),
+        recovery_key_file: None,
+        ..global.clone()
+    };
+    let code = write(repository, secret, args, Write::Change, global).await?;
+    match credentials::renew(&new).await {
+        Ok(true) => print_info(global, "This machine's jobs use it from now on."),
+        Ok(false) => {}
+        Err(exit) => warn(
+            global,
+            &format!(
+                "scheduled jobs need the new passphrase: {}. Then run `farshore schedule --name JOB`",
+                exit.message
+            ),
+        ),
+    }
+    warn_of_old_secret(global).await;
+    Ok(code)
+}
+
+/// `invite` has reused the old secret, which the user may now forget.
 async fn warn_of_old_secret(global: &Global) {
     let is_other = |name: &String| Some(name) != global.repo.as_ref();
-    let jobs = JobsFile::read(None).map(|file| JobView::of_cluster(&file, global)).unwrap_or_default();
-    if let Some(job) = jobs.iter().find(|job| !is_other(&job.repository)) {
-        warn(
-            global,
-            &format!("scheduled jobs need the new passphrase: farshore schedule --name {}", job.name),
-        );
-    }
     let names = async { profile::connect(global).await.ok()?.operator().ok()?.repositories().await.ok() };
     if local_cluster::up(global.profile()).is_some()
         && let Some(known) = names.await
@@ -126,9 +141,14 @@ enum Write {
     Change,
 }
 
-async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &Global) -> Result<u8, Exit> {
+async fn write(
+    repository: &Repository,
+    NewSecret { secret, groups, .. }: NewSecret,
+    args: NewKeyArgs,
+    how: Write,
+    global: &Global,
+) -> Result<u8, Exit> {
     let change = how == Write::Change;
-    let (secret, groups) = new_secret(&args)?;
     let note = secret::note(args.user, args.host);
     let new = NewKey { secret, kdf: KdfParams::default(), note };
     let written = match how {
@@ -173,22 +193,32 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
     Ok(exit::OK)
 }
 
-/// Creates the new secret. For a recovery key, also returns its printable groups.
-fn new_secret(args: &NewKeyArgs) -> Result<(Secret, Option<Vec<String>>), Exit> {
+struct NewSecret {
+    secret: Secret,
+    /// The printable groups of a recovery key.
+    groups: Option<Vec<String>>,
+    passphrase: Option<String>,
+}
+
+fn new_secret(args: &NewKeyArgs) -> Result<NewSecret, Exit> {
     if args.recovery {
         let (secret, groups) = Secret::new_recovery_key(&OsEntropy);
-        return Ok((secret, Some(groups)));
+        return Ok(NewSecret { secret, groups: Some(groups), passphrase: None });
     }
     if let Some(path) = &args.new_key_file {
         let (_, bytes) = Secret::new_key_file(&OsEntropy);
         write_key_file(path, &bytes)
             .map_err(|e| Exit::failure(format!("cannot write key file {}: {e}", path.display())))?;
         // Reads the file back, so that the key is what the file really contains.
-        return Ok((secret::key_file(path)?, None));
+        return Ok(NewSecret { secret: secret::key_file(path)?, groups: None, passphrase: None });
     }
     let passphrase =
-        passphrase::read_new(args.new_password_file.as_deref(), args.new_password_command.as_deref());
-    Ok((Secret::passphrase(passphrase?), None))
+        passphrase::read_new(args.new_password_file.as_deref(), args.new_password_command.as_deref())?;
+    Ok(NewSecret {
+        secret: Secret::passphrase(passphrase.clone()),
+        groups: None,
+        passphrase: Some(passphrase),
+    })
 }
 
 /// Writes and syncs a key file. This precedes adding the key slot, so that a crash cannot leave a
