@@ -12,6 +12,7 @@ pub use crate::monitor::report::rendered::{Rendered, detailed_report, report};
 pub use crate::operator::cluster::budget::link_of;
 pub use crate::operator::plan::site::Site;
 pub use crate::output::zone::parse_time;
+pub use farshore_sdk::up::note::has_description;
 
 use crate::args::SetupArgs;
 use crate::exit::Exit;

@@ -4,9 +4,9 @@
 use super::sample::node;
 use super::{Target, joined, pieces};
 use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, is_record_of_jobs,
-    is_valid_machine, link_of, open_blob, parse_index, parse_key, parse_node, parse_snapshots, parse_store,
-    parse_time, parse_tree, parse_variables, report,
+    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, has_description,
+    is_record_of_jobs, is_valid_machine, link_of, open_blob, parse_index, parse_key, parse_node,
+    parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
 };
 use farshore_bucket::{original_header, saved_header};
 use farshore_client::api::ClusterStatus;
@@ -99,7 +99,11 @@ fn settings(bytes: &[u8]) {
     let [which, text @ ..] = bytes else { return };
     let Ok(text) = std::str::from_utf8(text) else { return };
     match which % 3 {
-        0 => drop((AgentConfig::parse(text), is_record_of_jobs(text.as_bytes()))),
+        0 => drop((
+            AgentConfig::parse(text),
+            is_record_of_jobs(text.as_bytes()),
+            has_description(text.as_bytes()),
+        )),
         1 => drop(Site::parse(text).map(|site| site.nodes())),
         _ => drop((
             parse_time(text),

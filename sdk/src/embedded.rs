@@ -8,7 +8,7 @@ use crate::provision::service::Services;
 use crate::up::lifecycle::{Ended, Lifecycle};
 use crate::up::state::State;
 use crate::up::supervisor::{self, Supervisor};
-use crate::up::{change, layout, line, plan};
+use crate::up::{change, layout, line, note, plan};
 use crate::{files, on_demand, recovery};
 use farshore_client::Client;
 use futures_util::FutureExt;
@@ -132,6 +132,7 @@ impl EmbeddedOptions {
         let mut ready = Some(ready);
         let levelled = async {
             let (client, status) = supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
+            note::write_missing(&dir, &state).await;
             if status.packs == 0 { supervisor::await_level(&client).await } else { Ok(()) }
         };
         let serve = async |()| {
@@ -180,7 +181,9 @@ impl EmbeddedOptions {
                     "a recovery has not finished; finish it with `recover`, or with: {next}"
                 )));
             }
-            None if self.recovers => recovery::plan(&dir, given, None, &configure, &request).await?,
+            None if self.recovers => {
+                recovery::plan(&dir, given, None, &configure, &request).await?.accept().await?
+            }
             saved => {
                 let mut state = saved.unwrap_or_else(State::new);
                 configure(&mut state)?;

@@ -103,9 +103,10 @@ pub mod __private {
     pub use crate::local_cluster::keys::{expiring_keys, still_refusing};
     pub use crate::provision::node_config::NodeConfig;
     pub use crate::up::conformance::{Step, try_every_operation};
+    pub use crate::up::description::store_options;
     pub use crate::up::lifecycle::{Ended, Lifecycle, settle};
 
     pub mod recovery {
-        pub use crate::recovery::{Request, finish, is_taken_over, plan, rebuild, serve_node};
+        pub use crate::recovery::{Plan, Request, finish, is_taken_over, plan, rebuild, serve_node};
     }
 }

@@ -133,7 +133,7 @@ fn locate(text: &str) -> Result<Store, String> {
 }
 
 impl Store {
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let is_access = Access::OPTIONS.contains(&key);
         match (key, self.url()) {
             ("capacity", _) => self.capacity = Some(parse_capacity(value)?),

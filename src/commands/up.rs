@@ -15,10 +15,22 @@ pub async fn run(
 ) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
     let Some(file) = systemd_unit else {
-        run::run(&args, if on_demand { Mode::OnDemand } else { Mode::Serve }, global).await?;
+        run::run(
+            &args,
+            if on_demand { Mode::OnDemand } else { Mode::Serve },
+            &|plan| Box::pin(plan.accept()),
+            global,
+        )
+        .await?;
         return Ok(exit::OK);
     };
-    let dir = run::run(&args, Mode::Prepare { is_silent: file == Path::new("-") }, global).await?;
+    let dir = run::run(
+        &args,
+        Mode::Prepare { is_silent: file == Path::new("-") },
+        &|plan| Box::pin(plan.accept()),
+        global,
+    )
+    .await?;
     if let Some(command) = unit::write(&file, &dir)? {
         print_info(global, &format!("Wrote {}. Start the cluster with:\n  {command}", file.display()));
     }

@@ -67,6 +67,7 @@ fn two_commands_bring_back_four_jobs_under_another_host_name() {
     let mut setup = Terminal::start(&home, &format!("setup --recover {} {}", stores[1], stores[2]));
     setup.answer("Passphrase", "a wrong passphrase");
     setup.answer("Passphrase", "a long passphrase");
+    setup.answer("Replace it with this machine?", "y");
     for name in NAMES {
         setup.expect(&format!("echo {name} >>~/hooks"));
         setup.answer("Enable them?", "y");

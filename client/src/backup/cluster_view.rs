@@ -22,10 +22,12 @@ use tokio::time::Instant;
 /// packs in flight twice.
 const EXCLUDED_FOR: Duration = Duration::from_secs(1_800);
 
-/// The scheme for all nodes. If the policy needs the lost ones, it counts them too.
+/// The scheme for all nodes. If the policy needs the lost ones, it counts them too, and then those of the
+/// regions that a recovery has gone without.
 pub(super) fn full_scheme(ctx: &Context, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme> {
     let compile = |nodes: &[NodeRecord]| compile_at(ctx.catalogue.feature_level(), policy, nodes);
     let found = compile(nodes).or_else(|_| compile(&assume_up(nodes, NodeState::Lost)));
+    let found = found.or_else(|why| compile(&with_former_regions(nodes)).map_err(|_| why));
     found.map_err(|why| Error::Policy(why.to_string()))
 }
 
@@ -169,6 +171,14 @@ impl ClusterView {
             _ => most.min(began.elapsed()),
         }
     }
+}
+
+fn with_former_regions(nodes: &[NodeRecord]) -> Vec<NodeRecord> {
+    let is_member = |node: &NodeRecord| node.state != NodeState::Retired;
+    let is_replaced =
+        |old: &NodeRecord| nodes.iter().any(|node| is_member(node) && node.region == old.region);
+    let counted = Vec::from_iter(nodes.iter().filter(|node| is_member(node) || !is_replaced(node)).cloned());
+    assume_up(&counted, NodeState::Retired)
 }
 
 fn assume_up(nodes: &[NodeRecord], state: NodeState) -> Vec<NodeRecord> {

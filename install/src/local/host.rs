@@ -198,6 +198,14 @@ impl ShortRun for Host<'_> {
             self.record_presence(|address| worked.get(address) == Some(&true));
             errors.extend(on_demand::note_maintained(self.dir).err().map(|exit| exit.message));
         }
+        let is_recovering = || {
+            State::load(self.dir).is_ok_and(|state| state.is_some_and(|state| state.needed_domains.is_some()))
+        };
+        if errors.is_empty() && self.supervisor.cohort().maintenance().degraded == 0 && is_recovering() {
+            errors.extend(
+                State::change(self.dir, |state| state.needed_domains = None).err().map(|exit| exit.message),
+            );
+        }
         errors
     }
 

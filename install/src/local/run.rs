@@ -37,11 +37,8 @@ use tokio::time::Instant;
 /// How long `--recover` lets an existing cluster try to start.
 const RESUME_WAIT: Duration = Duration::from_secs(60);
 
-const AFTER_RECOVERY: &str = "The stores do not keep these settings. Give again those that you had:
-  other machines      --advertise, then farshore invite
-  your own settings   --set, limits, and store options such as lock, class and capacity";
 /// `setup` brings these back by itself.
-const AFTER_RECOVERY_BY_UP: &str = "
+const AFTER_RECOVERY_BY_UP: &str = "These need the passphrase. Give again those that you had:
   notifications       --notify
   scheduled backups   farshore schedule recover";
 
@@ -58,10 +55,14 @@ pub enum Mode {
     Prepare { is_silent: bool },
 }
 
+/// Sees the plan of a recovery before anything is changed, and may refuse it.
+pub type Approve<'a> = &'a dyn Fn(recovery::Plan) -> LocalBoxFuture<'a, Result<State, Exit>>;
+
 /// Returns the cluster's absolute directory, once it has stopped.
 pub fn run<'a>(
     args: &'a SetupArgs,
     mode: Mode,
+    approve: Approve<'a>,
     global: &'a Global,
 ) -> LocalBoxFuture<'a, Result<PathBuf, Exit>> {
     Box::pin(async move {
@@ -89,7 +90,7 @@ pub fn run<'a>(
         }
         let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
         let (state, has_new_stores) = if recovers {
-            (plan_recovery(args, saved, global).await?, true)
+            (approve(plan_recovery(args, saved, global).await?).await?, true)
         } else {
             plan(args, saved).await?
         };
@@ -97,9 +98,8 @@ pub fn run<'a>(
             Some(claimed) => claimed,
             None => claim_new(&args.dir).await?,
         };
-        if recovers && is_new && mode != (Mode::Prepare { is_silent: true }) {
-            let more = if mode == Mode::Setup { "" } else { AFTER_RECOVERY_BY_UP };
-            print_info(global, &format!("{AFTER_RECOVERY}{more}\n"));
+        if recovers && is_new && !matches!(mode, Mode::Setup | Mode::Prepare { is_silent: true }) {
+            print_info(global, &format!("{AFTER_RECOVERY_BY_UP}\n"));
         }
         let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
         if let Ended::NeedsRecovery(why) = &ended
@@ -109,7 +109,7 @@ pub fn run<'a>(
             && global.as_of.is_none()
         {
             print_info(global, &format!("Recovering from the stores, because {why}."));
-            let state = plan_recovery(args, State::load(&dir)?, global).await?;
+            let state = approve(plan_recovery(args, State::load(&dir)?, global).await?).await?;
             ended = start(&dir, state, true, args, mode, global).await?;
         }
         match ended {
@@ -323,7 +323,19 @@ async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), E
     Ok((state, has_new_stores))
 }
 
-async fn plan_recovery(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
+/// What `--recover` would do if no cluster in the directory can be resumed.
+pub async fn preview_recovery(args: &SetupArgs, global: &Global) -> Result<recovery::Plan, Exit> {
+    let saved = State::load(&args.dir)?;
+    let plan = plan_recovery(&labels::complete(args, saved.as_ref(), global).await?, saved, global).await?;
+    flags::describe_limits(&plan.state).inspect(|limits| print_info(global, limits));
+    describe(&plan.state, Mode::Setup, global).map(|()| plan)
+}
+
+async fn plan_recovery(
+    args: &SetupArgs,
+    saved: Option<State>,
+    global: &Global,
+) -> Result<recovery::Plan, Exit> {
     let configure = |state: &mut State| flags::configure(state, args);
     recovery::plan(&args.dir, args.stores()?, saved, &configure, &recovery_request(args, global)?).await
 }
@@ -416,7 +428,8 @@ async fn serve(
         }
         Mode::OnDemand | Mode::Setup => {}
     }
-    if mode == Mode::Serve {
+    // `setup` writes the notes itself, at its end.
+    if mode == Mode::Serve || (mode == Mode::OnDemand && dir.join(sheet::FILE).exists()) {
         note::write_missing(dir, &state).await;
     }
     let given_up = &if args.accept_loss { args.removed_labels()? } else { Vec::new() };

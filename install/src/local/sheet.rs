@@ -9,6 +9,7 @@ use crate::output::terminal::warn;
 use crate::output::zone;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::__private::store_options;
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::local_cluster;
 use farshore_sdk::on_demand::{self, Settings};
@@ -168,13 +169,13 @@ fn address(state: &State, member: &Member) -> String {
         ("endpoint", store.endpoint.clone().or(endpoint).filter(|url| !url.contains(['@', '?']))),
         ("region", region.map(String::from)),
         ("account", account),
-        ("away", store.away().map(|away| format!("{}d", away.as_secs().div_ceil(86_400)))),
-        ("class", store.class.clone()),
-        ("lock", store.lock.map(|period| period.to_string())),
         ("credentials", credentials_file(state, member)),
     ];
-    let options: Vec<String> =
-        options.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect();
+    let options: Vec<String> = options
+        .into_iter()
+        .filter_map(|(key, value)| Some(format!("{key}={}", value?)))
+        .chain(store_options(store).iter().map(|(key, value)| format!("{key}={value}")))
+        .collect();
     format!("{}{}{}", store.address(), if options.is_empty() { "" } else { "?" }, options.join("&"))
 }
 

@@ -136,17 +136,9 @@ async fn unlock(global: &Global) -> Result<(Repository, Global), Exit> {
     if secret::is_given(global) || !prompt::is_possible() {
         return Ok((profile::open(global).await?, global.clone()));
     }
-    loop {
-        let password = prompt::hidden("Passphrase, to bring back the jobs (or Enter to skip)").await?;
-        if password.is_empty() {
-            return Err(Exit::code(exit::WRONG_CREDENTIAL, "no passphrase was given"));
-        }
-        let given = Global { password: Some(password), ..global.clone() };
-        match prompt::interruptible(profile::open(&given)).await {
-            Err(exit) if exit.code == exit::WRONG_CREDENTIAL => eprintln!("That is not the passphrase."),
-            opened => return Ok((opened?, given)),
-        }
-    }
+    let opened =
+        prompt::right_passphrase("Passphrase, to bring back the jobs", global, profile::open).await?;
+    opened.ok_or_else(|| Exit::code(exit::WRONG_CREDENTIAL, "no passphrase was given"))
 }
 
 /// The newest record of one machine's file of jobs. Notes any other file that it had.

@@ -14,6 +14,8 @@ pub struct Machine {
     pub dir: String,
     /// What `up` and `setup` need to find the cluster.
     pub dir_flag: String,
+    /// Whether a store that a recovery has gone without is yet to be replaced.
+    pub(crate) lacks_store: bool,
     pub(crate) causes: Vec<JobCause>,
     pub(crate) expiring_keys: Vec<super::finding::Finding>,
 }

@@ -11,6 +11,7 @@ use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
 use crate::text::{count, period, span};
 use farshore_client::api::{NodeFacts, NodeStatus};
+use farshore_core::policy::compile;
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 
@@ -86,14 +87,27 @@ impl Report {
         problems
     }
 
+    /// Whether no repair can help before a store is added.
+    fn lacks_store(&self) -> bool {
+        let nodes = Vec::from_iter(self.status().nodes.iter().map(|known| known.node.clone()));
+        self.machine().lacks_store
+            || self.survival().details.policies.iter().any(|policy| compile(policy, &nodes).is_err())
+    }
+
     /// `None` if a store's own problems cover the finding.
     fn restate(&self, finding: &Finding) -> Option<Finding> {
         let (text, next, machine) = (finding.text.clone(), finding.next.clone(), self.machine());
         let unless_down = |next: &str| {
             if self.has_store_down() || self.has(Code::StoreRefusing) { String::new() } else { next.into() }
         };
-        let repair =
-            if machine.is_on_demand { "repair it now: farshore maintain" } else { "wait for repair" };
+        let repair = &match (self.lacks_store(), machine.is_on_demand) {
+            (true, _) => format!(
+                "replace the lost store with one at another provider{}",
+                machine.change_command("NEW-STORE")
+            ),
+            (_, true) => "repair it now: farshore maintain".into(),
+            _ => "wait for repair".to_owned(),
+        };
         let (text, next) = match finding.code {
             Code::ClockSkew => (
                 "this machine's clock differs from the time of the last run".into(),
@@ -110,6 +124,7 @@ impl Report {
             }
             // It leaves out the packs that wait for the store, so the two counts would disagree.
             Code::UnderTarget if self.has_store_down() && self.has(Code::NoSpare) => return None,
+            Code::QuorumAtRisk | Code::ExportWeak if self.lacks_store() => (text, unless_down(repair)),
             Code::QuorumAtRisk => (
                 "the loss of one store would stop backups, though not restores".into(),
                 format!("if this lasts, add a store{}", machine.change_command("NEW-STORE")),

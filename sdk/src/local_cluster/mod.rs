@@ -205,6 +205,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         }
     };
     Some(Machine {
+        lacks_store: up.lacks_store(),
         expiring_keys: keys::expiring_keys(dir, &up),
         stores: up.stores.into_iter().map(info).collect(),
         witness: up.witness.map(|node| node.name.into()),

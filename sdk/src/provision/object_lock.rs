@@ -19,7 +19,7 @@ pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
     let mut warnings = bucket.prove_locks().await.map_err(|why| {
         Error::failure(format!(
             "lock={period} is refused: {why}. It needs a bucket that enforces Object Lock, and the \
-             permissions in docs/how-to/ransomware.md"
+             permissions in docs/how-to/ransomware.md; lock=off goes without"
         ))
     })?;
     if period.as_ms() < SHORT_PERIOD_MS {
@@ -47,6 +47,11 @@ pub(crate) async fn prove_once(
     if bucket.active_period().is_none() || files::read(&file).is_ok_and(|proven| proven == place) {
         return Ok(());
     }
-    prove(bucket).await?.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));
+    let warnings = match prove(bucket).await {
+        // A recovered bucket that refuses writes cannot pass, and must still give its shards.
+        Err(_) if data_dir.join(super::bucket_claim::PREDECESSOR_FILE).exists() => return Ok(()),
+        proven => proven?,
+    };
+    warnings.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));
     files::write(&file, &place, false)
 }

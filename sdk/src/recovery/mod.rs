@@ -4,9 +4,10 @@
 mod node;
 mod plan;
 mod rollback;
+mod settings;
 
 pub use node::serve_node;
-pub use plan::{is_taken_over, plan};
+pub use plan::{Plan, is_taken_over, plan};
 
 use crate::error::{Error, Result};
 use crate::process::warn;

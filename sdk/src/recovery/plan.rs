@@ -1,28 +1,77 @@
 //! Decides whether a cluster can be recovered from some stores, and with which nodes.
 
 use super::Request;
-use super::rollback;
+use super::{rollback, settings};
 use crate::error::Error;
+use crate::on_demand::Settings;
 use crate::process::warn;
 use crate::store::Store;
 use crate::stores::{StoredCluster, as_of, nodes_of};
+use crate::text::ago;
+use crate::up::description::{Description, store_options};
 use crate::up::state::{self, Member, State};
 use crate::up::{layout, probe};
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::PackNo;
+use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
 use farshore_node::offline::{self, NodeDir};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// What a recovery would do. Nothing has been written yet.
+#[non_exhaustive]
+pub struct Plan {
+    /// The state of the recovered cluster.
+    pub state: State,
+    /// The lost cluster.
+    pub stored: StoredCluster,
+    description: Description,
+}
+
+impl Plan {
+    /// Names the lost machine, and says when its cluster last changed.
+    pub fn describe_activity(&self) -> String {
+        let host =
+            Some(&*self.description.host).filter(|host| !host.is_empty()).unwrap_or("that used these stores");
+        let age = ago(SystemClock.now_ms().saturating_sub(self.stored.offline.view.time_ms()));
+        format!("The machine {} was last active {age}.", host.escape_debug())
+    }
+
+    /// What the lost machine had of `on-demand.toml`.
+    pub fn on_demand(&self) -> Settings {
+        let default = Settings::default();
+        Settings {
+            repository: self
+                .description
+                .repository
+                .clone()
+                .filter(|name| self.stored.repositories().contains(name))
+                .unwrap_or(default.repository),
+            linger_seconds: self.description.linger_seconds.unwrap_or(default.linger_seconds),
+            ..default
+        }
+    }
+
+    /// Tests that the stores take writes, and returns the state to write.
+    pub async fn accept(self) -> Result<State, Error> {
+        let stores =
+            Vec::from_iter(self.state.staying().map(|member| (member.label.clone(), member.store.clone())));
+        let rolls_back = self.state.recovery.as_ref().is_some_and(|recovery| recovery.as_of.is_some());
+        try_writing(&stores, rolls_back).await.map(|()| self.state)
+    }
+}
+
 /// Works out the state of the recovered cluster. Its stores are the given ones, and those of the
-/// `saved` state that hold shards. A refusal leaves the original cluster untouched.
+/// `saved` state that hold shards. It only reads.
 pub async fn plan(
     dir: &Path,
     mut given: Vec<(Region, Store)>,
     saved: Option<State>,
     configure: &dyn Fn(&mut State) -> Result<(), Error>,
     request: &Request<'_>,
-) -> Result<State, Error> {
+) -> Result<Plan, Error> {
     let mut saved = saved.unwrap_or_else(State::new);
     let staying = Vec::from_iter(saved.staying().map(|member| member.store.clone()));
     saved
@@ -51,13 +100,18 @@ pub async fn plan(
     let assessed = async {
         let (stored, found) = load(&given, &saved, request).await?;
         let recovery = assess(&stored, &given, &found, &unusable, request)?;
-        Ok::<_, Error>((recovery, found, stored.offline.view.counts().snapshots))
+        Ok::<_, Error>((recovery, found, stored))
     };
     let assessed = assessed.await;
-    if at_ms.is_none() && !matches!(assessed, Ok((_, _, 1..))) {
+    if at_ms.is_none()
+        && !assessed.as_ref().is_ok_and(|(.., stored)| stored.offline.view.counts().snapshots > 0)
+    {
         as_of::suggest(&Vec::from_iter(given.iter().map(|(_, store)| store.clone()))).await;
     }
-    let (recovery, found, _) = assessed?;
+    let (recovery, found, stored) = assessed?;
+    let description = Box::pin(settings::recover(&mut state, &mut given, &found, at_ms)).await;
+    configure(&mut state)?;
+    state.needed_domains = Some(needed_domains(&stored)?);
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
     let added = state.merge(given, &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
@@ -65,9 +119,46 @@ pub async fn plan(
     }
     state.add_witness_if_needed()?;
     layout::check(dir, &state)?;
-    try_writing(&added, at_ms.is_some()).await?;
-    warn_of_unlocked(&added).await;
-    Ok(state)
+    state.needed_domains = state.needed_domains.filter(|_| state.lacks_store());
+    describe_settings(&state, description.as_ref()).iter().for_each(|line| (request.inform)(line));
+    Ok(Plan { state, stored, description: description.unwrap_or_default() })
+}
+
+/// The most regions and providers that the code of a pack, or a policy, needs.
+fn needed_domains(stored: &StoredCluster) -> Result<(usize, usize), Error> {
+    let view = &stored.offline.view;
+    let mut needs = BTreeSet::new();
+    for policy in view.policies().map_err(Error::failure)?.values() {
+        let providers = usize::from(policy.providers) + 1;
+        needs.insert((providers + usize::from(policy.regions), providers));
+    }
+    let mut next = Some(PackNo(0));
+    while let Some(from) = next {
+        let page = view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
+        let schemes = page.rows.iter().map(|pack| pack.stripe.scheme);
+        needs.extend(
+            schemes.map(|code| {
+                (code.n().div_ceil(code.spread().into()), code.n().div_ceil(code.per_provider()))
+            }),
+        );
+        next = page.next;
+    }
+    Ok(needs.into_iter().fold((1, 1), |most, one| (most.0.max(one.0), most.1.max(one.1))))
+}
+
+fn describe_settings(state: &State, description: Option<&Description>) -> Vec<String> {
+    let of_store = |member: &Member| {
+        let options = store_options(&member.store).into_iter().map(|(key, value)| format!("{key}={value}"));
+        Some(format!("Store {} has {}", member.label, options.reduce(|all, next| format!("{all}&{next}"))?))
+    };
+    let set = state.settings.iter().map(|(key, value)| format!("The cluster has --set {key}={value}"));
+    let lacking = match description {
+None => Some("These stores record no settings. Give again any --set, --advertise, limits and options of stores.".into()),
+Some(found) => found.advertise.as_ref().filter(|_| state.advertise.is_none()).map(|host| {
+format!("Other machines reached the lost one as {}. Give --advertise, and invite them again.", host.escape_debug())
+}),
+};
+    state.staying().filter_map(of_store).chain(set).chain(lacking).collect()
 }
 
 /// A store that is full must still give its shards. One store must take writes, and a rollback needs all.
@@ -117,19 +208,6 @@ async fn load(
         return Err(Error::failure("none of these stores holds shards, so there is nothing to recover"));
     }
     Ok((StoredCluster::open(found.concat(), request.history.clone()).await?, found))
-}
-
-/// The option `lock` is lost with the cluster's directory.
-async fn warn_of_unlocked(stores: &[(Region, Store)]) {
-    for (label, store) in stores.iter().filter(|(_, store)| store.lock.is_none()) {
-        if let Ok(Some(bucket)) = store.versioned().await
-            && bucket.offers_locks().await
-        {
-            warn(&format!(
-                "store {label} has Object Lock, but no lock is set or extended; give it again with lock=30d"
-            ));
-        }
-    }
 }
 
 /// Whether a recovery has given the stores to nodes that `state` does not know.

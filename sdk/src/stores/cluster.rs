@@ -95,6 +95,13 @@ impl StoredCluster {
         Ok((Client::from_parts(host, Arc::new(catalogue), shards).with_read_prices(prices), is_whole))
     }
 
+    /// A client for the catalogue alone, for example to test a secret.
+    pub(crate) fn into_catalogue_client(self, host: Host) -> Client {
+        let Offline { cluster, view, shards, .. } = self.offline;
+        let catalogue = ExportedCatalogue { cluster, view, forks: Vec::new(), shards: shards.clone() };
+        Client::from_parts(host, Arc::new(catalogue), shards)
+    }
+
     /// If some packs cannot be read: how many, and a sentence on the stores that are needed.
     pub fn shortfall(&self, repo: Option<RepoId>) -> Result<Option<(Shortfall, String)>, Error> {
         let store_of = |node: &NodeRecord| {

@@ -9,6 +9,7 @@ pub mod supervisor;
 pub mod update;
 
 pub mod change;
+pub(crate) mod description;
 pub mod label;
 pub mod layout;
 pub(crate) mod lifecycle;

@@ -1,22 +1,29 @@
-//! The plain-text note in each store, for somebody who finds it without the recovery sheet.
+//! The plain-text note in each store, for somebody who finds it without the recovery sheet. It ends with
+//! the description of the machine.
 
+use super::description::Description;
 use super::state::{Member, State};
 use super::update::has_markers;
 use crate::error::Error;
 use crate::files;
+use crate::on_demand::{self, Settings};
 use crate::provision::setup::node_dir;
+use crate::store::Store;
 use farshore_client::files::own::STORE_NOTE;
+use farshore_core::host::{WallClock, real::SystemClock};
 use futures_util::future::join_all;
 use std::path::Path;
 use std::time::Duration;
 
 /// The name of the note in a store.
 pub const FILE: &str = STORE_NOTE.0;
-/// Exists in the directory of a store's first node once the store has its note.
+/// In the directory of a store's first node, has the description that the store was given.
 const WRITTEN_FILE: &str = "noted";
+const HEADING: &str = "\nA recovery reads the settings below. They hold no secret.\n\n";
+const BYTES_MAX: usize = 64 << 10;
 const WRITE_WAIT: Duration = Duration::from_secs(20);
 
-/// The note. It is the same in every store, so it reveals nothing about the others.
+/// The part of the note that is the same in every store.
 pub fn text() -> String {
     format!(
         "{}
@@ -43,23 +50,75 @@ To replace a lost machine and continue its backups, which locks out the old one:
     )
 }
 
-/// Writes the note into the stores that lack it. One that is away gets it the next time.
+/// Writes the note into the stores that lack its present form. One that is away gets it the next time.
 pub async fn write_missing(dir: &Path, state: &State) {
     let written = state.staying().map(async |member| {
-        if let Ok(Err(error)) = tokio::time::timeout(WRITE_WAIT, write(dir, member)).await {
+        if let Ok(Err(error)) = tokio::time::timeout(WRITE_WAIT, write(dir, state, member)).await {
             tracing::debug!(store = %member.label, error = %error.message, "cannot write the note");
         }
     });
     join_all(written).await;
 }
 
-async fn write(dir: &Path, member: &Member) -> Result<(), Error> {
+async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> {
     let Some(node) = member.nodes.first() else { return Ok(()) };
     let written = node_dir(dir, &node.name).join(WRITTEN_FILE);
+    let on_demand = on_demand::is_enabled(dir).then(|| Settings::load(dir)).transpose()?;
+    let description = Description::of(state, on_demand, member);
+    let encode = |description: &Description| serde_json::to_string(description).map_err(Error::failure);
+    let current = encode(&description)?;
     // Without the markers, the place may be the mount point of a disk that is away.
-    if written.exists() || has_markers(dir, member, &member.store).await? != Some(true) {
+    if files::read(&written).is_ok_and(|old| old == current)
+        || has_markers(dir, member, &member.store).await? != Some(true)
+    {
         return Ok(());
     }
-    member.store.open().await?.replace_slot(FILE, text().as_bytes()).await.map_err(Error::failure)?;
-    files::write(&written, "", false)
+    let dated = encode(&Description { written_ms: SystemClock.now_ms(), ..description })?;
+    let disk = member.store.open().await?;
+    let put = async {
+        let mut file = disk.create(FILE).await?;
+        file.append(format!("{}{HEADING}{dated}\n", text()).into()).await?;
+        file.sync().await?;
+        disk.sync_dir("").await
+    };
+    put.await.map_err(Error::failure)?;
+    files::write(&written, &current, false)
+}
+
+/// The description in a store, if it has one. An intruder may have changed it since `at_ms`, so then only a
+/// version of that time counts.
+pub(crate) async fn read(store: &Store, at_ms: Option<u64>) -> Result<Option<Description>, Error> {
+    let bytes = match at_ms {
+        None => {
+            store.open().await?.open(FILE, BYTES_MAX).await.map_err(Error::failure)?.map(|(_, bytes)| bytes)
+        }
+        Some(at_ms) => {
+            let Some(bucket) = store.versioned().await? else { return Ok(None) };
+            let versions = bucket.versions_of(FILE).await.map_err(Error::failure)?;
+            let last = versions.iter().rfind(|version| version.created_ms <= at_ms && version.size > Some(0));
+            let Some(last) = last else { return Ok(None) };
+            let len = last.size.unwrap_or(0).min(BYTES_MAX as u64);
+            Some(bucket.read(FILE, &last.id, 0..len).await.map_err(Error::failure)?)
+        }
+    };
+    decode(&bytes.unwrap_or_default())
+}
+
+fn decode(bytes: &[u8]) -> Result<Option<Description>, Error> {
+    let text = String::from_utf8_lossy(bytes);
+    let json = text.find("\n{").map(|start| serde_json::from_str(&text[start..]));
+    json.transpose().map_err(|why| Error::failure(format!("{FILE} is damaged: {why}")))
+}
+
+/// For the fuzzer.
+pub fn has_description(bytes: &[u8]) -> bool {
+    matches!(decode(bytes), Ok(Some(_)))
+}
+
+#[test]
+fn a_note_of_a_release_has_no_description_and_a_torn_one_is_noticed() {
+    assert_eq!(decode(text().as_bytes()).unwrap(), None);
+    let note = b"Text\r\n{\"written_ms\":7,\"later\":1,\"stores\":[[\"a/x\",{\"lock\":\"30d\"}]]}\r\n";
+    assert_eq!(decode(note).unwrap().unwrap().stores[0].1["lock"], "30d");
+    assert!(decode(&note[..30]).is_err());
 }

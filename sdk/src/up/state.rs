@@ -8,7 +8,7 @@ use crate::provision::directory::UP_FILE;
 use crate::store::Store;
 use farshore_core::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const VERSION: u32 = 1;
@@ -17,7 +17,9 @@ const VERSION: u32 = 1;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct State {
-    version: u32,
+    pub(super) version: u32,
+    /// This machine's folder in stores that it shares with others.
+    pub machine: Option<String>,
     /// The host name under which other machines reach the nodes. `None` keeps them on loopback.
     pub advertise: Option<String>,
     /// The value of `--limit-upload`.
@@ -34,6 +36,8 @@ pub struct State {
     pub recovered_as_of: Option<u64>,
     /// Set until a recovery has finished, so that an interrupted one is repeated.
     pub recovery: Option<Recovery>,
+    /// Over how many regions and providers the recovered packs must be spread. Set until they are.
+    pub needed_domains: Option<(usize, usize)>,
     /// The third voter of a cluster with two failure domains.
     pub witness: Option<Node>,
     /// The stores, in the order in which they were added.
@@ -85,6 +89,8 @@ impl State {
         let (advertise, notify, settings, recovery, witness, stores) = Default::default();
         State {
             version: VERSION,
+            machine: None,
+            needed_domains: None,
             advertise,
             notify,
             settings,
@@ -141,6 +147,13 @@ impl State {
     /// The stores that are not being removed.
     pub fn staying(&self) -> impl Iterator<Item = &Member> {
         self.stores.iter().filter(|member| !member.leaving)
+    }
+
+    /// Whether a store that a recovery has gone without is yet to be replaced.
+    pub fn lacks_store(&self) -> bool {
+        let regions = BTreeSet::from_iter(self.staying().map(|member| &member.label));
+        let providers = BTreeSet::from_iter(regions.iter().map(|label| label.provider()));
+        self.needed_domains.is_some_and(|needed| needed.0 > regions.len() || needed.1 > providers.len())
     }
 
     /// Every node with its store. The witness has none.

@@ -62,8 +62,8 @@ pub struct SetupArgs {
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed
     /// instead if it starts and the stores have nothing newer. With --as-of, the stores are first rolled
-    /// back to that time. With machines, it regains the control of their running cluster. `setup` then
-    /// asks for the passphrase, and brings back this machine's jobs.
+    /// back to that time. With machines, it regains the control of their running cluster. `setup` checks
+    /// the passphrase first, and brings back the lost machine's settings and jobs.
     #[arg(long, conflicts_with = "remove")]
     pub recover: bool,
     /// Recover even if some data or a later catalogue may be in stores that are not given
@@ -130,10 +130,10 @@ pub struct MachinesArgs {
     /// Install this program on the nodes' machines, and restart one node at a time
     #[arg(long, conflicts_with = "recover")]
     pub upgrade: bool,
-    /// Check the machines and show the plan, without changing anything
-    #[arg(long, conflicts_with = "recover")]
+    /// Check the machines, or the stores of a recovery, and show the plan without changing anything
+    #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask whether to go on with the plan, or whether to enable the hooks of recovered jobs
+    /// Do not ask whether to go on with the plan or the recovery, or whether to enable the hooks of recovered jobs
     #[arg(long)]
     pub yes: bool,
 }

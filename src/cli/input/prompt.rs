@@ -2,6 +2,7 @@
 
 use super::passphrase;
 use super::signals::stop_signal;
+use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::terminal::sanitize;
 use dialoguer::console::Term;
@@ -51,6 +52,25 @@ pub async fn text(question: &str, initial: &str) -> Result<String, Exit> {
 pub async fn hidden(question: &str) -> Result<String, Exit> {
     let question = format!("{question}: ");
     ask(move || passphrase::ask(&question)).await
+}
+
+/// Asks for the passphrase until `attempt` takes it. Returns the flags with it, or `None` if the user gives none.
+pub async fn right_passphrase<T>(
+    question: &str,
+    global: &Global,
+    attempt: impl AsyncFn(&Global) -> Result<T, Exit>,
+) -> Result<Option<(T, Global)>, Exit> {
+    loop {
+        let password = hidden(&format!("{question} (or Enter to skip)")).await?;
+        if password.is_empty() {
+            return Ok(None);
+        }
+        let given = Global { password: Some(password), ..global.clone() };
+        match interruptible(attempt(&given)).await {
+            Err(exit) if exit.code == exit::WRONG_CREDENTIAL => eprintln!("That is not the passphrase."),
+            opened => return Ok(Some((opened?, given))),
+        }
+    }
 }
 
 /// Asks for a new passphrase until it is typed twice, and is either strong or confirmed.

@@ -4,6 +4,7 @@ mod answers;
 mod first_job;
 mod guide;
 mod providers;
+mod recover;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
@@ -14,8 +15,6 @@ use crate::install::machines;
 use crate::install::membership::growth;
 use crate::install::node::roster::{self, Roster};
 use crate::jobs::control::Notes;
-use crate::jobs::file::JobsFile;
-use crate::jobs::recovery::{self, Choices};
 use crate::output::json;
 use crate::output::terminal::{print_info, warn};
 use farshore_bucket::environment::Environment;
@@ -27,6 +26,7 @@ use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
 use farshore_sdk::up::supervisor;
 use farshore_sdk::{files, local_cluster, spawn, store};
+use recover::Approval;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io::{IsTerminal, stdin};
@@ -58,14 +58,28 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let secret = (is_new && is_unattended).then(|| secret::for_new_repository(global)).transpose()?;
     let old_sheet = files::read(&args.dir.join(sheet::FILE)).ok();
 
-    let dir = if machines::is_meant(&args, flags)? {
+    let approval = Approval::default();
+    let has_machines = machines::is_meant(&args, flags)?;
+    let dir = if flags.dry_run && args.recover {
+        if has_machines {
+            return Err(Exit::failure("--dry-run previews only a recovery from stores"));
+        }
+        return Box::pin(recover::dry_run(&args, global)).await.map(|()| exit::OK);
+    } else if has_machines {
         if !machines::setup(&args, flags, global).await? {
             return Ok(exit::OK);
         }
         args.dir.canonicalize().map_err(Exit::failure)?
     } else {
-        set_up_stores(&args, flags, before.as_ref().filter(|_| old_sheet.is_some()), &repository, global)
-            .await?
+        set_up_stores(
+            &args,
+            flags,
+            before.as_ref().filter(|_| old_sheet.is_some()),
+            &mut repository,
+            &approval,
+            global,
+        )
+        .await?
     };
     let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
     let client = profile::connect(&own).await?;
@@ -91,12 +105,16 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     make_default(&dir, &repository, global)?;
     let state = State::load(&dir)?;
     let has_stores = state.is_some();
+    let lacks_store = state.as_ref().is_some_and(State::lacks_store);
+    if !lacks_store && before.as_ref().is_some_and(State::lacks_store) {
+        recover::fill_new_store(&dir, global).await?;
+    }
     if let Some(state) = state.filter(|_| !args.recover) {
         Box::pin(still_refusing(&client, &state)).await.iter().for_each(|warning| warn(global, warning));
     }
     let notes = match (is_created, args.recover) {
         (true, false) if is_guided && has_stores => Box::pin(first_job::offer(&own)).await?,
-        (false, true) => Box::pin(recover_jobs(flags, has_stores, &own)).await?,
+        (false, true) => Box::pin(approval.recover_jobs(flags, has_stores, &own)).await?,
         _ => Notes::default(),
     };
 
@@ -124,33 +142,13 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         print_info(global, &format!("{advice}\n  {}\n{next}", path.display()));
     }
     notes.print(global);
+    if lacks_store {
+        print_info(
+            global,
+            "A store is missing. To survive another loss, add one: farshore setup LABEL=NEW-STORE",
+        );
+    }
     Ok(exit::OK)
-}
-
-/// The cluster is recovered whatever happens here, so only an interruption is an error. A machine that may only
-/// have operated others is not asked for a passphrase.
-async fn recover_jobs(flags: &MachinesArgs, has_stores: bool, global: &Global) -> Result<Notes, Exit> {
-    let later = |why: &str| Notes {
-        warnings: vec![format!("to bring back this machine's jobs, run `farshore schedule recover`{why}")],
-        ..Notes::default()
-    };
-    if !has_stores {
-        return Ok(later(""));
-    }
-    let recovered = async {
-        let mut file = JobsFile::read(None)?;
-        let notes = recovery::note(&file.config, global).await?;
-        if recovery::is_intact(&file.config) {
-            return Ok(notes);
-        } else if !secret::is_given(global) && !prompt::is_possible() {
-            return Ok(later(""));
-        }
-        recovery::run(&mut file, &Choices { enables_commands: flags.yes, ..Choices::default() }, global).await
-    };
-    match recovered.await {
-        Err(exit) if exit.code != exit::INTERRUPTED => Ok(later(&format!(": {}", exit.message))),
-        recovered => recovered,
-    }
 }
 
 /// Creates or changes a cluster that runs on demand. `printed` is the state that has a recovery sheet.
@@ -158,21 +156,29 @@ async fn set_up_stores(
     args: &SetupArgs,
     flags: &MachinesArgs,
     printed: Option<&State>,
-    repository: &str,
+    repository: &mut String,
+    approval: &Approval,
     global: &Global,
 ) -> Result<PathBuf, Exit> {
     if flags.dry_run {
         return Err(Exit::failure(
-            "--dry-run is for machines; `farshore cluster plan` previews other changes",
+            "--dry-run is for machines and --recover; `farshore cluster plan` previews other changes",
         ));
     }
     if printed.is_some_and(|state| !args.recover && (!args.remove.is_empty() || adds_store(args, state))) {
         print_info(global, growth::VOIDS_SHEET);
     }
-    let settings = Settings::load(&args.dir)?;
-    let (dir, environment) =
-        (run::run(args, Mode::Setup, global).await?, spawn::inherited(&Environment::of_process()));
-    Settings { repository: repository.into(), environment, ..settings }.save(&dir).map(|()| dir)
+    let mut settings = Settings::load(&args.dir)?;
+    let dir =
+        run::run(args, Mode::Setup, &|plan| Box::pin(approval.ask(plan, flags, global)), global).await?;
+    if let Some(recovered) = approval.settings.get().filter(|_| !on_demand::is_enabled(&dir)) {
+        settings.linger_seconds = recovered.linger_seconds;
+        if !global.repo_typed {
+            repository.clone_from(&recovered.repository);
+        }
+    }
+    let environment = spawn::inherited(&Environment::of_process());
+    Settings { repository: repository.clone(), environment, ..settings }.save(&dir).map(|()| dir)
 }
 
 fn adds_store(args: &SetupArgs, state: &State) -> bool {

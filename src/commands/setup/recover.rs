@@ -1,0 +1,141 @@
+//! The steps of `setup --recover` before and after the takeover.
+
+use crate::args::{Global, MachinesArgs, SetupArgs};
+use crate::exit::{self, Exit};
+use crate::input::{profile, prompt, secret};
+use crate::install::local::run::preview_recovery;
+use crate::jobs::control::Notes;
+use crate::jobs::file::JobsFile;
+use crate::jobs::recovery::{self, Choices};
+use crate::output::progress::Line;
+use crate::output::terminal::{print_info, warn};
+use crate::output::text::count;
+use farshore_core::host::real::client_host;
+use farshore_sdk::__private::recovery::Plan;
+use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::up::state::State;
+use std::cell::OnceCell;
+use std::path::Path;
+
+/// What is learnt before the takeover, and needed after it.
+#[derive(Default)]
+pub(super) struct Approval {
+    pub settings: OnceCell<Settings>,
+    /// Set once the user was asked.
+    passphrase: OnceCell<Option<String>>,
+}
+
+impl Approval {
+    /// Checks the passphrase, and on a terminal asks whether to lock the old machine out.
+    pub async fn ask(&self, plan: Plan, flags: &MachinesArgs, global: &Global) -> Result<State, Exit> {
+        if secret::is_given(global) {
+            check_secret(&plan, global).await?;
+        } else if prompt::is_possible() {
+            let typed = prompt::right_passphrase("Passphrase", global, async |given| {
+                check_secret(&plan, given).await
+            })
+            .await?;
+            let _ = self.passphrase.set(typed.and_then(|((), given)| given.password));
+        }
+        if !flags.yes && prompt::is_possible() {
+            eprintln!("{} A recovery locks it out of its backups.", plan.describe_activity());
+            if !prompt::confirm("Replace it with this machine?", false).await? {
+                return Err(Exit::failure(
+                    "nothing was changed. To back up this machine beside it, run `farshore setup` without --recover",
+                ));
+            }
+        }
+        let _ = self.settings.set(plan.on_demand());
+        prompt::interruptible(plan.accept()).await
+    }
+
+    /// The cluster is recovered whatever happens here, so only an interruption is an error. A machine that may only
+    /// have operated others is not asked for a passphrase.
+    pub async fn recover_jobs(
+        &self,
+        flags: &MachinesArgs,
+        has_stores: bool,
+        global: &Global,
+    ) -> Result<Notes, Exit> {
+        let later = |why: &str| Notes {
+            warnings: vec![format!(
+                "to bring back this machine's jobs, run `farshore schedule recover`{why}"
+            )],
+            ..Notes::default()
+        };
+        if !has_stores {
+            return Ok(later(""));
+        }
+        let global =
+            &Global { password: self.passphrase.get().unwrap_or(&global.password).clone(), ..global.clone() };
+        let recovered = async {
+            let mut file = JobsFile::read(None)?;
+            let notes = recovery::note(&file.config, global).await?;
+            if recovery::is_intact(&file.config) {
+                return Ok(notes);
+            } else if !secret::is_given(global) && (self.passphrase.get().is_some() || !prompt::is_possible())
+            {
+                return Ok(later(""));
+            }
+            recovery::run(&mut file, &Choices { enables_commands: flags.yes, ..Choices::default() }, global)
+                .await
+        };
+        match recovered.await {
+            Err(exit) if exit.code != exit::INTERRUPTED => Ok(later(&format!(": {}", exit.message))),
+            recovered => recovered,
+        }
+    }
+}
+
+pub(super) async fn dry_run(args: &SetupArgs, global: &Global) -> Result<(), Exit> {
+    let plan = preview_recovery(args, global).await?;
+    let secret = match secret::is_given(global) {
+        true => check_secret(&plan, global).await.map(|()| "is right")?,
+        false => "was not given",
+    };
+    let snapshots = count(plan.stored.offline.view.counts().snapshots, "snapshot");
+    print_info(global, &plan.describe_activity());
+    print_info(global, &format!("A recovery would lock it out, and continue from {snapshots}."));
+    print_info(global, &format!("The passphrase {secret}. Nothing was changed."));
+    Ok(())
+}
+
+/// The secret must open a repository of the lost cluster, if that has any.
+async fn check_secret(plan: &Plan, global: &Global) -> Result<(), Exit> {
+    let client = plan.stored.catalogue_client(client_host());
+    let secrets = secret::candidates(global)?;
+    let mut names = Vec::from_iter(
+        global
+            .repo
+            .clone()
+            .into_iter()
+            .chain([plan.on_demand().repository])
+            .chain(plan.stored.repositories()),
+    );
+    names.dedup();
+    let mut result = Ok(());
+    for name in names {
+        let Ok(sealed) = client.find_repository(&name).await else { continue };
+        match profile::unlock_with(secrets.clone(), |secret| client.unlock_as_allowed(sealed.clone(), secret))
+            .await
+        {
+            Ok(_) => return Ok(()),
+            Err(exit) => result = result.and(Err(exit)),
+        }
+    }
+    result.map_err(|exit| Exit::code(exit.code, format!("{}; nothing was changed", exit.message)))
+}
+
+/// Waits until a store that replaces a lost one has its share.
+pub(super) async fn fill_new_store(dir: &Path, global: &Global) -> Result<(), Exit> {
+    print_info(global, "Rebuilding what the lost store held. After Ctrl-C, `farshore maintain` goes on.");
+    let line = Line::new(global);
+    let repair = on_demand::maintain(dir, |so_far| {
+        line.show(format!("{} left", count(so_far.packs_degraded, "pack")))
+    });
+    let left = prompt::interruptible(repair).await?.packs_degraded;
+    if left > 0 {
+        warn(global, &format!("{} could not be repaired yet; see farshore status", count(left, "pack")));
+    }
+    Ok(())
+}
