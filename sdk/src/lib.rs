@@ -106,6 +106,12 @@ pub mod __private {
     pub use crate::up::description::store_options;
     pub use crate::up::lifecycle::{Ended, Lifecycle, settle};
 
+    pub mod machines {
+        pub use crate::stores::machines::{
+            TOP, describe, describe_choice, list, list_all, parse_name, part_of,
+        };
+    }
+
     pub mod recovery {
         pub use crate::recovery::{Plan, Request, finish, is_taken_over, plan, rebuild, serve_node};
     }

@@ -94,6 +94,12 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Copy(args) => !args.from_stores.is_empty(),
         command => is_offline || matches!(command, Command::Cluster(ClusterCommand::RebuildCatalogue(_))),
     };
+    if global.machine.is_some()
+        && !reads_stores
+        && !matches!(cli.command, Command::Up(_) | Command::Setup { .. })
+    {
+        return Err(Exit::failure("--machine needs --store, `copy --from-store`, `setup` or `up`"));
+    }
     if global.history.is_some() && !reads_stores {
         return Err(Exit::failure(
             "--history needs --store, `copy --from-store`, `setup --recover` or `cluster rebuild-catalogue`",

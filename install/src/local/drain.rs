@@ -6,6 +6,7 @@ use crate::output::text::count;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
 use farshore_core::topology::Region;
+use farshore_sdk::__private::machines;
 use farshore_sdk::up::layout;
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};
@@ -62,7 +63,10 @@ pub async fn remove_leaving(
                 // Only the deletion of a copy has its replacement read again.
                 let condition =
                     if keeps_copies { " once `farshore check --read-data` has passed" } else { "" };
-                let advice = (has_worked && is_readable && !is_reused)
+                let is_alone = async || {
+                    machines::list(&store).await.is_ok_and(|all| all.iter().all(|name| name == machines::TOP))
+                };
+                let advice = (has_worked && is_readable && !is_reused && is_alone().await)
                     .then(|| format!(" You can delete {store}{condition}."));
                 println!("Store {label} is removed.{}", advice.unwrap_or_default());
             }

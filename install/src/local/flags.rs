@@ -17,6 +17,7 @@ pub fn configure(state: &mut State, args: &SetupArgs) -> Result<(), Exit> {
         }
         state.advertise = (host != "127.0.0.1").then(|| host.clone());
     }
+    state.machine = args.folder.clone().or(state.machine.take());
     if !args.notify.is_empty() {
         state.notify = Target::to_saved(&Target::from_arguments(&args.notify)?);
     }

@@ -10,26 +10,24 @@ use farshore_sdk::stores::nodes_of;
 use farshore_sdk::up::state::State;
 use std::path::Path;
 
-/// The arguments with the labels that the saved state, the stores' catalogue or a directory's path tell.
+/// The arguments with this machine's folder, and with the labels that the saved state, the stores' catalogue
+/// or a directory's path tell.
 pub(super) async fn complete(
     args: &SetupArgs,
     saved: Option<&State>,
     global: &Global,
 ) -> Result<SetupArgs, Exit> {
-    let (mut stores, mut lacking) = (Vec::new(), Vec::new());
-    for (at, text) in args.labelled_stores.iter().enumerate() {
-        let (label, mut store) = store::parse(text)?;
-        args.keys.apply(at, &mut store);
-        lacking.extend(label.is_none().then_some(at));
-        stores.push(store);
-    }
+    let mut args = SetupArgs { folder: super::sharing::folder(args, saved, global).await?, ..args.clone() };
+    let stores = args.unlabelled_stores()?;
+    let lacking = Vec::from_iter(
+        (0..stores.len()).filter(|at| matches!(store::parse(&args.labelled_stores[*at]), Ok((None, _)))),
+    );
     let of_saved = |store: &Store| {
         let member = saved?.staying().find(|member| member.store.location == store.location)?;
         Some(member.label.clone())
     };
     let is_lost = args.recover && lacking.iter().any(|at| of_saved(&stores[*at]).is_none());
     let recorded = if is_lost { in_catalogue(&stores, global).await? } else { Vec::new() };
-    let mut args = args.clone();
     for at in lacking {
         let (store, text) = (&stores[at], args.labelled_stores[at].trim());
         let label = match of_saved(store) {
@@ -37,7 +35,7 @@ pub(super) async fn complete(
             None if is_lost => recorded[at].clone(),
             // A mistyped command must not become a store, and a mistyped path must not join a cluster.
             None if saved.is_none() && text.starts_with(['/', '~']) => {
-                of_directory(store, &args.labelled_stores)
+                of_directory(&store::parse(text)?.1, &args.labelled_stores)
             }
             label => label,
         };

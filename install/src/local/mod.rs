@@ -12,6 +12,7 @@ pub mod sheet;
 pub mod unit;
 
 mod inventory;
+mod sharing;
 
 /// In a cluster's directory, this file has the next maintenance test the stores that refuse. Timers do not
 /// create it, because a test may upload a whole shard.

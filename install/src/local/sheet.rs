@@ -9,7 +9,7 @@ use crate::output::terminal::warn;
 use crate::output::zone;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::__private::store_options;
+use farshore_sdk::__private::{machines, store_options};
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::local_cluster;
 use farshore_sdk::on_demand::{self, Settings};
@@ -132,6 +132,7 @@ fn text(state: &State, roster: &Roster, repository: &str, inventory: &str) -> St
     let recover = recover + &String::from_iter(roster.nodes.iter().map(copied));
     let spare = if state.stores.len() > 1 { " Leave out a store that is lost." } else { "" };
     let host = host_name();
+    let machine = state.machine.as_deref().unwrap_or(machines::TOP);
     format!(
         "FARSHORE RECOVERY SHEET for {host}
 
@@ -153,7 +154,7 @@ write its name after -r.
 
 To replace the machine instead, with its jobs, which locks out the old one:
 
-  farshore -r {repository} setup --recover{recover}
+  farshore -r {repository} setup --recover --machine {machine}{recover}
 
 Then put its files back in place with `farshore restore --all --target /`.
 "

@@ -6,12 +6,14 @@ use crate::error::Error;
 use crate::on_demand::Settings;
 use crate::process::warn;
 use crate::store::Store;
+use crate::stores::machines::part_of;
 use crate::stores::{StoredCluster, as_of, nodes_of};
 use crate::text::ago;
 use crate::up::description::{Description, store_options};
 use crate::up::state::{self, Member, State};
 use crate::up::{layout, probe};
-use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_client::Client;
+use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
@@ -25,8 +27,13 @@ use std::path::Path;
 pub struct Plan {
     /// The state of the recovered cluster.
     pub state: State,
-    /// The lost cluster.
-    pub stored: StoredCluster,
+    /// Reads the catalogue of the lost cluster.
+    pub client: Client,
+    /// The names of its first few repositories.
+    pub repositories: Vec<String>,
+    /// The number of its snapshots.
+    pub snapshots: u64,
+    changed_ms: u64,
     description: Description,
 }
 
@@ -35,7 +42,7 @@ impl Plan {
     pub fn describe_activity(&self) -> String {
         let host =
             Some(&*self.description.host).filter(|host| !host.is_empty()).unwrap_or("that used these stores");
-        let age = ago(SystemClock.now_ms().saturating_sub(self.stored.offline.view.time_ms()));
+        let age = ago(SystemClock.now_ms().saturating_sub(self.changed_ms));
         format!("The machine {} was last active {age}.", host.escape_debug())
     }
 
@@ -47,7 +54,7 @@ impl Plan {
                 .description
                 .repository
                 .clone()
-                .filter(|name| self.stored.repositories().contains(name))
+                .filter(|name| self.repositories.contains(name))
                 .unwrap_or(default.repository),
             linger_seconds: self.description.linger_seconds.unwrap_or(default.linger_seconds),
             ..default
@@ -117,11 +124,22 @@ pub async fn plan(
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
     }
+    // Copies of the stores may have other names.
+    state
+        .machine
+        .take_if(|name| added.iter().any(|(_, store)| part_of(store, name).location != store.location));
     state.add_witness_if_needed()?;
     layout::check(dir, &state)?;
     state.needed_domains = state.needed_domains.filter(|_| state.lacks_store());
     describe_settings(&state, description.as_ref()).iter().for_each(|line| (request.inform)(line));
-    Ok(Plan { state, stored, description: description.unwrap_or_default() })
+    Ok(Plan {
+        state,
+        repositories: stored.repositories(),
+        snapshots: stored.offline.view.counts().snapshots,
+        changed_ms: stored.offline.view.time_ms(),
+        client: stored.into_catalogue_client(client_host()),
+        description: description.unwrap_or_default(),
+    })
 }
 
 /// The most regions and providers that the code of a pack, or a policy, needs.

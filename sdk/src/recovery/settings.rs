@@ -51,6 +51,7 @@ pub(super) async fn recover(
 fn validate(copy: Option<Description>) -> Result<Option<Description>, Error> {
     let mut state = State::new();
     copy.iter().for_each(|copy| copy.fill(&mut state));
+    state.machine.as_deref().map(crate::stores::machines::parse_name).transpose().map_err(Error::failure)?;
     for limit in state.limit_upload.iter().chain(&state.limit_download) {
         limit.parse::<Limits>().map_err(Error::failure)?;
     }

@@ -5,16 +5,19 @@ mod cluster;
 
 pub mod as_of;
 mod catalogue;
+pub(crate) mod machines;
 mod survey;
 
 pub use cluster::{Need, StoredCluster};
 pub use survey::nodes_of;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::process::warn;
 use crate::store::{self, Store};
 use farshore_client::{Client, Repository, Secret};
 use farshore_core::host::real;
 use farshore_core::transfer::Scheduler;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
 /// Some stores of a cluster, read without it: the disaster path of `farshore --store`.
@@ -38,6 +41,7 @@ pub struct Stores {
     stores: Vec<Store>,
     as_of_ms: Option<u64>,
     history: Option<String>,
+    has_machine: bool,
 }
 
 impl Stores {
@@ -55,6 +59,12 @@ impl Stores {
         Stores { as_of_ms: Some(unix_ms), ..self }
     }
 
+    /// Reads one of the machines that share the stores, by the name that `farshore setup --machine` was given.
+    pub fn machine(self, name: impl AsRef<str>) -> Self {
+        let stores = self.stores.iter().map(|store| machines::part_of(store, name.as_ref())).collect();
+        Stores { stores, has_machine: true, ..self }
+    }
+
     /// Reads only one history, if the stores hold several.
     pub fn history(self, id: impl Into<String>) -> Self {
         Stores { history: Some(id.into()), ..self }
@@ -70,7 +80,17 @@ impl Stores {
     /// A read-only client for one repository, and its name. Without a name, the stores must have only one.
     #[doc(hidden)]
     pub async fn connect(&self, name: Option<&str>, need: Need) -> Result<(Client, String)> {
-        let connected = self.load().await.and_then(|(stored, sources)| {
+        let (loaded, sharing) = futures_util::future::join(self.load(), self.sharing_machines()).await;
+        if sharing.iter().any(|name| name != machines::TOP) {
+            let choice = machines::describe_choice(&sharing);
+            if loaded.is_err() && !sharing.contains(machines::TOP) {
+                return Err(Error::unavailable(format!(
+                    "these stores have a folder for each machine; {choice}"
+                )));
+            }
+            warn(&format!("reading the first of the machines that share these stores; {choice}"));
+        }
+        let connected = loaded.and_then(|(stored, sources)| {
             let name = name.map_or_else(|| stored.only_repository(), |name| Ok(name.into()))?;
             let prices = Vec::from_iter(sources.iter().map(|at| self.stores[*at].read_price()));
             Ok((stored.into_client(real::client_host(), &name, need, &prices)?, name))
@@ -86,7 +106,7 @@ impl Stores {
     /// Takes stores that are parsed already.
     #[doc(hidden)]
     pub fn of(stores: Vec<Store>) -> Self {
-        Stores { stores, as_of_ms: None, history: None }
+        Stores { stores, as_of_ms: None, history: None, has_machine: false }
     }
 
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
@@ -102,6 +122,11 @@ impl Stores {
     #[doc(hidden)]
     pub fn list(&self) -> &[Store] {
         &self.stores
+    }
+
+    /// The machines to choose from, unless one is chosen.
+    async fn sharing_machines(&self) -> BTreeSet<String> {
+        machines::list_all(if self.has_machine { &[] } else { &self.stores }).await
     }
 
     /// Loads the catalogue. Also returns the position of the store of each node directory.

@@ -50,6 +50,12 @@ pub struct Global {
     /// If the stores have one repository, they need no --repo either.
     #[arg(long = "store", global = true, value_name = "URL-OR-DIR")]
     pub stores: Vec<String>,
+    /// One of the machines that share the stores
+    ///
+    /// It has the folder NAME in each store, and a cluster of its own. Machines do not deduplicate against each
+    /// other. For --store, `setup` and `up`. The machine that has no folder is named `.`.
+    #[arg(long, global = true, value_name = "NAME", value_parser = farshore_sdk::__private::machines::parse_name)]
+    pub machine: Option<String>,
     /// Choose one of the stores' histories
     ///
     /// For --store, `setup --recover` and `cluster rebuild-catalogue`, which list the histories if the

@@ -50,6 +50,9 @@ pub struct SetupArgs {
     /// The keys that the guide has asked for, by the position of their store.
     #[arg(skip)]
     pub keys: Keys,
+    /// This machine's folder in the stores, once the command has looked it up.
+    #[arg(skip)]
+    pub folder: Option<String>,
     /// Move the shards out of a store or a machine and stop using it; repeatable
     ///
     /// For machines, it can also be the name of one node.
@@ -112,8 +115,24 @@ impl SetupArgs {
     /// The given stores, which must have their labels by now.
     pub fn stores(&self) -> Result<Vec<(Region, Store)>, Exit> {
         let mut stores = parse_stores(&self.labelled_stores)?;
-        stores.iter_mut().enumerate().for_each(|(at, (_, store))| self.keys.apply(at, store));
+        stores.iter_mut().enumerate().for_each(|(at, (_, store))| self.complete(at, store));
         Ok(stores)
+    }
+
+    /// The given stores, with or without labels.
+    pub fn unlabelled_stores(&self) -> Result<Vec<Store>, Exit> {
+        let parsed = self.labelled_stores.iter().map(|text| Ok(farshore_sdk::store::parse(text)?.1));
+        let mut stores = parsed.collect::<Result<Vec<_>, Exit>>()?;
+        stores.iter_mut().enumerate().for_each(|(at, store)| self.complete(at, store));
+        Ok(stores)
+    }
+
+    /// Gives the store at a position its keys and this machine's folder.
+    fn complete(&self, at: usize, store: &mut Store) {
+        self.keys.apply(at, store);
+        self.folder
+            .iter()
+            .for_each(|folder| *store = farshore_sdk::__private::machines::part_of(store, folder));
     }
 
     /// The labels of the stores to remove.

@@ -14,5 +14,6 @@ pub fn as_of_ms(global: &Global) -> Result<Option<u64>, Exit> {
 /// The stores of `--store`.
 pub fn stores(global: &Global) -> Result<Stores, Exit> {
     let stores = as_of_ms(global)?.into_iter().fold(Stores::new(&global.stores)?, Stores::as_of);
+    let stores = global.machine.iter().fold(stores, Stores::machine);
     Ok(global.history.iter().fold(stores, Stores::history))
 }

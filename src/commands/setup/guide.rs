@@ -8,6 +8,7 @@ use crate::install::local::labels;
 use crate::install::ssh::GivenNode;
 use crate::output::text::count;
 use farshore_core::topology::Region;
+use farshore_sdk::__private::machines;
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::{label, probe};
 
@@ -107,13 +108,10 @@ async fn test(
     if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
         return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
     }
-    match (probe::test(&store).await?, recovers) {
-        (true, false) => {
-            Err(Exit::failure("it holds backups already; to continue them, run `farshore setup --recover`"))
-        }
-        (false, true) => Err(Exit::failure("it holds no backups")),
-        _ => Ok((address, store)),
+    if !probe::test(&store).await? && recovers && machines::list(&store).await?.is_empty() {
+        return Err(Exit::failure("it holds no backups"));
     }
+    Ok((address, store))
 }
 
 async fn ask_for_label(store: &Store, given: &[String]) -> Result<Region, Exit> {

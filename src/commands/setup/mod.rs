@@ -25,7 +25,7 @@ use farshore_sdk::home::Defaults;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
 use farshore_sdk::up::supervisor;
-use farshore_sdk::{files, local_cluster, spawn, store};
+use farshore_sdk::{files, local_cluster, spawn};
 use recover::Approval;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -60,10 +60,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
 
     let approval = Approval::default();
     let has_machines = machines::is_meant(&args, flags)?;
-    let dir = if flags.dry_run && args.recover {
-        if has_machines {
-            return Err(Exit::failure("--dry-run previews only a recovery from stores"));
-        }
+    let dir = if has_machines && (global.machine.is_some() || (flags.dry_run && args.recover)) {
+        return Err(Exit::failure("--machine, and --dry-run with --recover, are only for stores"));
+    } else if flags.dry_run && args.recover {
         return Box::pin(recover::dry_run(&args, global)).await.map(|()| exit::OK);
     } else if has_machines {
         if !machines::setup(&args, flags, global).await? {
@@ -182,8 +181,11 @@ async fn set_up_stores(
 }
 
 fn adds_store(args: &SetupArgs, state: &State) -> bool {
-    let mut given = args.labelled_stores.iter().filter_map(|text| store::parse(text).ok());
-    given.any(|(_, store)| state.stores.iter().all(|member| member.store.location != store.location))
+    let given = SetupArgs { folder: state.machine.clone(), ..args.clone() }.unlabelled_stores();
+    given
+        .iter()
+        .flatten()
+        .any(|store| state.stores.iter().all(|member| member.store.location != store.location))
 }
 
 fn save_repository(dir: &Path, repository: &str) -> Result<(), Exit> {
