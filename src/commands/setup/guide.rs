@@ -34,7 +34,10 @@ pub(super) async fn ask_for_stores(args: &mut SetupArgs) -> Result<(), Exit> {
         eprintln!();
         match STORES.get(prompt::select(&format!("Store {}", stores.len() + 1), items, default).await?) {
             Some(provider) => {
-                if let Some((text, store)) = ask_for_store(provider, &stores, args).await? {
+                if let Some((mut text, store)) = ask_for_address(provider, &stores, args.recover).await? {
+                    if !args.recover {
+                        text = format!("{}={text}", ask_for_label(&store, &args.labelled_stores).await?);
+                    }
                     args.labelled_stores.push(text);
                     args.keys.0.push(store.variables.clone());
                     stores.push(store);
@@ -46,13 +49,12 @@ pub(super) async fn ask_for_stores(args: &mut SetupArgs) -> Result<(), Exit> {
     }
 }
 
-/// A store that has passed its test, and its argument. `None` if the user gives it up.
-async fn ask_for_store(
+/// A store that has passed its test, and its address. `None` if the user gives it up.
+pub(super) async fn ask_for_address(
     provider: &Provider,
     others: &[Store],
-    args: &SetupArgs,
+    recovers: bool,
 ) -> Result<Option<(String, Store)>, Exit> {
-    let recovers = args.recover;
     if !recovers {
         eprintln!("{}", provider.advice);
     }
@@ -65,12 +67,7 @@ async fn ask_for_store(
         match prompt::interruptible(async { Ok(test(provider, &answers, others, recovers).await) }).await? {
             Ok((address, store)) => {
                 eprintln!("It works.");
-                let text = if recovers {
-                    address
-                } else {
-                    format!("{}={address}", ask_for_label(&store, &args.labelled_stores).await?)
-                };
-                return Ok(Some((text, store)));
+                return Ok(Some((address, store)));
             }
             Err(exit) => eprintln!("It does not work: {}", exit.message),
         }
@@ -81,7 +78,7 @@ async fn ask_for_store(
 }
 
 /// Offers the last answer again. A secret one stays if nothing is typed.
-async fn ask(field: &Field, last: &str) -> Result<String, Exit> {
+pub(super) async fn ask(field: &Field, last: &str) -> Result<String, Exit> {
     if !field.is_secret {
         // The manual quotes addresses for the shell.
         return Ok(prompt::text(field.question, last).await?.trim_matches(['\'', '"']).into());
@@ -114,7 +111,7 @@ async fn test(
     Ok((address, store))
 }
 
-async fn ask_for_label(store: &Store, given: &[String]) -> Result<Region, Exit> {
+pub(super) async fn ask_for_label(store: &Store, given: &[String]) -> Result<Region, Exit> {
     if let Some(label) = label::of_bucket(store) {
         return Ok(label);
     }

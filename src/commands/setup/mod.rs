@@ -1,6 +1,7 @@
 //! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
 mod answers;
+mod changes;
 mod first_job;
 mod guide;
 mod providers;
@@ -44,6 +45,11 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let is_guided = !exists && args.labelled_stores.is_empty() && !flags.upgrade && prompt::is_possible();
     if is_guided {
         guide::ask_for_stores(&mut args).await?;
+    } else if let Some(state) = before.as_ref().filter(|state| is_settled(&args.dir, state))
+        && std::env::args_os().len() == 2
+        && prompt::is_possible()
+    {
+        Box::pin(changes::offer(&mut args, state)).await?;
     }
     // The key that another cluster gave this machine is no secret for a new one.
     let joined_key = Defaults::load().ok().flatten().and_then(|defaults| defaults.key_file);
@@ -178,6 +184,13 @@ async fn set_up_stores(
     }
     let environment = spawn::inherited(&Environment::of_process());
     Settings { repository: repository.clone(), environment, ..settings }.save(&dir).map(|()| dir)
+}
+
+/// Whether no earlier `setup` is left to be continued.
+fn is_settled(dir: &Path, state: &State) -> bool {
+    dir.join(sheet::FILE).exists()
+        && state.recovery.is_none()
+        && state.stores.iter().all(|member| !member.leaving)
 }
 
 fn adds_store(args: &SetupArgs, state: &State) -> bool {

@@ -174,6 +174,12 @@ pub(super) const STORES: [Provider; 12] = [
     },
 ];
 
+/// A provider that takes the same kind of key as the bucket at this URL.
+pub(super) fn of_bucket(url: &str) -> Option<&'static Provider> {
+    let (scheme, _) = url.split_once("://")?;
+    STORES.iter().find(|provider| provider.address.starts_with(scheme))
+}
+
 impl Provider {
     /// The store's address and its variables, given an answer for each field.
     pub fn store(&self, answers: &[String]) -> (String, BTreeMap<String, String>) {
