@@ -210,7 +210,9 @@ pub mod __private {
     pub use crate::client::purge::kept_from_early_purge;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
-    pub use crate::history::{History, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of};
+    pub use crate::history::{
+        History, HomeMove, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of,
+    };
     pub use crate::paths::{is_within, overlap};
     pub use crate::retention::plan::{Selection, plan_history};
 }

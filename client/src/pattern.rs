@@ -69,6 +69,15 @@ impl Pattern {
         Pattern { text: glob::escape(path).into(), case: Case::Kept, negated: false }
     }
 
+    /// Follows a directory that it starts with to its new absolute path.
+    pub(crate) fn rename_dir(&mut self, from: &[u8], to: &[u8]) {
+        let [from, to] = [from, to].map(|path| glob::escape(&glob::fold(path, self.case)));
+        if let Some(rest) = Vec::from_iter(names(&self.text)).strip_prefix(&Vec::from_iter(names(&from))[..])
+        {
+            self.text = Vec::from_iter(names(&to).chain(rest.iter().copied())).join(&b'/').into();
+        }
+    }
+
     /// Whether it spells out the last name of this path.
     pub(crate) fn ends_like(&self, path: &[u8]) -> bool {
         names(&self.text).last() == names(path).last()

@@ -2,7 +2,7 @@
 //! Where it cannot, the jobs start a history of their own until the user answers.
 
 use crate::exit::Exit;
-use farshore_client::__private::Installation;
+use farshore_client::__private::{HomeMove, Installation};
 use farshore_client::local::host_name;
 use farshore_core::__private::Lineage;
 use farshore_core::host::real::{OsEntropy, SystemClock};
@@ -61,6 +61,9 @@ pub struct Identity {
     /// Whether an exact clone or an old image has run its jobs too, until the user answers.
     #[serde(default)]
     pub is_forked: bool,
+    /// The paths that recoveries have given its home.
+    #[serde(default)]
+    pub moves: Vec<HomeMove>,
 }
 
 impl Identity {
@@ -88,6 +91,10 @@ impl Identity {
     /// The lasting name of this machine.
     pub fn machine(state: &Path) -> String {
         Self::read(state).map_or_else(host_name, |own| own.installation.machine)
+    }
+
+    pub fn moves(state: &Path) -> Vec<HomeMove> {
+        Self::stored(state).unwrap_or_default().moves
     }
 
     /// Creates it if necessary, and saves a change.
@@ -127,6 +134,7 @@ impl Identity {
             Identity::new(if knows_host(&self) { &self.installation.machine } else { &place.host }, place);
         Identity {
             recovered_ms: self.recovered_ms,
+            moves: self.moves.clone(),
             former: self.former.take().or(Some(Box::new(self))),
             ..new
         }

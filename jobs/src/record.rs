@@ -7,9 +7,11 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
 use crate::input::profile;
+use crate::install::identity::Identity;
 use crate::monitor::notify::Target;
 use crate::output::terminal::warn;
 use crate::{edit, environment};
+use farshore_client::__private::HomeMove;
 use farshore_client::Repository;
 use farshore_client::attachment::Attachment;
 use farshore_client::local::user_name;
@@ -38,6 +40,10 @@ pub struct Record {
     pub lists: BTreeMap<String, String>,
     /// The targets of `setup --notify`.
     pub cluster_notify: Vec<String>,
+    /// The user's home directory. Earlier releases did not record it.
+    pub home: Option<String>,
+    #[serde(default)]
+    pub moves: Vec<HomeMove>,
 }
 
 impl Record {
@@ -58,6 +64,8 @@ impl Record {
             jobs: document.to_string(),
             variables: variables.map(|job| (job.name.to_string(), environment::own_names(job))).collect(),
             lists: lists(config),
+            home: own_home(),
+            moves: Identity::moves(&config.state),
             cluster_notify: stripped(&Target::from_saved(
                 &state.map(|state| state.notify).unwrap_or_default(),
             )?),
@@ -76,6 +84,11 @@ impl Record {
     pub fn is_of_same_file(&self, other: &Record) -> bool {
         (&self.user, &self.file) == (&other.user, &other.file)
     }
+}
+
+/// This user's home, as the paths of jobs have it.
+pub(crate) fn own_home() -> Option<String> {
+    PathBuf::from_iter(std::env::home_dir()?.components()).into_os_string().into_string().ok()
 }
 
 fn lists(config: &ConfigFile) -> BTreeMap<String, String> {

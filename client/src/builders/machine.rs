@@ -3,6 +3,7 @@
 use super::restore::Restore;
 use crate::client::Repository;
 use crate::error::{Error, Result};
+use crate::files::Meta;
 use crate::files::RelPath;
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
@@ -13,6 +14,9 @@ use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
 use farshore_core::id::SnapshotId;
 use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -164,6 +168,20 @@ impl Progress for Watcher {
     }
 }
 
+/// A restore must not give the new home, or a directory above it, to the old user.
+fn take_local_owner(path: &[u8], meta: &mut Meta) {
+    if let Ok(local) = Path::new(OsStr::from_bytes(path)).metadata() {
+        *meta = Meta {
+            mode: local.mode() & 0o7777,
+            uid: local.uid(),
+            gid: local.gid(),
+            user: String::new(),
+            group: String::new(),
+            ..meta.clone()
+        };
+    }
+}
+
 /// Yields the steps that restore a machine. What the stores fail to supply gets steps from older snapshots.
 #[non_exhaustive]
 pub struct MachinePlan {
@@ -185,14 +203,22 @@ impl MachinePlan {
     /// Plans the restore of the selected paths.
     pub async fn new(
         repository: &Repository,
-        history: History,
-        wanted: Wanted,
+        mut history: History,
+        mut wanted: Wanted,
         select: Select,
     ) -> Result<Self> {
+        let uncached = repository.uncached().trees();
+        let moved = Box::pin(history.follow_moves(
+            &mut wanted,
+            uncached.clone(),
+            repository.keys_of(),
+            take_local_owner,
+        ))
+        .await?;
         let mut plan = MachinePlan {
             state: LastState::default(),
-            repository: repository.clone(),
-            uncached: repository.uncached().trees(),
+            repository: repository.with_trees(moved.trees(repository.trees())),
+            uncached: moved.trees(uncached),
             history,
             wanted,
             select,
@@ -252,7 +278,7 @@ impl MachinePlan {
 
     /// A handle that can list and restore the snapshots of [`Self::state`].
     pub fn repository(&self) -> Repository {
-        self.repository.with_trees(self.state.trees(self.repository.trees()))
+        self.repository.with_trees(self.state.trees(self.repository.restore_context().trees))
     }
 
     fn push(&mut self, part: Part, select: Select) {

@@ -1,7 +1,34 @@
 //! Reads what the history needs from the record of jobs that the command attaches to a snapshot.
 
+use crate::format::tree::name_is_sound;
+use crate::paths::overlap;
 use crate::pattern::{Case, Pattern};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+
+/// A recovery has given a machine's home directory another path.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HomeMove {
+    /// When, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The machine's name.
+    pub machine: String,
+    /// The old path.
+    pub from: String,
+    /// The new path.
+    pub to: String,
+}
+
+impl HomeMove {
+    /// Whether both paths are absolute and plain, and neither lies within the other.
+    pub fn is_valid(&self) -> bool {
+        let is_plain = |path: &str| {
+            path.strip_prefix('/')
+                .is_some_and(|rest| rest.split('/').all(|name| name_is_sound(name.as_bytes())))
+        };
+        is_plain(&self.from) && is_plain(&self.to) && !overlap(self.from.as_bytes(), self.to.as_bytes())
+    }
+}
 
 /// The jobs of one file.
 #[derive(Deserialize)]
@@ -12,6 +39,8 @@ pub(super) struct JobsRecord {
     pub file: Option<String>,
     #[serde(rename = "jobs")]
     text: String,
+    #[serde(default)]
+    pub moves: Vec<HomeMove>,
     #[serde(skip)]
     pub all: Vec<RecordedJob>,
 }

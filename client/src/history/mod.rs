@@ -8,11 +8,13 @@ mod holds;
 mod jobs;
 mod layer;
 mod merge;
+mod moves;
 mod remarks;
 mod stack;
 mod state;
 
 pub(crate) use holds::Hold;
+pub use jobs::HomeMove;
 pub use layer::Role;
 pub(crate) use layer::excludes_below;
 pub use remarks::{Remark, RemarkKind};

@@ -27,6 +27,8 @@ pub struct Wanted {
     pub filter: Filter,
     /// Only the snapshots that began before this time count.
     pub before_ms: Option<u64>,
+    /// Moves that no snapshot may have recorded yet.
+    pub moves: Vec<super::jobs::HomeMove>,
     pub(crate) lost: Lost,
 }
 

@@ -1,6 +1,7 @@
 //! Brings the jobs of a lost machine back from the record in its snapshots. A recovered job is held until its
 //! source is back and the user has agreed to its commands.
 
+mod home;
 mod merge;
 pub mod source;
 
@@ -18,7 +19,7 @@ use crate::output::terminal::{print_info, sanitize};
 use crate::record::{self, Record, has_saved};
 use crate::view::{describe_source, missing_secret};
 use crate::{credentials, edit, environment, save, timer};
-use farshore_client::__private::History;
+use farshore_client::__private::{History, HomeMove};
 use farshore_client::Repository;
 use farshore_client::local::user_name;
 use farshore_core::catalogue::JobReport;
@@ -28,6 +29,7 @@ use farshore_core::topology::Name;
 use farshore_sdk::files::shell_word;
 use merge::Recorded;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use toml_edit::DocumentMut;
 
 /// The answers that flags give.
@@ -36,6 +38,7 @@ pub struct Choices {
     pub host: Option<String>,
     pub enables_commands: bool,
     pub no_timer: bool,
+    pub old_home: Option<PathBuf>,
 }
 
 /// Whether a file has jobs, and all have run on this machine and can again. Then only the cluster was lost.
@@ -54,7 +57,16 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     let (mut notes, restored) = (Notes::default(), restored_jobs(&file.config));
     let (repository, global) = &unlock(global).await?;
     let history = &repository.history().await?;
-    let (record, snapshot) = choose(repository, history, file, choices, &mut notes).await?.unzip();
+    let (mut record, snapshot) = choose(repository, history, file, choices, &mut notes).await?.unzip();
+    let moved = choose_move(record.as_ref(), history, file, choices, &mut notes).await?;
+    home::remember(&file.config.state, record.iter().flat_map(|record| &record.moves).chain(&moved))?;
+    if let Some(moved) = &moved {
+        record
+            .iter_mut()
+            .flat_map(|record| record.lists.values_mut())
+            .for_each(|list| *list = home::replace(list, moved));
+        notes.info.push(format!("`restore --all` puts the files of {} into {}.", moved.from, moved.to));
+    }
     source::hold_outdated(&file.config, global).await?;
     let recorded = record.as_ref().map(Recorded::parse).transpose()?;
 
@@ -65,6 +77,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
         missing =
             [recorded.add_settings(&mut document, file), recorded.add_cluster_targets(global)?].concat();
     }
+    moved.iter().try_for_each(|moved| home::move_jobs(&mut document, moved))?;
     let config = file::parse(&document)?;
     let jobs = Vec::from_iter(
         config.jobs.iter().filter(|job| added.contains(&job.name) || restored.contains(&job.name)),
@@ -103,6 +116,27 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     prompt::interruptible(start(file, repository, history, choices, &mut notes, global)).await?;
     notes.warnings.extend(missing.into_iter().map(|secret| format!("give again {secret}")));
     Ok(notes)
+}
+
+/// Whether the lost home moves to this user's, by the flag, an earlier answer or a question.
+async fn choose_move(
+    record: Option<&Record>,
+    history: &History,
+    file: &JobsFile,
+    choices: &Choices,
+    notes: &mut Notes,
+) -> Result<Option<HomeMove>, Exit> {
+    let machine = record.map(|record| &record.host).or(choices.host.as_ref());
+    let earlier = Identity::moves(&file.config.state)
+        .pop()
+        .filter(|last| Some(&last.machine) == machine && Some(&last.to) == record::own_home().as_ref());
+    match (&choices.old_home, record) {
+        (Some(old), _) => home::given_move(old, history, machine.map(String::as_str)),
+        (None, Some(record)) if earlier.is_none() => {
+            home::offer(record, history, !choices.enables_commands, &mut notes.warnings).await
+        }
+        _ => Ok(earlier),
+    }
 }
 
 /// Notes that this machine's cluster was recovered, and holds the jobs that an old image has brought back.

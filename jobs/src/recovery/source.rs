@@ -74,6 +74,7 @@ pub(super) async fn release_present(
     for job in held(&file.config, repository, global) {
         let mut wanted = Wanted::default();
         wanted.filter.hosts = vec![machine_of(&lease::host(job)).into()];
+        wanted.moves = identity::Identity::moves(&file.config.state);
         let displaces = |one: &Saved| {
             let overlaps = |path: &PathBuf| {
                 one.snapshot.info.paths.iter().any(|saved| overlap(saved, path.as_os_str().as_bytes()))

@@ -160,6 +160,9 @@ pub enum ScheduleCommand {
         /// The lost machine, if several have backups in the repository
         #[arg(short = 'H', long, value_name = "NAME")]
         host: Option<String>,
+        /// The lost machine's home directory, whose files and jobs are to go to this user's
+        #[arg(long, value_name = "DIR")]
+        old_home: Option<PathBuf>,
         /// Enable the jobs' hooks and commands without asking
         #[arg(long)]
         yes: bool,

@@ -155,4 +155,7 @@ pub struct MachinesArgs {
     /// Do not ask whether to go on with the plan or the recovery, or whether to enable the hooks of recovered jobs
     #[arg(long)]
     pub yes: bool,
+    /// The lost machine's home directory, whose files and jobs are to go to this user's
+    #[arg(long, value_name = "DIR", requires = "recover")]
+    pub old_home: Option<PathBuf>,
 }

@@ -5,6 +5,7 @@ use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::prompt;
 use crate::input::signals::interruptible;
+use crate::install::identity::Identity;
 use crate::jobs::agent::config::Job;
 use crate::jobs::agent::lease;
 use crate::jobs::file::JobsFile;
@@ -85,6 +86,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
 async fn wanted(Request { filter, args, .. }: &Request<'_>, history: &History) -> Result<Wanted, Exit> {
     let mut wanted = Wanted::default();
     wanted.filter = (*filter).clone();
+    wanted.moves = JobsFile::read(None).iter().flat_map(|file| Identity::moves(&file.config.state)).collect();
     let machines = history.machines(filter);
     if machines.len() > 1 {
         wanted.filter.hosts = Vec::from_iter(prompt::choose_host(machines).await?);

@@ -10,7 +10,6 @@ use crate::jobs::recovery::{self, Choices};
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
-use farshore_core::host::real::client_host;
 use farshore_sdk::__private::recovery::Plan;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
@@ -77,8 +76,16 @@ impl Approval {
             {
                 return Ok(later(""));
             }
-            recovery::run(&mut file, &Choices { enables_commands: flags.yes, ..Choices::default() }, global)
-                .await
+            recovery::run(
+                &mut file,
+                &Choices {
+                    enables_commands: flags.yes,
+                    old_home: flags.old_home.clone(),
+                    ..Choices::default()
+                },
+                global,
+            )
+            .await
         };
         match recovered.await {
             Err(exit) if exit.code != exit::INTERRUPTED => Ok(later(&format!(": {}", exit.message))),
@@ -93,7 +100,7 @@ pub(super) async fn dry_run(args: &SetupArgs, global: &Global) -> Result<(), Exi
         true => check_secret(&plan, global).await.map(|()| "is right")?,
         false => "was not given",
     };
-    let snapshots = count(plan.stored.offline.view.counts().snapshots, "snapshot");
+    let snapshots = count(plan.snapshots, "snapshot");
     print_info(global, &plan.describe_activity());
     print_info(global, &format!("A recovery would lock it out, and continue from {snapshots}."));
     print_info(global, &format!("The passphrase {secret}. Nothing was changed."));
@@ -102,15 +109,10 @@ pub(super) async fn dry_run(args: &SetupArgs, global: &Global) -> Result<(), Exi
 
 /// The secret must open a repository of the lost cluster, if that has any.
 async fn check_secret(plan: &Plan, global: &Global) -> Result<(), Exit> {
-    let client = plan.stored.catalogue_client(client_host());
+    let client = &plan.client;
     let secrets = secret::candidates(global)?;
     let mut names = Vec::from_iter(
-        global
-            .repo
-            .clone()
-            .into_iter()
-            .chain([plan.on_demand().repository])
-            .chain(plan.stored.repositories()),
+        global.repo.clone().into_iter().chain([plan.on_demand().repository]).chain(plan.repositories.clone()),
     );
     names.dedup();
     let mut result = Ok(());

@@ -1,0 +1,130 @@
+//! Moves the jobs and the files of a lost home to that of this user.
+
+use crate::agent::config::ConfigFile;
+use crate::exit::Exit;
+use crate::file::path_text;
+use crate::input::prompt;
+use crate::install::identity::Identity;
+use crate::record::{Record, has_saved, own_home};
+use farshore_client::__private::{History, HomeMove, overlap};
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::files::shell_word;
+use std::path::{Path, PathBuf};
+use toml_edit::visit_mut::VisitMut;
+use toml_edit::{DocumentMut, Formatted};
+
+/// The move from the home that `--old-home` names. `None` if that is this user's.
+pub(super) fn given_move(
+    old: &Path,
+    history: &History,
+    machine: Option<&str>,
+) -> Result<Option<HomeMove>, Exit> {
+    let mut moved = HomeMove::default();
+    moved.from = path_text(&PathBuf::from_iter(old.components()))?;
+    moved.to = own_home().unwrap_or_default();
+    let bad = |why: &str| Exit::failure(format!("--old-home {}: {why}", old.display()));
+    if moved.from == moved.to {
+        return Ok(None);
+    } else if !moved.is_valid() {
+        return Err(bad("give an absolute path that is neither within this user's home nor above it"));
+    }
+    let mut own = history.saved.iter().rev().filter(|one| machine.is_none_or(|name| name == one.machine));
+    let last =
+        own.find(|one| one.snapshot.info.paths.iter().any(|path| overlap(path, moved.from.as_bytes())));
+    let last = last.ok_or_else(|| bad("no snapshot has files there"))?;
+    moved.machine.clone_from(&last.machine);
+    // The clock of a new machine may be wrong.
+    moved.at_ms = SystemClock.now_ms().max(last.date_ms.saturating_add(1));
+    Ok(Some(moved))
+}
+
+/// Offers the move if the recorded jobs back up another home. Without an answer, `warnings` gets the command.
+pub(super) async fn offer(
+    record: &Record,
+    history: &History,
+    may_ask: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Option<HomeMove>, Exit> {
+    let Ok(config) = ConfigFile::parse_any(&record.jobs) else { return Ok(None) };
+    let of_state = || Some(config.state.to_str()?.split_once("/.local/state/")?.0.to_owned());
+    let old = record
+        .home
+        .clone()
+        .or_else(of_state)
+        .filter(|old| config.jobs.iter().flat_map(|job| &job.paths).any(|path| path.starts_with(old)));
+    let Some(moved) = old.and_then(|old| given_move(old.as_ref(), history, Some(&record.host)).ok()?) else {
+        return Ok(None);
+    };
+    let HomeMove { from, to, .. } = &moved;
+    if may_ask && prompt::is_possible() {
+        let question = format!("The lost home was {}. Move its files and jobs to {to}?", from.escape_debug());
+        return Ok(prompt::confirm(&question, true).await?.then_some(moved));
+    }
+    warnings.push(format!(
+        "the lost home was {from}. To move its files and jobs to {to}, run this before the restore:\n    \
+         farshore schedule recover --old-home {}",
+        shell_word(from)
+    ));
+    Ok(None)
+}
+
+/// Has later restores follow these moves. A repeated command adds none.
+pub(super) fn remember<'a>(state: &Path, moves: impl Iterator<Item = &'a HomeMove>) -> Result<(), Exit> {
+    for new in moves {
+        Identity::update(state, |own| {
+            let is_repeated =
+                own.moves.last().is_some_and(|last| (&last.from, &last.to) == (&new.from, &new.to));
+            if !is_repeated && !own.moves.contains(new) {
+                own.moves.push(new.clone());
+            }
+        })?;
+    }
+    Ok(())
+}
+
+/// Changes the paths, flags and commands of the jobs that have not run here.
+pub(super) fn move_jobs(document: &mut DocumentMut, moved: &HomeMove) -> Result<(), Exit> {
+    let config = crate::file::parse(document)?;
+    for job in config.jobs.iter().filter(|job| !has_saved(&config, job)) {
+        Mover(moved).visit_table_mut(crate::edit::job(document, job.name.as_str())?);
+    }
+    Ok(())
+}
+
+struct Mover<'a>(&'a HomeMove);
+
+impl VisitMut for Mover<'_> {
+    fn visit_string_mut(&mut self, text: &mut Formatted<String>) {
+        let mut new = Formatted::new(replace(text.value(), self.0));
+        if new.value() != text.value() {
+            *new.decor_mut() = text.decor().clone();
+            *text = new;
+        }
+    }
+}
+
+/// Replaces the old home wherever a path starts with it.
+pub(super) fn replace(text: &str, HomeMove { from, to, .. }: &HomeMove) -> String {
+    let is_in_name = |c: char| c.is_alphanumeric() || "-_.".contains(c);
+    let mut new = text.to_owned();
+    for (at, _) in text.rmatch_indices(from.as_str()) {
+        let end = at + from.len();
+        // After a colon, the path is on another machine.
+        if !text[..at].ends_with(|c| is_in_name(c) || c == ':') && !text[end..].starts_with(is_in_name) {
+            new.replace_range(at..end, to);
+        }
+    }
+    new
+}
+
+#[test]
+fn only_whole_local_paths_move() {
+    let mut moved = HomeMove::default();
+    moved.from = "/home/me".into();
+    moved.to = "/u".into();
+    let others = "/home/meg /mnt/home/me nas:/home/me";
+    assert_eq!(
+        replace(&format!("--exclude=/home/me/x {others} /home/me"), &moved),
+        format!("--exclude=/u/x {others} /u")
+    );
+}
