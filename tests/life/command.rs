@@ -1,7 +1,7 @@
 //! Plays a life against the real command, with two stores, a bind mount and host names of its own.
 //! `FARSHORE_RELEASED` names another binary to use.
 
-use crate::world::{DEEP, DISK, Product, Restored, SOURCES, Task, World, all_paths};
+use crate::world::{DEEP, DISK, Mishap, Product, Restored, SOURCES, Task, World, all_paths};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -16,10 +16,15 @@ const STATE: &str = "/home/.local/state/farshore/jobs/agent";
 pub struct Machine {
     dir: tempfile::TempDir,
     host: String,
+    key: String,
     jobs: Vec<Task>,
     /// The snapshot of each backup.
     ids: Vec<String>,
     clones: usize,
+    /// The home, which holds `/top` too, and that after the next loss.
+    user: String,
+    next_user: String,
+    is_burning: bool,
     /// When the absent store left.
     left: jiff::Timestamp,
 }
@@ -29,9 +34,13 @@ impl Machine {
         let new = Machine {
             dir: tempfile::tempdir().unwrap(),
             host: "desk".into(),
+            key: "/key".into(),
             jobs: Vec::new(),
             ids: Vec::new(),
             clones: 0,
+            user: "me".into(),
+            next_user: "me".into(),
+            is_burning: false,
             left: jiff::Timestamp::MAX,
         };
         fs::create_dir(new.path("/home")).unwrap();
@@ -43,14 +52,46 @@ impl Machine {
     }
 
     fn path(&self, path: &str) -> String {
-        format!("{}{path}", self.dir.path().display())
+        let dir = self.dir.path().display();
+        match path.strip_prefix("/home").or(path.starts_with("/top").then_some(path)) {
+            Some(in_home) => format!("{dir}/{}{in_home}", self.user),
+            None => format!("{dir}{path}"),
+        }
+    }
+
+    /// Runs the first command that the status prints, until only the shared disk of the test's stores is amiss.
+    fn follow_advice(&self) {
+        let mut tried = BTreeSet::new();
+        loop {
+            let status = String::from_utf8(self.ok("status")).unwrap();
+            if status.starts_with("Your data survives the loss of any one store") {
+                return;
+            }
+            let advice =
+                status.split("farshore ").nth(1).and_then(|rest| rest.lines().next()).expect(&status);
+            assert!(tried.insert(advice.to_owned()), "the advice loops: {status}");
+            self.ok(&advice.replace("NEW-STORE", "b/x=./B"));
+        }
+    }
+
+    fn start_second_machine(&mut self) {
+        let name = format!("other{}", self.ids.len());
+        let own = std::mem::replace(&mut self.user, name.clone());
+        let run = |line: &str| self.command(line).env("FARSHORE_PASSWORD", "another").output().unwrap();
+        assert_eq!(run("setup --recover --machine=. ./A ./B").status.code(), Some(12));
+        assert!(String::from_utf8_lossy(&run("setup a/x=./A b/x=./B").stderr).contains("--machine NAME"));
+        assert!(run(&format!("setup a/x=./A b/x=./B --machine {name}")).status.success());
+        self.stop();
+        self.user = own;
     }
 
     fn command(&self, line: &str) -> Command {
         let program = std::env::var("FARSHORE_RELEASED").unwrap_or(env!("CARGO_BIN_EXE_farshore").into());
         let script = r#"hostname "$0" && exec setpriv --bounding-set=-dac_override,-dac_read_search "$@""#;
         let mut command = Command::new("unshare");
-        command.args(["--uts", "sh", "-c", script, &self.host, &program]).args(line.split_whitespace());
+        command
+            .args(["--uts", "sh", "-c", script, &self.host, &program])
+            .args(line.replace('~', &self.user).split_whitespace());
         command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", self.path("/home"));
         command.current_dir(&self.dir).stdin(Stdio::null());
         command
@@ -59,7 +100,7 @@ impl Machine {
     fn run(&self, line: &str) -> Output {
         let secret =
             if fs::exists(self.path("/key")).unwrap() { "FARSHORE_KEY_FILE" } else { "FARSHORE_PASSWORD" };
-        self.command(line).env(secret, self.path("/key")).output().unwrap()
+        self.command(line).env(secret, self.path(&self.key)).output().unwrap()
     }
 
     fn ok(&self, line: &str) -> Vec<u8> {
@@ -113,7 +154,7 @@ impl Machine {
             let text = fs::read_to_string(format!("{target}{}", self.path(&path))).ok()?;
             Some((path, text.parse().unwrap()))
         };
-        let said = String::from_utf8_lossy(&output.stderr).replace(&self.path(""), "");
+        let said = String::from_utf8_lossy(&output.stderr).replace(&self.path("/home"), "");
         let is_listing = |line: &&str| {
             ["older", "torn", "missing"].iter().any(|kind| line.starts_with(&format!("farshore: {kind}")))
         };
@@ -155,13 +196,31 @@ fn name(job: &Task) -> &str {
 
 /// A pattern that stands for none must be unable to match, or the snapshot could not close another's gap.
 fn flags(task: &Task) -> String {
-    let paths = String::from_iter(task.paths.iter().map(|path| format!(" .{path}")));
+    let paths = String::from_iter(task.paths.iter().map(|path| format!(" ~{path}")));
     let accepted = if task.accepts { "deep" } else { "none" };
     format!("{paths} --exclude={} --accept={accepted}", task.exclude.unwrap_or("/none"))
 }
 
 impl Product for Machine {
     const IS_SIMULATED: bool = false;
+
+    fn meet(&mut self, mishap: Mishap) {
+        match mishap {
+            Mishap::NewKey => {
+                let name = format!("/key{}", self.ids.len());
+                self.ok(&format!("key passwd --new-key-file .{name}"));
+                self.key = name;
+            }
+            Mishap::SecondMachine => self.start_second_machine(),
+            Mishap::LostStore => {
+                self.stop();
+                fs::remove_dir_all(self.path("/B")).unwrap();
+                self.follow_advice();
+            }
+            Mishap::Fire => self.is_burning = true,
+            Mishap::OtherUser => self.next_user += "x",
+        }
+    }
 
     fn set_jobs(&mut self, jobs: &[Task]) {
         let before = std::mem::replace(&mut self.jobs, jobs.into());
@@ -266,13 +325,21 @@ impl Product for Machine {
 
     fn recover(&mut self, fresh: &World) -> Restored {
         self.stop();
-        fs::remove_dir_all(self.path("/home")).and_then(|()| fs::create_dir(self.path("/home"))).unwrap();
+        let old_home = self.path("/home");
+        let _ = unmount(self.path(DISK), UnmountFlags::DETACH);
+        fs::remove_dir_all(&old_home).unwrap();
+        self.user.clone_from(&self.next_user);
+        let mut stores = "./A ./B";
+        if std::mem::take(&mut self.is_burning) {
+            fs::remove_dir_all(self.path("/B")).unwrap();
+            stores = "./A";
+        }
         self.lay_out(fresh);
         self.rename_host();
         // Without the key, it installs no timer.
-        let output = self.command("setup --recover --yes ./A ./B").output().unwrap();
+        let output = self.command(&format!("setup --recover --yes --machine=. {stores}")).output().unwrap();
         assert!(output.status.success(), "{output:?}");
-        self.ok("schedule recover --no-timer --host=desk");
+        self.ok(&format!("schedule recover --no-timer --host=desk --old-home={old_home}"));
         let paused = self.are_paused();
         let restored = self.restore_to("/", "");
         for (job, was_paused) in self.jobs.iter().zip(paused) {
@@ -280,6 +347,7 @@ impl Product for Machine {
             assert!(was_paused || !has_files, "{job:?} has not waited for its files");
         }
         assert_eq!(self.are_paused(), vec![false; self.jobs.len()]);
+        self.follow_advice();
         restored
     }
 }

@@ -1,7 +1,7 @@
 //! Draws the events of one life, and has the oracle check each.
 
 use crate::oracle::{Backup, Oracle};
-use crate::world::{DEEP, Product, SOURCES, Task, World, all_paths, is_in};
+use crate::world::{DEEP, Mishap, Product, SOURCES, Task, World, all_paths, is_in};
 
 pub struct Life<P> {
     product: P,
@@ -62,6 +62,7 @@ impl<P: Product> Life<P> {
         }
         self.add_job();
         for _ in 0..steps {
+            self.mishap(&[Mishap::NewKey, Mishap::SecondMachine, Mishap::LostStore], 12);
             self.event();
             self.day += if P::IS_SIMULATED { self.pick(&[1, 1, 1, 20]) } else { 0 };
             let job = self.pick(&self.jobs.clone());
@@ -106,6 +107,17 @@ impl<P: Product> Life<P> {
             _ => {}
         }
         self.product.set_jobs(&self.jobs);
+    }
+
+    /// Each has a chance of one in `sides`. The planner knows of none.
+    fn mishap(&mut self, choices: &[Mishap], sides: usize) {
+        if !P::IS_SIMULATED
+            && !self.world.is_store_away
+            && let Some(mishap) = choices.get(self.roll(sides))
+        {
+            self.log.push(format!("{mishap:?}"));
+            self.product.meet(*mishap);
+        }
     }
 
     fn work(&mut self) {
@@ -169,6 +181,8 @@ impl<P: Product> Life<P> {
     }
 
     fn lose_machine(&mut self) {
+        self.mishap(&[Mishap::Fire], 2);
+        self.mishap(&[Mishap::OtherUser], 2);
         let is_fresh = self.roll(2) == 0;
         self.log.push(format!("the machine is lost; fresh={is_fresh}"));
         let files = all_paths().filter(|_| is_fresh).map(|path| (path, 0)).collect();

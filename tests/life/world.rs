@@ -80,6 +80,9 @@ pub struct Restored {
 
 /// Backups are numbered in their order.
 pub trait Product {
+    /// None of these may change what comes back.
+    fn meet(&mut self, _: Mishap) {}
+
     /// Whether a file can be made to change exactly while it is read, and a night takes a day.
     const IS_SIMULATED: bool;
     fn set_jobs(&mut self, jobs: &[Task]);
@@ -95,4 +98,17 @@ pub trait Product {
     fn restore_from_drawer(&mut self) -> Restored;
     /// Recovers on a new machine with these files. Its jobs must wait for the restore, and no longer.
     fn recover(&mut self, fresh: &World) -> Restored;
+}
+
+/// What happens to a machine and its stores, and not to its files.
+#[derive(Clone, Copy, Debug)]
+pub enum Mishap {
+    NewKey,
+    /// Another machine tries a recovery with its own passphrase, and then shares the stores.
+    SecondMachine,
+    LostStore,
+    /// The next loss of the machine takes a store too.
+    Fire,
+    /// The next machine has another home.
+    OtherUser,
 }
