@@ -68,12 +68,17 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
     drop(old);
 
     let new = Home::empty();
+    failed(
+        new.run(&["setup", "--recover", &places.bucket(0), &places.disk("usb"), "--old-home=/typo"]),
+        1,
+        &old_home,
+    );
     new.ok(&["setup", "--recover", &places.bucket(0), &places.disk("usb"), "--old-home", &old_home]);
     assert!(new.ok(&["restore", "--all", "--target=/"]).contains("are resumed"));
     assert!(!fs::exists(&old_home).unwrap() && !read(&new, JOBS).contains(&old_home));
     assert!(fs::read(new.path("source/large")).unwrap() == noise("large", 500_000));
     let status = new.text(&["status"]);
-    assert!(status.contains("setup NEW-STORE") && !status.contains("maintain"), "{status}");
+    assert!(status.contains("PLACE=NEW-STORE") && !status.contains("maintain"), "{status}");
     new.ok(&["setup", &format!("{}&lock=2d", places.bucket(2))]);
     passed(new.timer(0).output().unwrap());
     let status = new.text(&["status"]);
@@ -113,7 +118,7 @@ fn a_store_without_a_description_stays_locked_and_takes_backups_alone() {
     failed(new.run(&["setup", "--recover", &places.bucket(0)]), 0, "gets lock=2d");
     new.write("source/file", "second");
     failed(new.run(&["backup", "source"]), 14, "is saved");
-    assert!(new.text(&["status"]).contains("setup NEW-STORE"));
+    assert!(new.text(&["status"]).contains("PLACE=NEW-STORE"));
     new.ok(&["setup", &places.disk("nas")]);
     assert_restores(new.command().args(["--store", &places.disk("nas")]), &new.path("source"));
 }

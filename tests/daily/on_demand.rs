@@ -51,7 +51,7 @@ fn setup_never_replaces_backups_and_recovers_them_on_a_new_machine() {
     failed(home.run(&["snapshots"]), 1, "setup --recover");
     failed(home.run(&[&["setup"], &STORES[..]].concat()), 1, "--recover");
     let printed = home.run_setup(&[&["--recover"], &STORES[..]].concat());
-    assert!(printed.contains("--set") && printed.contains("record no jobs"), "{printed}");
+    assert!(printed.contains("restore --all") && printed.contains("record no jobs"), "{printed}");
     assert_restores(&mut home.command(), &home.path("source"));
     home.back_up();
 }

@@ -34,7 +34,7 @@ fn a_second_machine_gets_a_repository_of_its_own() {
     server.write("new", "another passphrase");
     let printed = server.text(&["key", "passwd", "--new-password-file=new"]);
     assert!(
-        printed.contains("-r laptop key passwd") && printed.contains("schedule --name source"),
+        printed.contains("-r laptop key passwd") && printed.contains("jobs use it from now on"),
         "{printed}"
     );
 }

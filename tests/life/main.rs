@@ -24,6 +24,8 @@ fn live<P: Product>(seeds: u64, steps: usize, product: impl Fn() -> P + Sync) {
             if catch_unwind(AssertUnwindSafe(|| life.run(steps))).is_err() {
                 println!("seed {seed}:\n  {}", life.log.join("\n  "));
                 failed.lock().unwrap().push(seed);
+            } else if !P::IS_SIMULATED {
+                println!("seed {seed} has passed:\n  {}", life.log.join("\n  "));
             }
         }
     };

@@ -120,6 +120,8 @@ fn wait_until_garbage_is_gone(site: &Site) {
     for at in 0..2 {
         poll(90, || {
             let mut left = site.versions(at);
+            // A rollback reads the earlier settings.
+            left.remove("FARSHORE-README.txt");
             left.retain(|_, all| {
                 all.len() > 1 || all[0].size.is_none_or(|size| size >= DATA_SHARD_BYTES_MIN)
             });

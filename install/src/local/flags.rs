@@ -37,10 +37,13 @@ pub(super) fn save_limits(state: &mut State, global: &Global) {
 
 /// Names the saved limits, which would otherwise slow a restore without a word of why.
 pub(super) fn describe_limits(state: &State) -> Option<String> {
+    limits(state).map(|flags| format!("Saved for the remote stores: {flags}"))
+}
+
+/// The limits, written as flags.
+pub(super) fn limits(state: &State) -> Option<String> {
     let flags = [("upload", &state.limit_upload), ("download", &state.limit_download)];
     let flags =
         flags.into_iter().filter_map(|(name, saved)| Some(format!("--limit-{name} {}", saved.as_ref()?)));
-    flags
-        .reduce(|up, down| format!("{up} {down}"))
-        .map(|flags| format!("Saved for the remote stores: {flags}"))
+    flags.reduce(|up, down| format!("{up} {down}"))
 }

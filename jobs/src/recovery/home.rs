@@ -5,8 +5,9 @@ use crate::exit::Exit;
 use crate::file::path_text;
 use crate::input::prompt;
 use crate::install::identity::Identity;
-use crate::record::{Record, has_saved, own_home};
+use crate::record::{self, Record, has_saved, own_home};
 use farshore_client::__private::{History, HomeMove, overlap};
+use farshore_client::Repository;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files::shell_word;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,14 @@ pub(super) fn given_move(
     // The clock of a new machine may be wrong.
     moved.at_ms = SystemClock.now_ms().max(last.date_ms.saturating_add(1));
     Ok(Some(moved))
+}
+
+/// Refuses a mistyped `--old-home`, and names the right one if it is recorded.
+pub async fn check_old_home(old: &Path, repository: &Repository) -> Result<(), Exit> {
+    let Err(exit) = given_move(old, &repository.history().await?, None) else { return Ok(()) };
+    let recorded = record::load(repository).await?.into_iter().find_map(|(record, _)| record.home);
+    let hint = recorded.map(|home| format!("; the last backup had the home {home}")).unwrap_or_default();
+    Err(Exit::failure(format!("{}{hint}. Nothing was changed", exit.message)))
 }
 
 /// Offers the move if the recorded jobs back up another home. Without an answer, `warnings` gets the command.

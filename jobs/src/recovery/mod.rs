@@ -5,6 +5,8 @@ mod home;
 mod merge;
 pub mod source;
 
+pub use home::check_old_home;
+
 use crate::agent::config::{ConfigFile, Hook, Job};
 use crate::agent::lease::send_report;
 use crate::agent::state::Hold;
@@ -105,6 +107,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     }
     if config.jobs.is_empty() {
         notes.info.push("The snapshots record no jobs; `farshore schedule PATH` creates one.".into());
+        notes.info.push("To get the files back: farshore restore --all --target DIRECTORY".into());
         return Ok(notes);
     }
     file.write(&document)?;

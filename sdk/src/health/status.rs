@@ -33,7 +33,7 @@ pub fn until_full(status: &ClusterStatus) -> String {
         // An empty queue may mean that repair has not scanned yet, or that it found no target.
         None if status.nodes.iter().any(|n| n.node.state == NodeState::Retired) => {
             "wait a minute for repair; if it stays idle, these packs are coded for more nodes than \
-             remain: add a node, or re-encode with farshore policy --survive"
+             remain: add a node or a store, or re-encode with farshore policy --survive"
                 .into()
         }
         None => wait.into(),

@@ -103,7 +103,7 @@ impl Report {
         let repair = &match (self.lacks_store(), machine.is_on_demand) {
             (true, _) => format!(
                 "replace the lost store with one at another provider{}",
-                machine.change_command("NEW-STORE")
+                machine.change_command("PROVIDER/PLACE=NEW-STORE")
             ),
             (_, true) => "repair it now: farshore maintain".into(),
             _ => "wait for repair".to_owned(),

@@ -6,7 +6,7 @@ use farshore_node::disk::bucket::BucketDisk;
 use std::io::{self, ErrorKind};
 
 /// The file in the data directory that holds the old name.
-pub(super) const PREDECESSOR_FILE: &str = "predecessor";
+const PREDECESSOR_FILE: &str = "predecessor";
 const NAME_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) async fn take_over(bucket: &BucketDisk, owner: String, data_dir: &dyn Disk) -> io::Result<()> {

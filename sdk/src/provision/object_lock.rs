@@ -39,19 +39,19 @@ pub(crate) async fn prove_once(
     data_dir: &Path,
 ) -> Result<(), Error> {
     let file = data_dir.join(PROVEN_FILE);
-    let place = format!(
-        "{} {}\n",
-        options.url,
-        options.endpoint.as_deref().or(env.s3_endpoint()).unwrap_or_default()
-    );
+    let place = place(options, env);
     if bucket.active_period().is_none() || files::read(&file).is_ok_and(|proven| proven == place) {
         return Ok(());
     }
-    let warnings = match prove(bucket).await {
-        // A recovered bucket that refuses writes cannot pass, and must still give its shards.
-        Err(_) if data_dir.join(super::bucket_claim::PREDECESSOR_FILE).exists() => return Ok(()),
-        proven => proven?,
-    };
-    warnings.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));
+    prove(bucket).await?.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));
     files::write(&file, &place, false)
+}
+
+/// Spares a recovered node the test. Its bucket has just passed, or refuses writes and must still be read.
+pub(crate) fn note_proven(options: &BucketOptions, env: &Environment, data_dir: &Path) -> Result<(), Error> {
+    files::write(&data_dir.join(PROVEN_FILE), &place(options, env), false)
+}
+
+fn place(options: &BucketOptions, env: &Environment) -> String {
+    format!("{} {}\n", options.url, options.endpoint.as_deref().or(env.s3_endpoint()).unwrap_or_default())
 }

@@ -12,6 +12,7 @@ pub use plan::{Plan, is_taken_over, plan};
 use crate::error::{Error, Result};
 use crate::process::warn;
 use crate::provision::directory::POLL;
+use crate::provision::object_lock;
 use crate::provision::setup::node_dir;
 use crate::text::{ago, count};
 use crate::up::layout;
@@ -63,8 +64,22 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
         "Recovered {}. The catalogue last changed {age}.",
         count(result.snapshots, "snapshot")
     ));
+    note_proven_locks(dir, state)?;
     state.recovery = None;
     state.save(dir)
+}
+
+fn note_proven_locks(dir: &Path, state: &State) -> Result<()> {
+    for Member { store, nodes, .. } in
+        state.staying().filter(|member| member.store.lock.is_some_and(|lock| !lock.is_off()))
+    {
+        let env = store.environment()?;
+        for node in nodes {
+            let Some(bucket) = store.below(&node.prefix).bucket(&env) else { continue };
+            object_lock::note_proven(&bucket, &env, &layout::data_dir(dir, &node.name))?;
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the nodes in recovery mode during `work`.

@@ -176,7 +176,10 @@ Some(found) => found.advertise.as_ref().filter(|_| state.advertise.is_none()).ma
 format!("Other machines reached the lost one as {}. Give --advertise, and invite them again.", host.escape_debug())
 }),
 };
-    state.staying().filter_map(of_store).chain(set).chain(lacking).collect()
+    let notify = description.filter(|found| found.has_notifications && state.notify.is_empty()).map(|_| {
+        "The targets of --notify come back only with the jobs. If it had none, give them again.".into()
+    });
+    state.staying().filter_map(of_store).chain(set).chain(lacking).chain(notify).collect()
 }
 
 /// A store that is full must still give its shards. One store must take writes, and a rollback needs all.

@@ -23,6 +23,7 @@ pub(crate) struct Description {
     pub limit_upload: Option<String>,
     pub limit_download: Option<String>,
     pub settings: Options,
+    pub has_notifications: bool,
     pub repository: Option<String>,
     pub linger_seconds: Option<u32>,
     /// The store that holds this copy comes first.
@@ -40,7 +41,7 @@ impl Description {
             settings,
             mut stores,
             // Secret, since a URL may hold a token. The encrypted record of jobs has them.
-            notify: _,
+            notify,
             // No settings.
             version: _,
             recovered_as_of: _,
@@ -58,6 +59,7 @@ impl Description {
         Description {
             written_ms: 0,
             host: host_name(),
+            has_notifications: !notify.is_empty(),
             machine,
             advertise,
             limit_upload,

@@ -1,11 +1,14 @@
 //! Works out what the given stores change, and tests them before anything is written.
 
+use super::description::store_options;
 use super::state::State;
 use super::{layout, probe, update};
 use crate::error::Error;
+use crate::process::warn;
 use crate::store::Store;
 use crate::stores::as_of;
 use farshore_core::topology::Region;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Adds, updates and removes stores in `state`. Returns whether there are new stores or new locks.
@@ -29,8 +32,32 @@ pub async fn apply(
     state.add_witness_if_needed()?;
     layout::check(dir, state)?;
     probe::try_writing(&added).await?;
+    warn_of_missing_options(state, &added).await;
     let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
     Ok(has_new_lock || !added.is_empty())
+}
+
+/// A new store inherits no option, and one that replaces another may be expected to.
+async fn warn_of_missing_options(state: &State, added: &[(Region, Store)]) {
+    let leaving = state.stores.iter().filter(|member| member.leaving);
+    let lock = state.stores.iter().find_map(|member| member.store.lock.filter(|lock| !lock.is_off()));
+    for (label, store) in added {
+        let mut missing =
+            BTreeMap::from_iter(leaving.clone().flat_map(|member| store_options(&member.store)));
+        if let Some(lock) = lock
+            && let Ok(Some(bucket)) = store.versioned().await
+            && bucket.offers_locks().await
+        {
+            missing.insert("lock".into(), lock.into());
+        }
+        missing
+            .retain(|key, _| ["lock", "away"].contains(&&**key) && !store_options(store).contains_key(key));
+        for (key, value) in missing {
+            warn(&format!(
+                "store {label} lacks the {key}={value} of another store; to add that, give it again with this option"
+            ));
+        }
+    }
 }
 
 async fn refuse_used(dir: &Path, added: &[(Region, Store)], is_new: bool) -> Result<(), Error> {

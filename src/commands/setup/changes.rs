@@ -86,18 +86,23 @@ async fn ask_for_key(args: &mut SetupArgs, Member { label, store, .. }: &Member)
     };
     // The file may also name the server, which the new key must not miss.
     if let Some(file) = &store.credentials {
-        return Err(Exit::failure(format!(
-            "put the new key into {}, and run this command again",
-            file.display()
-        )));
+        prompt::text(&format!("Put the new key into {}, and press Enter", file.display()), "").await?;
+        return test_key(store).await;
     }
     let mut keys = BTreeMap::new();
     for (field, variable) in provider.fields.iter().filter_map(|field| Some((field, field.variable?))) {
         keys.insert(variable.into(), field.read(&guide::ask(field, "").await?)?);
     }
     let with_keys = Store { variables: keys.clone(), ..store.clone() };
-    prompt::interruptible(probe::test(&store.updated(with_keys))).await?;
+    test_key(&store.updated(with_keys)).await?;
     args.labelled_stores.push(format!("{label}={store}"));
     args.keys.0.push(keys);
+    Ok(())
+}
+
+async fn test_key(store: &Store) -> Result<(), Exit> {
+    let tested = prompt::interruptible(probe::test(store)).await;
+    tested.map_err(|exit| Exit::code(exit.code, format!("{}; nothing was changed", exit.message)))?;
+    eprintln!("The key opens the store.");
     Ok(())
 }

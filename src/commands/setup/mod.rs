@@ -69,7 +69,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let dir = if has_machines && (global.machine.is_some() || (flags.dry_run && args.recover)) {
         return Err(Exit::failure("--machine, and --dry-run with --recover, are only for stores"));
     } else if flags.dry_run && args.recover {
-        return Box::pin(recover::dry_run(&args, global)).await.map(|()| exit::OK);
+        return Box::pin(recover::dry_run(&args, flags, global)).await.map(|()| exit::OK);
     } else if has_machines {
         if !machines::setup(&args, flags, global).await? {
             return Ok(exit::OK);
@@ -118,7 +118,14 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         Box::pin(still_refusing(&client, &state)).await.iter().for_each(|warning| warn(global, warning));
     }
     let notes = match (is_created, args.recover) {
-        (true, false) if is_guided && has_stores => Box::pin(first_job::offer(&own)).await?,
+        (true, false) if is_guided && has_stores => {
+            Box::pin(first_job::offer(&own)).await.inspect_err(|_| {
+                eprintln!(
+                    "The stores are set up. Print the recovery sheet: {}",
+                    dir.join(sheet::FILE).display()
+                )
+            })?
+        }
         (false, true) => Box::pin(approval.recover_jobs(flags, has_stores, &own)).await?,
         _ => Notes::default(),
     };
@@ -140,6 +147,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         let next = match (is_created, has_stores) {
             (true, true) => "backup PATH",
             (true, false) => "invite NAME --ssh USER@HOST",
+            (false, true) if args.recover => "restore --all --target /",
             (false, _) => "status",
         };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
@@ -150,7 +158,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     if lacks_store {
         print_info(
             global,
-            "A store is missing. To survive another loss, add one: farshore setup LABEL=NEW-STORE",
+            "A store is missing. To survive another loss, add one: farshore setup PROVIDER/PLACE=NEW-STORE",
         );
     }
     Ok(exit::OK)

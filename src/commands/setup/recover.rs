@@ -11,6 +11,7 @@ use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_sdk::__private::recovery::Plan;
+use farshore_sdk::files::shell_word;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
 use std::cell::OnceCell;
@@ -28,10 +29,10 @@ impl Approval {
     /// Checks the passphrase, and on a terminal asks whether to lock the old machine out.
     pub async fn ask(&self, plan: Plan, flags: &MachinesArgs, global: &Global) -> Result<State, Exit> {
         if secret::is_given(global) {
-            check_secret(&plan, global).await?;
+            check(&plan, flags, global).await?;
         } else if prompt::is_possible() {
             let typed = prompt::right_passphrase("Passphrase", global, async |given| {
-                check_secret(&plan, given).await
+                check(&plan, flags, given).await
             })
             .await?;
             let _ = self.passphrase.set(typed.and_then(|((), given)| given.password));
@@ -56,9 +57,11 @@ impl Approval {
         has_stores: bool,
         global: &Global,
     ) -> Result<Notes, Exit> {
+        let flag =
+            flags.old_home.as_ref().map(|old| format!(" --old-home {}", shell_word(old))).unwrap_or_default();
         let later = |why: &str| Notes {
             warnings: vec![format!(
-                "to bring back this machine's jobs, run `farshore schedule recover`{why}"
+                "to bring back this machine's jobs, run `farshore schedule recover{flag}`{why}"
             )],
             ..Notes::default()
         };
@@ -94,10 +97,10 @@ impl Approval {
     }
 }
 
-pub(super) async fn dry_run(args: &SetupArgs, global: &Global) -> Result<(), Exit> {
+pub(super) async fn dry_run(args: &SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<(), Exit> {
     let plan = preview_recovery(args, global).await?;
     let secret = match secret::is_given(global) {
-        true => check_secret(&plan, global).await.map(|()| "is right")?,
+        true => check(&plan, flags, global).await.map(|()| "is right")?,
         false => "was not given",
     };
     let snapshots = count(plan.snapshots, "snapshot");
@@ -107,8 +110,8 @@ pub(super) async fn dry_run(args: &SetupArgs, global: &Global) -> Result<(), Exi
     Ok(())
 }
 
-/// The secret must open a repository of the lost cluster, if that has any.
-async fn check_secret(plan: &Plan, global: &Global) -> Result<(), Exit> {
+/// The secret must open a repository of the lost cluster, if that has any, and `--old-home` must be in it.
+async fn check(plan: &Plan, flags: &MachinesArgs, global: &Global) -> Result<(), Exit> {
     let client = &plan.client;
     let secrets = secret::candidates(global)?;
     let mut names = Vec::from_iter(
@@ -121,7 +124,12 @@ async fn check_secret(plan: &Plan, global: &Global) -> Result<(), Exit> {
         match profile::unlock_with(secrets.clone(), |secret| client.unlock_as_allowed(sealed.clone(), secret))
             .await
         {
-            Ok(_) => return Ok(()),
+            Ok(access) => {
+                let Some((old, repository)) = flags.old_home.as_ref().zip(access.whole().ok()) else {
+                    return Ok(());
+                };
+                return recovery::check_old_home(old, repository).await;
+            }
             Err(exit) => result = result.and(Err(exit)),
         }
     }
