@@ -87,7 +87,7 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
 
     let locks = || places.servers[0].contents().locks.until.len();
     let locked = locks();
-    fs::remove_file(new.path("source/large")).unwrap();
+    fs::remove_file(new.path("source/file")).unwrap();
     new.ok(&["schedule", "run"]);
     assert!(locks() > locked);
     // The snapshots alone know of the move.
@@ -103,8 +103,8 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
     ]);
     let is_back = |name| reader.path(&format!("back{}", new.path(name).display())).exists();
     assert!(
-        is_back("source/file")
-            && !is_back("source/large")
+        is_back("source/large")
+            && !is_back("source/file")
             && !reader.path(&format!("back{old_home}")).exists()
     );
 }
