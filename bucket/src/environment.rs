@@ -30,8 +30,19 @@ impl Environment {
 
     /// Parses `NAME=VALUE` lines, as a shell or systemd's `EnvironmentFile` would take them.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_only(text, &|_| true)
+    }
+
+    /// Like [`Self::parse`], for a file whose other variables may be meant for a shell.
+    #[doc(hidden)]
+    pub fn parse_only(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<Self, String> {
+        let is_other = |line: &str| {
+            line.split_once('=')
+                .and_then(|(before, _)| before.split_whitespace().last())
+                .is_some_and(|name| !is_wanted(name))
+        };
         let lines = (1..).zip(text.lines().map(str::trim));
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#') && !is_other(line));
         let pair = |(number, line): (usize, &str)| {
             let pair = line.split_once('=').and_then(|(before, value)| Some((name_in(before)?, value)));
             let (name, value) = pair.ok_or(format!("line {number} is not NAME=VALUE"))?;
@@ -116,4 +127,10 @@ fn a_line_is_read_as_meant_or_refused() {
     ] {
         assert_eq!(Environment::parse(line).ok().map(|env| env.0["A"].clone()).as_deref(), value, "{line}");
     }
+}
+
+#[test]
+fn the_variables_of_other_programs_are_not_read() {
+    let env = Environment::parse_only("export PATH=$PATH:/x\nalias r='a' b\nA=b", &|name| name == "A");
+    assert_eq!(env, Environment::parse("A=b"));
 }

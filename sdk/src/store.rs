@@ -256,13 +256,16 @@ impl Store {
         self.url().is_none() && self.rclone().is_none()
     }
 
-    fn own_variables(&self, Environment(mut variables): Environment) -> BTreeMap<String, String> {
+    fn is_own_variable(&self, name: &str) -> bool {
         let others = ["IDENTITY_ENDPOINT", "AZURITE_BLOB_STORAGE_URL", "SERVICE_ACCOUNT"];
-        let is_own = |name: &str| match self.url() {
+        match self.url() {
             Some(url) => name.starts_with(url.provider.variable_prefix()) || others.contains(&name),
             None => !self.is_directory() && rclone::is_variable(name),
-        };
-        variables.retain(|name, value| is_own(name) && !value.is_empty());
+        }
+    }
+
+    fn own_variables(&self, Environment(mut variables): Environment) -> BTreeMap<String, String> {
+        variables.retain(|name, value| self.is_own_variable(name) && !value.is_empty());
         variables
     }
 
@@ -270,7 +273,8 @@ impl Store {
     pub fn environment(&self) -> Result<Environment, Error> {
         let Some(file) = &self.credentials else { return Ok(Environment(self.variables.clone())) };
         let bad = |why: String| Error::failure(format!("{}: {why}", file.display()));
-        let variables = self.own_variables(Environment::parse(&files::read(file)?).map_err(bad)?);
+        let read = Environment::parse_only(&files::read(file)?, &|name| self.is_own_variable(name));
+        let variables = self.own_variables(read.map_err(bad)?);
         if variables.is_empty() {
             let prefix = self.url().map_or("RCLONE_CONFIG", |url| url.provider.variable_prefix());
             return Err(bad(format!("it sets no {prefix}* variable")));

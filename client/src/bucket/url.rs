@@ -69,7 +69,10 @@ impl ObjectUrl {
             let text =
                 crate::local::read_text(file).map_err(|why| Error::local(file.display().to_string(), why))?;
             let bad = |why: String| Error::Invalid(format!("{}: {why}", file.display()));
-            let (env, prefix) = (Environment::parse(&text).map_err(bad)?, self.provider.variable_prefix());
+            let prefix = self.provider.variable_prefix();
+            let env = Environment::parse(&text)
+                .or_else(|_| Environment::parse_only(&text, &|name| name.starts_with(prefix)))
+                .map_err(bad)?;
             let is_useful = env.0.keys().any(|name| name.starts_with(prefix));
             if is_useful { Ok(env) } else { Err(bad(format!("it sets no {prefix}* variable"))) }
         };
