@@ -22,6 +22,9 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+const NO_SETTINGS: &str =
+    "These stores record no settings. Give again any --set, --advertise, limits and options of stores.";
+
 /// What a recovery would do. Nothing has been written yet.
 #[non_exhaustive]
 pub struct Plan {
@@ -116,7 +119,7 @@ pub async fn plan(
         as_of::suggest(&Vec::from_iter(given.iter().map(|(_, store)| store.clone()))).await;
     }
     let (recovery, found, stored) = assessed?;
-    let description = Box::pin(settings::recover(&mut state, &mut given, &found, at_ms)).await;
+    let description = Box::pin(settings::recover(&mut state, &mut given, &found, at_ms)).await?;
     configure(&mut state)?;
     state.needed_domains = Some(needed_domains(&stored)?);
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
@@ -170,12 +173,13 @@ fn describe_settings(state: &State, description: Option<&Description>) -> Vec<St
         Some(format!("Store {} has {}", member.label, options.reduce(|all, next| format!("{all}&{next}"))?))
     };
     let set = state.settings.iter().map(|(key, value)| format!("The cluster has --set {key}={value}"));
-    let lacking = match description {
-None => Some("These stores record no settings. Give again any --set, --advertise, limits and options of stores.".into()),
-Some(found) => found.advertise.as_ref().filter(|_| state.advertise.is_none()).map(|host| {
-format!("Other machines reached the lost one as {}. Give --advertise, and invite them again.", host.escape_debug())
-}),
-};
+    let advertised =
+        description.and_then(|found| found.advertise.as_ref()).filter(|_| state.advertise.is_none());
+    let lacking = advertised.map(|host| {
+        let host = host.escape_debug();
+        format!("Other machines reached the lost one as {host}. Give --advertise, and invite them again.")
+    });
+    let lacking = lacking.or(description.is_none().then(|| NO_SETTINGS.into()));
     let notify = description.filter(|found| found.has_notifications && state.notify.is_empty()).map(|_| {
         "The targets of --notify come back only with the jobs. If it had none, give them again.".into()
     });

@@ -13,7 +13,7 @@ use farshore_core::topology::Region;
 use farshore_core::units::DAY_MS;
 use farshore_node::offline::NodeDir;
 use futures_util::future::join_all;
-use std::io;
+use std::io::{self, ErrorKind};
 
 /// Completes `state` and the `stores`, in which `found` are the nodes. Returns the newest description.
 pub(super) async fn recover(
@@ -21,17 +21,17 @@ pub(super) async fn recover(
     stores: &mut [(Region, Store)],
     found: &[Vec<NodeDir>],
     at_ms: Option<u64>,
-) -> Option<Description> {
+) -> Result<Option<Description>, Error> {
     let mut used = Vec::from_iter(
         stores.iter_mut().zip(found).filter_map(|(store, nodes)| Some((store, nodes.first()?))),
     );
     let copies = join_all(used.iter().map(async |((label, store), _)| {
         let unreadable = |why: &Error| warn(&format!("cannot read the settings in store {label}: {why}"));
-        note::read(store, at_ms).await.and_then(validate).inspect_err(unreadable).ok()?
+        note::read(store, at_ms).await.inspect_err(unreadable).ok()?
     }))
     .await;
     let newest = copies.iter().flatten().max_by_key(|copy| copy.written_ms);
-    newest.inspect(|newest| newest.fill(state));
+    newest.inspect(|newest| fill_valid(newest, state));
     for (((label, store), node), own) in used.iter_mut().zip(&copies) {
         let given = store_options(store);
         let recorded = newest.and_then(|newest| newest.options_of(label, own.as_ref()));
@@ -41,22 +41,47 @@ pub(super) async fn recover(
             }
         }
         if store.lock.is_none() {
-            infer_lock(label, store, node, at_ms).await;
+            match infer_lock(label, store, node, at_ms).await {
+                // A record without a lock is evidence enough.
+                _ if recorded.is_some() => {}
+                inferred => inferred?.iter().for_each(|doubt| warn(doubt)),
+            }
         }
     }
-    newest.cloned()
+    Ok(newest.cloned())
 }
 
-/// A setting that this release does not take must not prevent a recovery.
-fn validate(copy: Option<Description>) -> Result<Option<Description>, Error> {
-    let mut state = State::new();
-    copy.iter().for_each(|copy| copy.fill(&mut state));
+/// A setting that this release does not take must neither prevent a recovery nor cost the other settings.
+fn fill_valid(description: &Description, state: &mut State) {
+    let mut try_fill = |part: &Description| {
+        let mut changed = state.clone();
+        part.fill(&mut changed);
+        validate(changed.clone()).map(|()| *state = changed)
+    };
+    // Some settings are valid only together.
+    if try_fill(description).is_ok() {
+        return;
+    }
+    let Description { machine, limit_upload, limit_download, settings, .. } = description.clone();
+    let none = Description::default;
+    let flags = [
+        Description { machine, ..none() },
+        Description { limit_upload, ..none() },
+        Description { limit_download, ..none() },
+    ];
+    let settings = settings.into_iter().map(|setting| Description { settings: [setting].into(), ..none() });
+    for why in flags.into_iter().chain(settings).filter_map(|part| try_fill(&part).err()) {
+        warn(&format!("a setting of the lost machine does not come back: {why}"));
+    }
+}
+
+fn validate(mut state: State) -> Result<(), Error> {
     state.machine.as_deref().map(crate::stores::machines::parse_name).transpose().map_err(Error::failure)?;
     for limit in state.limit_upload.iter().chain(&state.limit_download) {
         limit.parse::<Limits>().map_err(Error::failure)?;
     }
     state.add("any/any".parse().map_err(Error::failure)?, Store::default(), Vec::new(), false)?;
-    crate::up::layout::check("/".as_ref(), &state).map(|()| copy)
+    crate::up::layout::check("/".as_ref(), &state)
 }
 
 /// A description must not redirect a store's requests, which carry its keys.
@@ -69,10 +94,29 @@ fn set_option(store: &mut Store, key: &str, value: &str) -> Result<(), String> {
         .ok_or("it is part of the address".into())
 }
 
-/// Earlier releases wrote no description, so the locks themselves must tell.
-async fn infer_lock(label: &Region, store: &mut Store, node: &NodeDir, at_ms: Option<u64>) {
-    let Ok(Some(bucket)) = store.versioned().await else { return };
-    store.lock = observed_period(&bucket, &node.prefix, at_ms.unwrap_or(u64::MAX)).await.ok().flatten();
+/// Earlier releases wrote no description, so the locks themselves must tell. Returns a doubt that remains.
+async fn infer_lock(
+    label: &Region,
+    store: &mut Store,
+    node: &NodeDir,
+    at_ms: Option<u64>,
+) -> Result<Option<String>, Error> {
+    let Some(bucket) = store.versioned().await? else { return Ok(None) };
+    let unknown = |why: io::Error| format!("cannot tell whether store {label} was locked: {why}");
+    match observed_period(&bucket, &node.prefix, at_ms.unwrap_or(u64::MAX)).await {
+        Ok(period) => store.lock = period,
+        Err(why) if why.kind() == ErrorKind::Other || bucket.offers_locks().await => {
+            let advice = "Nothing was changed; try again, or give it with lock=30d or lock=off";
+            return Err(Error::failure(format!("{}. {advice}", unknown(why))));
+        }
+        // Many keys of buckets without locks have no right to ask.
+        Err(why) if why.kind() == ErrorKind::PermissionDenied => {
+            let advice = "If it was, give it again with lock=30d and a key that may lock";
+            return Ok(Some(format!("{}. {advice}", unknown(why))));
+        }
+        // The server has no versions or no locks.
+        Err(_) => {}
+    }
     if let Some(period) = store.lock {
         warn(&format!("store {label} gets lock={period}, which is estimated from its newest lock"));
     } else if bucket.offers_locks().await {
@@ -80,6 +124,7 @@ async fn infer_lock(label: &Region, store: &mut Store, node: &NodeDir, at_ms: Op
             "store {label} has Object Lock, but no lock is set or extended; give it again with lock=30d"
         ));
     }
+    Ok(None)
 }
 
 /// The period with which a node's newest shard was locked, unless that is the bucket's default retention.
