@@ -306,6 +306,8 @@ impl ShardStore {
         // Most reads are abandoned only because other shards were faster.
         let is_abandoned = self.refused().reads.is_none();
         let _undecided = self.refusals.undecided.try_read().ok().filter(|_| is_abandoned);
+        // A short run may end during the probe, and the next one must repeat it.
+        self.index.save(KEY, &*self.refusals.lock())?;
         let len = if is_abandoned { 1 } else { BUCKET_READ_BYTES };
         match self.host.disk.open(&file_name(shard), len).await {
             Err(why) if !is_damage(&why) => self.require_refusal(Operation::Read(shard), why).await,
@@ -326,7 +328,10 @@ impl ShardStore {
         self.check_mounted().await?;
         let short = async {
             self.lease.renew(&self.host).await?;
-            self.probe_temp_dir().await?;
+            // The temp files of a bucket are on the local disk.
+            if !self.is_in_bucket() {
+                self.probe_temp_dir().await?;
+            }
             Ok(self.write_probe_file(1).await?)
         };
         match short.await {
