@@ -4,6 +4,7 @@ use super::{Cohort, Member};
 use crate::catalogue::Counts;
 use crate::maintain::membership::heartbeat;
 use crate::maintain::{Shared, export, gc, object_lock, repair, scrub};
+use crate::store::StoreError;
 use crate::worker::WorkFailed;
 use farshore_core::topology::{NodeRecord, NodeState};
 use futures_util::future::{BoxFuture, join, join_all};
@@ -31,6 +32,8 @@ const OF_LEADER: [&str; 4] =
 const QUIET_ROUNDS: u32 = 2;
 /// The pause between rounds, in which the followers apply the last one.
 const POLL: Duration = Duration::from_millis(100);
+/// A mount that takes longer to answer has not simply left.
+const MOUNT_WAIT: Duration = Duration::from_millis(500);
 
 /// What maintenance has done since these nodes started, and what it has yet to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -138,16 +141,18 @@ impl Cohort {
     /// Has this worker catch up on every node, and returns the errors.
     async fn run_worker(&self, worker: &'static str) -> Vec<String> {
         let mut members: Vec<Member> = self.members().0.values().cloned().collect();
-        members.retain(|Member { node, .. }| {
-            node.store.is_attached() || (node.consensus.is_leader() && OF_LEADER.contains(&worker))
-        });
+        let needs_store = |node: &Shared| !(node.consensus.is_leader() && OF_LEADER.contains(&worker));
+        members.retain(|Member { node, .. }| node.store.is_attached() || !needs_store(node));
         let run = |Member { node, pacer }| async move {
-            let done = tokio::select! {
+            let region = &node.own.region;
+            let error = tokio::select! {
                 biased;
-                done = pacer.catch_up(worker) => done,
-                why = self.failure_of(&node) => Err(why),
+                done = pacer.catch_up(worker) => format!("{worker} in {region}: {}", done.err()?),
+                why = self.failure_of(&node) => format!("{region}: {why}"),
             };
-            done.err().map(|why| format!("{worker} in {}: {why}", node.own.region))
+            // The status reports a disk that has left, as it does one that was absent from the start.
+            let mounted = timeout(MOUNT_WAIT, node.store.check_mounted()).await;
+            (!(needs_store(&node) && matches!(mounted, Ok(Err(StoreError::Vanished))))).then_some(error)
         };
         join_all(members.into_iter().map(run)).await.into_iter().flatten().collect()
     }

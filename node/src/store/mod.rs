@@ -281,7 +281,7 @@ impl ShardStore {
 
     /// Like [`ShardStore::check_present`], but skips buckets: they cannot be unmounted, and each
     /// request costs money.
-    async fn check_mounted(&self) -> Result<(), StoreError> {
+    pub(crate) async fn check_mounted(&self) -> Result<(), StoreError> {
         if self.is_in_bucket() { Ok(()) } else { self.check_present().await }
     }
 
