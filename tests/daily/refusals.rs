@@ -2,7 +2,7 @@
 
 use crate::harness::home::Home;
 use crate::harness::noise;
-use crate::harness::runner::{assert_restores, failed};
+use crate::harness::runner::{assert_restores, failed, passed};
 use crate::harness::s3::S3;
 use crate::harness::smtp::Mailbox;
 use rustix::process::Signal;
@@ -110,4 +110,14 @@ fn the_probe_names_what_fails_hides_the_key_and_leaves_nothing() {
     assert!(report.contains("cannot write a shard") && report.contains("Pay for [hidden]"), "{report}");
     failed(output, 1, "failed the probe");
     failed(home.run(&["doctor", "--probe", "c/typo"]), 1, "neither the label");
+}
+
+#[test]
+fn the_probe_takes_the_proxy_that_setup_has_saved() {
+    let home = Home::empty();
+    let [server, proxy] = [(); 2].map(|()| S3::start());
+    let setup = ["setup", "a/x=./a", &bucket(&home, &server)];
+    passed(home.command().args(setup).env("HTTP_PROXY", &proxy.url).output().unwrap());
+    home.ok(&["doctor", "--probe"]);
+    assert_eq!(server.contents().requests, 0);
 }

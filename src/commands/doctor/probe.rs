@@ -7,13 +7,20 @@ use crate::input::signals::stop_signal;
 use farshore_sdk::__private::{Step, try_every_operation};
 use farshore_sdk::health::Code;
 use farshore_sdk::local_cluster;
+use farshore_sdk::on_demand::Settings;
+use farshore_sdk::spawn;
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::state::{Member, State};
 use futures_util::FutureExt;
 use std::cell::Cell;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
 
 pub(super) async fn run(given: &[String], global: &Global) -> Result<u8, Exit> {
-    let state = local_cluster::up(global.profile()).map(|dir| State::load(&dir)).transpose()?.flatten();
+    let dir = local_cluster::up(global.profile());
+    dir.as_deref().map(restart_with_saved_variables).transpose()?;
+    let state = dir.map(|dir| State::load(&dir)).transpose()?.flatten();
     let own = Vec::from_iter(state.iter().flat_map(State::staying));
     let has_failed = Cell::new(false);
     let stop = stop_signal().map(drop).shared();
@@ -48,6 +55,19 @@ pub(super) async fn run(given: &[String], global: &Global) -> Result<u8, Exit> {
     }
 }
 
+/// The cluster uses the proxy and the CA files that `setup` has saved. HTTP clients read those from the
+/// environment, which a process with threads cannot change.
+fn restart_with_saved_variables(dir: &Path) -> Result<(), Exit> {
+    let mut lacking = Settings::load(dir)?.environment;
+    // That variable would lead to other defaults.
+    lacking.retain(|name, _| name != "XDG_CONFIG_HOME" && std::env::var_os(name).is_none());
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let why = Command::new(spawn::program()?).args(std::env::args_os().skip(1)).envs(lacking).exec();
+    Err(Exit::failure(format!("cannot start the probe: {why}")))
+}
+
 /// The stores with these labels or addresses, or all of this machine. Each comes with its name in the report.
 fn choose(given: &[String], own: &[&Member]) -> Result<Vec<(String, Store)>, Exit> {
     let labelled = own.iter().map(|member| (member.label.to_string(), member.store.clone()));
@@ -55,7 +75,7 @@ fn choose(given: &[String], own: &[&Member]) -> Result<Vec<(String, Store)>, Exi
         Vec::from_iter(labelled.clone().filter(|(label, _)| given.is_empty() || given.contains(label)));
     for text in given.iter().filter(|text| labelled.clone().all(|(label, _)| label != **text)) {
         let store = store::parse(text)?.1;
-        if store.is_directory() && !std::path::Path::new(&store.location).is_dir() {
+        if store.is_directory() && !Path::new(&store.location).is_dir() {
             return Err(Exit::failure(format!("{text:?} is neither the label of a store nor a directory")));
         }
         // `status` shows an address without its endpoint.
