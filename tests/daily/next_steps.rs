@@ -22,7 +22,7 @@ fn follow(home: &Home, problem: &str, commands: &[&str]) {
     assert!(status.contains(problem), "{status}");
     for command in commands {
         assert!(status.contains(&format!("farshore {command}")), "{status}");
-        home.ok(&Vec::from_iter(command.replace("NEW-STORE", "d/x=./d").split(' ')));
+        home.ok(&Vec::from_iter(command.replace("PROVIDER/PLACE=NEW-STORE", "d/x=./d").split(' ')));
     }
     home.wait_until_stopped();
     let status = home.text(&["status"]);
@@ -38,14 +38,14 @@ fn follow(home: &Home, problem: &str, commands: &[&str]) {
 fn a_missing_store() {
     let home = backed_up();
     fs::remove_dir_all(home.path("c")).unwrap();
-    follow(&home, "is its disk mounted?", &["setup --remove c/x NEW-STORE"]);
+    follow(&home, "is its disk mounted?", &["setup --remove c/x PROVIDER/PLACE=NEW-STORE"]);
 }
 
 #[test]
 fn a_full_store() {
     let home = backed_up();
     home.ok(&["setup", "c/x=./c?capacity=1MiB"]);
-    follow(&home, "is full", &["setup --remove c/x NEW-STORE"]);
+    follow(&home, "is full", &["setup --remove c/x PROVIDER/PLACE=NEW-STORE"]);
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl Machine {
             let advice =
                 status.split("farshore ").nth(1).and_then(|rest| rest.lines().next()).expect(&status);
             assert!(tried.insert(advice.to_owned()), "the advice loops: {status}");
-            self.ok(&advice.replace("PROVIDER/PLACE=", "").replace("NEW-STORE", "b/x=./B"));
+            self.ok(&advice.replace("PROVIDER/PLACE=NEW-STORE", "b/x=./B"));
         }
     }
 

@@ -18,6 +18,9 @@ use farshore_core::units::total;
 /// The codes of a node that does not work, the most telling first.
 pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
 
+/// Stands in advice for a store that the user chooses.
+const NEW_STORE: &str = "PROVIDER/PLACE=NEW-STORE";
+
 /// A store with the status of its nodes.
 #[non_exhaustive]
 pub struct StoreStatus<'a> {
@@ -103,7 +106,7 @@ impl Report {
         let repair = &match (self.lacks_store(), machine.is_on_demand) {
             (true, _) => format!(
                 "replace the lost store with one at another provider{}",
-                machine.change_command("PROVIDER/PLACE=NEW-STORE")
+                machine.change_command(NEW_STORE)
             ),
             (_, true) => "repair it now: farshore maintain".into(),
             _ => "wait for repair".to_owned(),
@@ -127,7 +130,7 @@ impl Report {
             Code::QuorumAtRisk | Code::ExportWeak if self.lacks_store() => (text, unless_down(repair)),
             Code::QuorumAtRisk => (
                 "the loss of one store would stop backups, though not restores".into(),
-                format!("if this lasts, add a store{}", machine.change_command("NEW-STORE")),
+                format!("if this lasts, add a store{}", machine.change_command(NEW_STORE)),
             ),
             Code::NoQuorum => (
                 "too few stores work, so this status may be out of date".into(),
@@ -295,7 +298,7 @@ impl StoreStatus<'_> {
     fn replacement(&self) -> String {
         format!(
             "or replace it{}",
-            self.report.machine().change_command(&format!("--remove {} NEW-STORE", self.info.label))
+            self.report.machine().change_command(&format!("--remove {} {NEW_STORE}", self.info.label))
         )
     }
 
@@ -309,12 +312,16 @@ impl StoreStatus<'_> {
             }
             _ => String::new(),
         };
-        let keys = self.info.new_keys.as_ref().map(|keys| format!("; if its key has changed, {keys}"));
+        let change = self.info.new_keys.as_ref().map(|keys| format!("; if its key has changed, {keys}"));
+        let change = change.or(self
+            .info
+            .absence
+            .map(|_| format!("; if it has moved, give it again as {}=NEW-PATH", self.info.label)));
         let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
         self.problem(
             code,
             &format!("{what}: {why}"),
-            &format!("bring it back{deadline}{}; {}", keys.unwrap_or_default(), self.replacement()),
+            &format!("bring it back{deadline}{}; {}", change.unwrap_or_default(), self.replacement()),
         )
     }
 }
