@@ -186,7 +186,13 @@ impl History {
             history.to_mut().saved.retain(|one| one.began_ms() < before_ms);
         }
         let machine = match Vec::from_iter(history.machines(&wanted.filter))[..] {
-            [] => return Err(Error::Invalid("no snapshot matches, so there is nothing to restore".into())),
+            [] => {
+                let known = Vec::from_iter(self.machines(&Filter::default())).join(", ");
+                let hint = if known.is_empty() { "" } else { "; the machines are: " };
+                return Err(Error::Invalid(format!(
+                    "no snapshot matches, so there is nothing to restore{hint}{known}"
+                )));
+            }
             [only] => only,
             ref all => {
                 return Err(Error::Invalid(format!(

@@ -28,6 +28,12 @@ pub(super) async fn folder(
             )));
         }
         (Some(own), _) => own.into(),
+        (None, Some(name)) if args.recover && global.as_of.is_none() => {
+            let stores = args.unlabelled_stores()?;
+            let parts = Vec::from_iter(stores.iter().map(|store| machines::part_of(store, name)));
+            machines::check_exists(&stores, &parts).await.map_err(Exit::failure)?;
+            name.clone()
+        }
         (None, Some(name)) => name.clone(),
         (None, None) if args.recover => choose(machines::list_all(&args.unlabelled_stores()?).await).await?,
         (None, None) if prompt::is_possible() => {

@@ -56,6 +56,15 @@ pub async fn list_all(stores: &[Store]) -> BTreeSet<String> {
     join_all(stores.iter().map(list)).await.into_iter().flatten().flatten().collect()
 }
 
+/// Refuses a machine whose `parts` of the stores are empty, if those hold other machines.
+pub async fn check_exists(stores: &[Store], parts: &[Store]) -> Result<(), String> {
+    let found = list_all(stores).await;
+    match found.is_empty() || list_all(parts).await.contains(TOP) {
+        true => Ok(()),
+        false => Err(format!("no backups of that machine were found; {}", describe_choice(&found))),
+    }
+}
+
 /// A machine's name for a list.
 pub fn describe(machine: &str) -> &str {
     if machine == TOP { ". (the first, which has no folder)" } else { machine }

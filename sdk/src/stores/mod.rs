@@ -41,7 +41,8 @@ pub struct Stores {
     stores: Vec<Store>,
     as_of_ms: Option<u64>,
     history: Option<String>,
-    has_machine: bool,
+    /// The stores as they were given, if a machine is chosen.
+    shared: Option<Vec<Store>>,
 }
 
 impl Stores {
@@ -62,7 +63,7 @@ impl Stores {
     /// Reads one of the machines that share the stores, by the name that `farshore setup --machine` was given.
     pub fn machine(self, name: impl AsRef<str>) -> Self {
         let stores = self.stores.iter().map(|store| machines::part_of(store, name.as_ref())).collect();
-        Stores { stores, has_machine: true, ..self }
+        Stores { stores, shared: Some(self.stores), ..self }
     }
 
     /// Reads only one history, if the stores hold several.
@@ -90,6 +91,11 @@ impl Stores {
             }
             warn(&format!("reading the first of the machines that share these stores; {choice}"));
         }
+        if let Some(shared) = self.shared.as_ref().filter(|_| loaded.is_err())
+            && self.as_of_ms.is_none()
+        {
+            machines::check_exists(shared, &self.stores).await.map_err(Error::unavailable)?;
+        }
         let connected = loaded.and_then(|(stored, sources)| {
             let name = name.map_or_else(|| stored.only_repository(), |name| Ok(name.into()))?;
             let prices = Vec::from_iter(sources.iter().map(|at| self.stores[*at].read_price()));
@@ -106,7 +112,7 @@ impl Stores {
     /// Takes stores that are parsed already.
     #[doc(hidden)]
     pub fn of(stores: Vec<Store>) -> Self {
-        Stores { stores, as_of_ms: None, history: None, has_machine: false }
+        Stores { stores, as_of_ms: None, history: None, shared: None }
     }
 
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
@@ -126,7 +132,7 @@ impl Stores {
 
     /// The machines to choose from, unless one is chosen.
     async fn sharing_machines(&self) -> BTreeSet<String> {
-        machines::list_all(if self.has_machine { &[] } else { &self.stores }).await
+        machines::list_all(if self.shared.is_some() { &[] } else { &self.stores }).await
     }
 
     /// Loads the catalogue. Also returns the position of the store of each node directory.
