@@ -30,7 +30,7 @@ pub mod __private {
         pub use crate::identity::{FILE, Identity};
     }
     pub mod local {
-        pub use crate::local::{RETRY_FILE, flags, labels, run, sheet, unit};
+        pub use crate::local::{RETRY_FILE, approval, flags, labels, run, sheet, unit};
     }
     pub mod machines {
         pub use crate::machines::{clients, is_meant, remote, setup, trust};

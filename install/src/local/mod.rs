@@ -6,6 +6,7 @@ mod host;
 
 mod drain;
 
+pub mod approval;
 pub mod flags;
 pub mod labels;
 pub mod sheet;

@@ -21,6 +21,9 @@ pub struct UpArgs {
     /// Stop when no client is left. Commands pass this when they start the cluster.
     #[arg(long, hide = true, conflicts_with = "systemd_unit")]
     pub on_demand: bool,
+    /// Do not ask whether to go on with the recovery
+    #[arg(long, requires = "recover")]
+    pub yes: bool,
 }
 
 #[derive(Args, Debug, Clone)]

@@ -11,7 +11,7 @@ use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::input::{profile, prompt, secret};
 use crate::install::local::run::{self, Mode};
-use crate::install::local::sheet;
+use crate::install::local::{approval, sheet};
 use crate::install::machines;
 use crate::install::membership::growth;
 use crate::install::node::roster::{self, Roster};
@@ -22,7 +22,7 @@ use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::Name;
 use farshore_sdk::__private::still_refusing;
-use farshore_sdk::home::Defaults;
+use farshore_sdk::home::{self, Defaults};
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
 use farshore_sdk::up::supervisor;
@@ -42,6 +42,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         repository = name.parse::<Name>().map_err(Exit::failure)?.into();
     }
     let exists = before.is_some() || args.dir.join(roster::FILE).exists();
+    if !exists {
+        check_home(global)?;
+    }
     let is_guided = !exists && args.labelled_stores.is_empty() && !flags.upgrade && prompt::is_possible();
     if is_guided {
         guide::ask_for_stores(&mut args).await?;
@@ -51,12 +54,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     {
         Box::pin(changes::offer(&mut args, state)).await?;
     }
-    // The key that another cluster gave this machine is no secret for a new one.
-    let joined_key = Defaults::load().ok().flatten().and_then(|defaults| defaults.key_file);
-    let global = &Global {
-        key_file: global.key_file.clone().filter(|file| Some(file) != joined_key.as_ref()),
-        ..global.clone()
-    };
+    let global = &approval::without_joined_key(global);
     // A prompt comes after the tests of the stores, and any other source before them.
     let is_new =
         !exists && !roster.is_founded && !args.recover && !args.labelled_stores.is_empty() && !flags.dry_run;
@@ -162,6 +160,19 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         );
     }
     Ok(exit::OK)
+}
+
+/// Under `sudo -E`, root's files would keep the user from their own. A script that always runs so may go on.
+fn check_home(global: &Global) -> Result<(), Exit> {
+    if std::env::var_os("SUDO_UID").is_none() || !home::is_borrowed(&Defaults::path()?) {
+        return Ok(());
+    }
+    let text = "root's settings in another user's home would lock that user out; use `sudo -H`, or no sudo";
+    if prompt::is_possible() {
+        return Err(Exit::failure(text));
+    }
+    warn(global, text);
+    Ok(())
 }
 
 /// Creates or changes a cluster that runs on demand. `printed` is the state that has a recovery sheet.

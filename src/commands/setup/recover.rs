@@ -2,7 +2,8 @@
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
-use crate::input::{profile, prompt, secret};
+use crate::input::{prompt, secret};
+use crate::install::local::approval;
 use crate::install::local::run::preview_recovery;
 use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
@@ -37,14 +38,7 @@ impl Approval {
             .await?;
             let _ = self.passphrase.set(typed.and_then(|((), given)| given.password));
         }
-        if !flags.yes && prompt::is_possible() {
-            eprintln!("{} A recovery locks it out of its backups.", plan.describe_activity());
-            if !prompt::confirm("Replace it with this machine?", false).await? {
-                return Err(Exit::failure(
-                    "nothing was changed. To back up this machine beside it, run `farshore setup` without --recover",
-                ));
-            }
-        }
+        approval::confirm(&plan, flags.yes).await?;
         let _ = self.settings.set(plan.on_demand());
         prompt::interruptible(plan.accept()).await
     }
@@ -112,28 +106,11 @@ pub(super) async fn dry_run(args: &SetupArgs, flags: &MachinesArgs, global: &Glo
 
 /// The secret must open a repository of the lost cluster, if that has any, and `--old-home` must be in it.
 async fn check(plan: &Plan, flags: &MachinesArgs, global: &Global) -> Result<(), Exit> {
-    let client = &plan.client;
-    let secrets = secret::candidates(global)?;
-    let mut names = Vec::from_iter(
-        global.repo.clone().into_iter().chain([plan.on_demand().repository]).chain(plan.repositories.clone()),
-    );
-    names.dedup();
-    let mut result = Ok(());
-    for name in names {
-        let Ok(sealed) = client.find_repository(&name).await else { continue };
-        match profile::unlock_with(secrets.clone(), |secret| client.unlock_as_allowed(sealed.clone(), secret))
-            .await
-        {
-            Ok(access) => {
-                let Some((old, repository)) = flags.old_home.as_ref().zip(access.whole().ok()) else {
-                    return Ok(());
-                };
-                return recovery::check_old_home(old, repository).await;
-            }
-            Err(exit) => result = result.and(Err(exit)),
-        }
+    let access = approval::unlock(plan, global).await?;
+    match flags.old_home.as_ref().zip(access.as_ref().and_then(|access| access.whole().ok())) {
+        Some((old, repository)) => recovery::check_old_home(old, repository).await,
+        None => Ok(()),
     }
-    result.map_err(|exit| Exit::code(exit.code, format!("{}; nothing was changed", exit.message)))
 }
 
 /// Waits until a store that replaces a lost one has its share.
