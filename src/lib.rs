@@ -59,6 +59,10 @@ const SHUTDOWN_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
     version::set(env!("VERSION_WITH_COMMIT"));
+    if is_cut_short() {
+        let text = "this command has Windows line endings, which cut it short; write it on one line";
+        return fail(&Exit::failure(text), false);
+    }
     let cli = match args::parse() {
         Ok(cli) => cli,
         Err(help) if matches!(help.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
@@ -99,6 +103,14 @@ pub fn main() -> ExitCode {
     };
     drop(trace_guard);
     finish(result, json)
+}
+
+/// Whether a command of the recovery sheet has lost its stores. In a sheet that was saved with CRLF, a backslash
+/// escapes the CR, and the shell ends the command there.
+fn is_cut_short() -> bool {
+    let args = std::env::args_os;
+    args().next_back().is_some_and(|arg| arg == "\r")
+        && args().any(|arg| arg == "restore" || arg == "--recover")
 }
 
 /// Chooses the exit code. A command whose output was lost has failed, even if its work succeeded.

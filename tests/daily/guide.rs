@@ -12,6 +12,7 @@ const PASSPHRASE: &str = "kettle orbit maple thunder saddle";
 #[test]
 fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nightly_job() {
     let (home, disks, s3, mailbox) = (Home::empty(), temp_dir(), S3::start(), Mailbox::start());
+    s3.contents().locks.is_offered = true;
     let mut guide = Terminal::start(&home, "setup");
     for (number, name) in [(1, "usb"), (2, "nas")] {
         guide.answer(&format!("Store {number}"), "");
@@ -29,6 +30,7 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
             guide.answer("Correct your answers?", "");
         }
     }
+    guide.answer("Lock the backups", "y");
     guide.answer("Label:", "office/minio");
     guide.answer("Store 4", "");
 
@@ -40,7 +42,7 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
     }
     guide.answer("Schedule a nightly backup?", "");
     guide.answer("Directory to back up", "/source");
-    guide.answer("Time;", "");
+    guide.answer("Time;", "\x152am");
     guide.answer("Mail failures to", "me@example.org");
     guide.answer("Mail server", &format!(":{}", mailbox.target.rsplit(':').next().unwrap()));
     guide.answer("User there", "");
@@ -53,6 +55,13 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
     home.stop_lingering();
     passed(home.timer(25).output().unwrap());
     assert_eq!(home.results("source"), ["good"]);
+    assert!(
+        s3.contents()
+            .locks
+            .until
+            .values()
+            .any(|until| until.duration_since(jiff::Timestamp::now()).as_hours() > 700)
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::harness::home::{Home, JOBS, STORES};
 use crate::harness::runner::{assert_restores, failed, passed};
-use crate::harness::s3::S3;
+use crate::harness::s3::{S3, locks::Flaw};
 use crate::harness::terminal::Terminal;
 use crate::harness::{noise, temp_dir};
 use rustix::process::Signal;
@@ -115,6 +115,14 @@ fn a_store_without_a_description_stays_locked_and_takes_backups_alone() {
     Home::set_up(&[&format!("{}&lock=2d", places.bucket(0)), &places.disk("usb")]).back_up();
     places.servers[0].contents().objects.remove("x0/FARSHORE-README.txt").unwrap();
     let new = Home::empty();
+    places.servers[0].contents().locks.is_offered = true;
+    places.servers[0].contents().locks.flaw = Some(Flaw::HidesRetention);
+    failed(
+        new.run(&["setup", "--recover", &places.bucket(0)]),
+        1,
+        "cannot tell whether store p0/x was locked",
+    );
+    places.servers[0].contents().locks.flaw = None;
     failed(new.run(&["setup", "--recover", &places.bucket(0)]), 0, "gets lock=2d");
     new.write("source/file", "second");
     failed(new.run(&["backup", "source"]), 14, "is saved");
@@ -135,6 +143,13 @@ fn a_recovery_changes_nothing_before_it_is_approved_and_a_second_machine_gets_a_
         12,
         "nothing was changed",
     );
+    let up = ["up", "--recover", &a, &b, "--systemd-unit=-"];
+    failed(
+        second.command().args(up).env("FARSHORE_PASSWORD", "wrong").output().unwrap(),
+        12,
+        "nothing was changed",
+    );
+    failed(second.run(&["setup", "--recover", &a, "\r"]), 1, "Windows line endings");
     assert!(second.ok(&[&recover[..], &["--dry-run"]].concat()).contains("was last active"));
     let mut setup = Terminal::start(&second, &recover.join(" "));
     setup.answer("Passphrase", "");
@@ -179,6 +194,8 @@ fn three_machines_share_three_buckets_for_a_week_and_one_is_replaced() {
     let new = Home::empty();
     failed(new.run(&["setup", &a, &b, &c, "--machine=two"]), 1, "a name of its own");
     failed(new.run(&["setup", "--recover", &a, &b, &c]), 1, "three, two");
+    failed(new.run(&["setup", "--recover", &a, &b, &c, "--machine=tow"]), 1, "three, two");
+    failed(new.run(&["snapshots", "--store", &a, "--machine=tow"]), 13, "three, two");
     new.ok(&["setup", "--recover", &a, &b, &c, "--machine=two"]);
     assert_restores(&mut new.command(), &lost.path("source"));
     for home in [one, three] {
@@ -228,4 +245,29 @@ fn setup_without_arguments_moves_and_replaces_a_store() {
         assert!(home.text(&["status"]).contains(home.path(place).to_str().unwrap()));
     }
     assert_restores(home.command().args(["--store=./new", "--store=./b"]), &home.path("source"));
+}
+
+#[test]
+fn one_unknown_setting_costs_no_other() {
+    let places = Places::new();
+    let store = format!("{}?away=3d", places.disk("a"));
+    Home::set_up(&[&store, &places.disk("b"), "--set=timing.grace=9d", "--limit-upload=90M"]).back_up();
+    let note = places.dir.path().join("a/FARSHORE-README.txt");
+    let text = fs::read_to_string(&note).unwrap();
+    fs::write(note, text.replace(r#""timing.grace""#, r#""later.key":"1","timing.grace""#)).unwrap();
+    let plan = Home::empty().text(&["setup", "--recover", "--dry-run", &places.disk("a")]);
+    assert!(
+        ["away=3d", "timing.grace=9d", "--limit-upload"].iter().all(|kept| plan.contains(kept)),
+        "{plan}"
+    );
+}
+
+#[test]
+fn maintenance_passes_over_a_disk_that_has_just_left() {
+    let home = Home::empty();
+    home.ok(&["setup", "a/x=./a", "b/x=./b", "c/x=./c?away=3d"]);
+    home.back_up();
+    home.ok(&["maintain"]);
+    fs::rename(home.path("c"), home.path("unplugged")).unwrap();
+    home.ok(&["maintain"]);
 }

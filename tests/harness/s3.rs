@@ -108,6 +108,9 @@ fn respond(contents: &mut Contents, method: Method, uri: &Uri, headers: &HeaderM
         return match (query("versions"), query("versioning")) {
             (Some(_), _) => contents.list_versions(&prefix, (&key, id.parse().unwrap_or(0))),
             (_, Some(_)) => "<Status>Enabled</Status>".into_response(),
+            _ if query("object-lock").is_some() && contents.locks.is_offered => {
+                "<ObjectLockEnabled>Enabled</ObjectLockEnabled>".into_response()
+            }
             _ => contents.list(&prefix, query("delimiter").is_some()),
         };
     };

@@ -389,7 +389,10 @@ fn warn_of_stores(dir: &Path, state: &State, global: &Global) {
             "there is only one store, and its loss is not survived; run this command again with another",
         );
     }
-    local::shared_devices(state).iter().for_each(|shared| warn(global, shared));
+    local::shared_devices(state)
+        .iter()
+        .chain(&local::without_space(dir, state))
+        .for_each(|text| warn(global, text));
     for Member { label, store, .. } in state.staying().filter(|member| member.store.credentials.is_none()) {
         for name in ["AWS_SESSION_TOKEN", "AZURE_STORAGE_TOKEN"]
             .iter()

@@ -90,6 +90,7 @@ will also need the passphrase, and to log in to the machines with SSH.
 
 The passphrase is kept at:     _____________________________________________
 An SSH key is kept at:         _____________________________________________
+The program, one file, is at:  _____________________________________________
 A VPN or proxy, if necessary:  _____________________________________________
 
 {inventory}Nodes:
@@ -141,6 +142,7 @@ will also need the passphrase and the stores' credentials.
 
 The passphrase is kept at:    ______________________________________________
 The credentials are kept at:  ______________________________________________
+The program, one file, is at: ______________________________________________
 
 {inventory}Stores:
 {stores}

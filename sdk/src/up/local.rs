@@ -1,7 +1,9 @@
-//! Warns of stores that share a disk or a bucket.
+//! Warns of stores that share a disk or a bucket, or that lack space.
 
-use super::state::State;
+use super::state::{Member, State};
 use crate::place::{Place, with_deadline};
+use farshore_core::limits::{DISK_RESERVE_BYTES, SHARD_BYTES_MAX};
+use farshore_core::units::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -39,4 +41,14 @@ pub fn on_home_disk(dir: &Path, state: &State) -> Option<String> {
     (!labels.is_empty()).then(|| {
         format!("this machine's own disk holds {labels}, which would be lost with it; is each disk mounted?")
     })
+}
+
+/// A warning for each directory whose disk is too small to take a shard beside the reserve.
+pub fn without_space(dir: &Path, state: &State) -> Vec<String> {
+    let needed = Bytes(DISK_RESERVE_BYTES + SHARD_BYTES_MAX as u64);
+    let warning = |Member { label, store, .. }: &Member| {
+        let free = Bytes(store.free_bytes(dir).filter(|free| store.is_directory() && *free < needed.0)?);
+        Some(format!("store {label} has {free} free, and takes backups only while it has more than {needed}"))
+    };
+    state.staying().filter_map(warning).collect()
 }

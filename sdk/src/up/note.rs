@@ -31,9 +31,11 @@ It holds one part of encrypted backups. Do not change or delete anything in it.
 A restore needs the passphrase, and usually other stores of the same backups.
 Their addresses are on the recovery sheet that was printed when they were set up.
 
-Install Farshore on any Linux machine. Write a directory, or the address of a
-bucket such as s3://BUCKET/PREFIX, for each STORE. A bucket needs its keys in the
-provider's usual variables.
+Install Farshore on any Linux machine: copy the program, which is one file, or run
+`cargo install --path . --locked` in its source. Write a directory, or the address
+of a bucket such as s3://BUCKET/PREFIX, for each STORE. A bucket needs its keys in
+the provider's usual variables. If two buckets have different keys, put each set
+into a file, and write 's3://BUCKET/PREFIX?endpoint=URL&credentials=FILE'.
 
 To get the files back, without changing the stores:
 

@@ -81,6 +81,9 @@ pub async fn new_passphrase() -> Result<String, Exit> {
         if first.is_empty() {
             continue;
         }
+        if first.trim() != first {
+            eprintln!("That passphrase starts or ends with a blank, which is part of it.");
+        }
         if zxcvbn::zxcvbn(&first, &["farshore", "backup"]).score() < zxcvbn::Score::Four {
             eprintln!(
                 "That passphrase is weak: somebody with your stores could guess it. Take five random words."

@@ -26,6 +26,13 @@ pub(super) fn path(typed: &str) -> Result<String, Exit> {
     }
 }
 
+/// Turns a time such as `2am` into `02:00`, and leaves other schedules as they are.
+pub(super) fn time(typed: &str) -> String {
+    let compact = typed.replace([' ', '.'], "");
+    let time = ["%I%p", "%I:%M%p"].iter().find_map(|form| jiff::civil::Time::strptime(form, &compact).ok());
+    time.map_or(typed.into(), |time| time.strftime("%H:%M").to_string())
+}
+
 /// A key, which may be pasted with the name of its variable.
 pub(super) fn key(typed: &str, variable: &str) -> String {
     let named = typed.split_once('=').filter(|(name, _)| name.trim().to_uppercase().ends_with(variable));
@@ -52,6 +59,7 @@ fn an_answer_is_read_as_meant_or_refused() {
         [key("export A_KEY='k=='", "A_KEY"), key("a_key = k==", "A_KEY"), key("k==", "A_KEY")],
         ["k=="; 3]
     );
+    assert_eq!(["2am", "12:30 a.m.", "9 PM", "daily"].map(time), ["02:00", "00:30", "21:00", "daily"]);
     assert_eq!(part("nas:", "").unwrap(), "nas");
     assert!(part("s3://bucket/x", "").is_err());
 }

@@ -1,6 +1,7 @@
 //! Offers the first job at the end of the guide.
 
-use crate::args::{Global, JobArgs};
+use super::answers;
+use crate::args::{BackupFlags, Global, JobArgs, Setting, SettingKind};
 use crate::exit::{self, Exit};
 use crate::input::prompt;
 use crate::jobs::control::Notes;
@@ -8,6 +9,7 @@ use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
 use crate::monitor::notify::{Message, Target, send};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use std::path::PathBuf;
 
 const RETENTION: &str = "It keeps a snapshot for each of 7 days, 4 weeks and 12 months.";
 
@@ -37,10 +39,27 @@ pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
 
 async fn create(path: &str, at: &str, notify: Vec<String>, global: &Global) -> Result<Notes, Exit> {
     let [keep_daily, keep_weekly, keep_monthly] = ["7", "4", "12"].map(|count| Some(count.into()));
-    let (paths, at) = (vec![super::answers::path(path)?.into()], Some(at.into()));
-    let args = JobArgs { paths, at, notify, keep_daily, keep_weekly, keep_monthly, ..JobArgs::default() };
+    let path = PathBuf::from(answers::path(path)?);
+    let is_home = std::env::home_dir().as_ref() == Some(&path);
+    let without_cache = is_home.then(|| Setting {
+        long: "--exclude".into(),
+        short: Some("-e".into()),
+        kind: SettingKind::Text,
+        values: vec![path.join(".cache").display().to_string()],
+    });
+    let args = JobArgs {
+        paths: vec![path],
+        at: Some(answers::time(at)),
+        backup: BackupFlags(Vec::from_iter(without_cache)),
+        notify,
+        keep_daily,
+        keep_weekly,
+        keep_monthly,
+        ..JobArgs::default()
+    };
     let (name, mut notes) = Box::pin(save(&mut JobsFile::read(None)?, args, global, true)).await?;
     notes.info.insert(0, format!("Saved job {name}. {RETENTION}"));
+    notes.info.extend(is_home.then(|| "The job leaves out ~/.cache.".into()));
     notes.info.push(format!("Next, make the first backup: farshore schedule run {name}"));
     Ok(notes)
 }

@@ -67,7 +67,8 @@ pub(super) async fn ask_for_address(
         match prompt::interruptible(async { Ok(test(provider, &answers, others, recovers).await) }).await? {
             Ok((address, store)) => {
                 eprintln!("It works.");
-                return Ok(Some((address, store)));
+                let option = if recovers { "" } else { offer_lock(&store).await? };
+                return Ok(Some((address + option, store)));
             }
             Err(exit) => eprintln!("It does not work: {}", exit.message),
         }
@@ -75,6 +76,18 @@ pub(super) async fn ask_for_address(
             return Ok(None);
         }
     }
+}
+
+/// What to add to the address of a bucket that has Object Lock.
+async fn offer_lock(store: &Store) -> Result<&'static str, Exit> {
+    let Some(bucket) = store.versioned().await? else { return Ok("") };
+    if !prompt::interruptible(async { Ok(bucket.offers_locks().await) }).await? {
+        return Ok("");
+    }
+    eprintln!("This bucket has Object Lock. Neither ransomware nor you can delete what is locked.");
+    let is_wanted =
+        prompt::confirm("Lock the backups until 30 days after they are forgotten?", false).await?;
+    Ok(if is_wanted { "&lock=30d" } else { "" })
 }
 
 /// Offers the last answer again. A secret one stays if nothing is typed.

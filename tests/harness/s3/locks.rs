@@ -18,6 +18,7 @@ pub enum Flaw {
     Deletes,
     Redates,
     DeniesRetention,
+    HidesRetention,
 }
 
 #[derive(Default)]
@@ -27,6 +28,8 @@ pub struct Locks {
     pub until: BTreeMap<u64, Timestamp>,
     /// Versions that are encrypted with a customer's key.
     pub unreadable: Vec<u64>,
+    /// Whether the bucket says that it has Object Lock.
+    pub is_offered: bool,
     pub flaw: Option<Flaw>,
     /// How far the server's clock is from the local one.
     pub skew: SignedDuration,
@@ -55,7 +58,9 @@ impl Locks {
 
     pub(super) fn retention(&mut self, method: &Method, id: u64, body: &Bytes) -> Response {
         let old = self.until.get(&id).copied();
-        if method == Method::GET {
+        if self.flaw == Some(Flaw::HidesRetention) {
+            return StatusCode::FORBIDDEN.into_response();
+        } else if method == Method::GET {
             let xml = |until| format!("<Mode>COMPLIANCE</Mode><RetainUntilDate>{until}</RetainUntilDate>");
             return old.map(xml).ok_or(StatusCode::NOT_FOUND).into_response();
         }
