@@ -9,7 +9,7 @@ pub(crate) mod plan;
 pub use {
     crate::api::{Dates, GarbageReport},
     farshore_core::catalogue::{Lock, LockMode, RepoLock},
-    farshore_core::retention::{End, Policy, Reason, TagHash, Verdict},
+    farshore_core::retention::{BadPolicy, End, Policy, Reason, TagHash, Verdict},
 };
 
 use crate::crypto::RepoKeys;

@@ -128,7 +128,10 @@ impl Connector {
 
     /// Connects and finds the repository in one round trip, so that a wrong name shows before a prompt.
     pub async fn find(&self) -> Result<(Client, SealedRepository)> {
-        let name = home::require_repository(self.repository.as_deref())?;
+        // A mistyped profile also hides the default repository, and is then the cause.
+        let name = home::require_repository(self.repository.as_deref()).map_err(|why| {
+            farshore_client::local::profile(&self.profile).map_or_else(Error::from, |_| why)
+        })?;
         let (hold, cluster, options) = self.prepare().await?;
         let (client, sealed) = options.find(name).await.map_err(|why| self.explain(why.into()))?;
         Ok((self.adopt(client, cluster, hold), sealed))

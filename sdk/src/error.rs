@@ -123,3 +123,9 @@ impl From<farshore_client::Error> for Error {
         }
     }
 }
+
+impl From<farshore_client::retention::BadPolicy> for Error {
+    fn from(error: farshore_client::retention::BadPolicy) -> Self {
+        Error::failure(error)
+    }
+}

@@ -205,6 +205,7 @@ async fn strict_calls_fail_for_one_path_and_every_error_has_a_kind() {
         ["state", "a", "b", "file", "typo", "back"].map(|name| work.path().join(name));
     let cluster = Embedded::at(state).store("a/x", a).store("b/x", b).start().await.unwrap();
     let open = |secret| cluster.client().open_or_create("main", secret, Default::default());
+    assert!(open("").await.err().unwrap().to_string().contains("passphrase is empty"));
     let (repository, rival) = tokio::try_join!(open("a passphrase"), open("a passphrase")).unwrap();
     assert_eq!(repository.id(), rival.id());
     assert_eq!(ErrorKind::of(&open("a typo").await.err().unwrap()), ErrorKind::WrongCredential);
@@ -221,5 +222,7 @@ async fn strict_calls_fail_for_one_path_and_every_error_has_a_kind() {
     let error =
         Restore::new(&repository, &repository.latest().await.unwrap(), back).run_strict().await.unwrap_err();
     assert_eq!(ErrorKind::of(&error), ErrorKind::CheckFailed);
+    assert!(error.to_string().contains("/file: "), "{error}");
+    assert!(Backup::new(&repository, [""]).run().await.unwrap_err().to_string().contains("empty"));
     cluster.stop().await;
 }

@@ -90,11 +90,6 @@ async fn wanted(Request { filter, args, .. }: &Request<'_>, history: &History) -
     let machines = history.machines(filter);
     if machines.len() > 1 {
         wanted.filter.hosts = Vec::from_iter(prompt::choose_host(machines).await?);
-    } else if machines.is_empty() && !filter.hosts.is_empty() {
-        let known = Vec::from_iter(history.machines(&Default::default())).join(", ");
-        return Err(Exit::failure(format!(
-            "no snapshot matches, so there is nothing to restore; the machines are: {known}"
-        )));
     }
     wanted.before_ms = match &args.before {
         Some(id) if id == "latest" || id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
