@@ -2,6 +2,8 @@
 
 use crate::args::{Cli, CompletionArgs};
 use crate::exit::{self, Exit};
+use std::io;
+use std::path::Path;
 
 /// Runs `farshore completion`. Both outputs are generated from the parser.
 pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
@@ -9,7 +11,9 @@ pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
     if let Some(dir) = args.man {
         std::fs::create_dir_all(&dir)
             .map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
-        clap_mangen::generate_to(command.disable_help_subcommand(true), &dir)
+        command = command.disable_help_subcommand(true);
+        command.build();
+        write_pages(command, &dir)
             .map_err(|e| Exit::failure(format!("cannot write manual pages to {}: {e}", dir.display())))?;
     } else if let Some(shell) = args.shell {
         let mut script = Vec::new();
@@ -17,4 +21,18 @@ pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
         print!("{}", String::from_utf8_lossy(&script));
     }
     Ok(exit::OK)
+}
+
+/// A page gets the synopsis of `--help`, because the generated one lists options without their values.
+fn write_pages(mut command: clap::Command, dir: &Path) -> io::Result<()> {
+    command
+        .get_subcommands()
+        .filter(|inner| !inner.is_hide_set())
+        .try_for_each(|inner| write_pages(inner.clone(), dir))?;
+    let usage = command.render_usage().to_string().replace("Usage: ", "");
+    let page = clap_mangen::Man::new(command.override_usage(usage));
+    let mut roff = Vec::new();
+    page.render(&mut roff)?;
+    let roff = String::from_utf8_lossy(&roff).replace(".SH EXTRA\nExamples:", ".SH EXAMPLES");
+    std::fs::write(dir.join(page.get_filename()), roff)
 }
