@@ -153,6 +153,8 @@ fn a_recovery_changes_nothing_before_it_is_approved_and_a_second_machine_gets_a_
     assert!(second.ok(&[&recover[..], &["--dry-run"]].concat()).contains("was last active"));
     let mut setup = Terminal::start(&second, &recover.join(" "));
     setup.answer("Passphrase", "");
+    setup.answer("Replace it with this machine?", "no way");
+    setup.expect("Answer y or n");
     setup.answer("Replace it with this machine?", "");
     assert_eq!(setup.exit_code(), Some(1));
     assert!(!second.path(".local").exists());

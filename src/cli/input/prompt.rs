@@ -5,8 +5,8 @@ use super::signals::stop_signal;
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::terminal::sanitize;
+use dialoguer::Select;
 use dialoguer::console::Term;
-use dialoguer::{Confirm, Select};
 use farshore_client::local::host_name;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use rustyline::error::ReadlineError;
@@ -26,10 +26,17 @@ pub async fn select(question: &str, items: Vec<String>, default: usize) -> Resul
         .await
 }
 
+/// Takes only a whole answer, because other text may have been meant for another question.
 pub async fn confirm(question: &str, default: bool) -> Result<bool, Exit> {
-    let question = question.to_owned();
-    let prompt = move || Confirm::new().with_prompt(question).default(default).wait_for_newline(true);
-    ask(move || prompt().interact().map_err(failed)).await
+    let question = format!("{question} [{}]", if default { "Y/n" } else { "y/N" });
+    loop {
+        match &*text(&question, "").await?.to_lowercase() {
+            "" => return Ok(default),
+            "y" | "yes" => return Ok(true),
+            "n" | "no" => return Ok(false),
+            _ => eprintln!("Answer y or n."),
+        }
+    }
 }
 
 /// A line that starts as `initial` and can be edited. It is trimmed, and may be empty.
