@@ -273,3 +273,15 @@ fn maintenance_passes_over_a_disk_that_has_just_left() {
     fs::rename(home.path("c"), home.path("unplugged")).unwrap();
     home.ok(&["maintain"]);
 }
+
+#[test]
+fn a_cluster_whose_directory_is_gone_leaves_its_successor_alone() {
+    let home = Home::empty();
+    home.ok(&[&["setup"], &STORES[..]].concat());
+    home.back_up();
+    home.ok(&["maintain"]);
+    fs::rename(home.cluster(), home.path("old")).unwrap();
+    home.ok(&[&["setup", "--recover"], &STORES[..2]].concat());
+    assert!(read(&home, "old/start.log").contains("was moved or deleted"));
+    assert_restores(&mut home.command(), &home.path("source"));
+}

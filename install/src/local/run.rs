@@ -29,6 +29,8 @@ use farshore_sdk::up::{layout, line, local, note, plan, update};
 use futures_util::future::LocalBoxFuture;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -36,6 +38,8 @@ use tokio::time::Instant;
 
 /// How long `--recover` lets an existing cluster try to start.
 const RESUME_WAIT: Duration = Duration::from_secs(60);
+/// Shorter than any recovery.
+const DIRECTORY_POLL: Duration = Duration::from_secs(1);
 
 /// `setup` brings these back by itself.
 const AFTER_RECOVERY_BY_UP: &str = "These need the passphrase. Give again those that you had:
@@ -279,6 +283,7 @@ async fn supervise(
                 Mode::Setup => Err(Exit::code(exit::INTERRUPTED, "interrupted; run `farshore setup` to continue")),
                 _ => Ok(()),
             }),
+            never = exit_without(dir) => match never? {},
             () = host.answer(listener) => Ok(()),
             () = host.notify(), if mode == Mode::Serve => Ok(()),
             idle = host.idle(), if mode == Mode::OnDemand => idle,
@@ -298,6 +303,19 @@ async fn supervise(
         }
     });
     lifecycle.run(Box::pin(ready), serving, Box::pin(stop)).await
+}
+
+/// Ends the process once its directory is moved or deleted. Its nodes would otherwise restart from, and write
+/// into, the next cluster at that path. Even a graceful stop would write there.
+async fn exit_without(dir: &Path) -> Result<Infallible, Exit> {
+    // While it is open, no other directory gets its number.
+    let open = std::fs::File::open(dir).map_err(Exit::failure)?;
+    let own = open.metadata().map_err(Exit::failure)?.ino();
+    while dir.metadata().map_or_else(|why| why.kind() != ErrorKind::NotFound, |now| now.ino() == own) {
+        tokio::time::sleep(DIRECTORY_POLL).await;
+    }
+    eprintln!("farshore: {} was moved or deleted, so its cluster stops", dir.display());
+    std::process::exit(exit::FAILURE.into())
 }
 
 /// Resolves with the reason if waiting for the cluster is of no use.
