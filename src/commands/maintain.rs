@@ -44,6 +44,9 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "maintenance can do no more for now; `farshore status` has the next step",
         ));
     }
+    for store in report.stores().iter().filter(|store| store.is_away()) {
+        print_info(global, &format!("Store {} is away, and was left out.", store.info.label));
+    }
     print_info(global, "No more maintenance is due.");
     Ok(exit::OK)
 }

@@ -19,7 +19,7 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
 use farshore_node::offline::{self, NodeDir};
 use futures_util::future::join_all;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const NO_SETTINGS: &str =
@@ -168,9 +168,14 @@ fn needed_domains(stored: &StoredCluster) -> Result<(usize, usize), Error> {
 }
 
 fn describe_settings(state: &State, description: Option<&Description>) -> Vec<String> {
+    let join = |options: &BTreeMap<String, String>| {
+        options
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .reduce(|all, next| format!("{all}&{next}"))
+    };
     let of_store = |member: &Member| {
-        let options = store_options(&member.store).into_iter().map(|(key, value)| format!("{key}={value}"));
-        Some(format!("Store {} has {}", member.label, options.reduce(|all, next| format!("{all}&{next}"))?))
+        Some(format!("Store {} has {}", member.label, join(&store_options(&member.store))?))
     };
     let set = state.settings.iter().map(|(key, value)| format!("The cluster has --set {key}={value}"));
     let advertised =
@@ -183,7 +188,12 @@ fn describe_settings(state: &State, description: Option<&Description>) -> Vec<St
     let notify = description.filter(|found| found.has_notifications && state.notify.is_empty()).map(|_| {
         "The targets of --notify come back only with the jobs. If it had none, give them again.".into()
     });
-    state.staying().filter_map(of_store).chain(set).chain(lacking).chain(notify).collect()
+    let recorded = description.iter().flat_map(|found| &found.stores);
+    let lost = recorded.filter(|(label, _)| state.staying().all(|member| member.label != *label));
+    let lost = lost.filter_map(|(label, options)| {
+        Some(format!("The missing store {label} had {}", join(options)?.escape_debug()))
+    });
+    state.staying().filter_map(of_store).chain(lost).chain(set).chain(lacking).chain(notify).collect()
 }
 
 /// A store that is full must still give its shards. One store must take writes, and a rollback needs all.
