@@ -343,6 +343,14 @@ pub struct NodeFacts {
     pub expiring_clients: BTreeMap<String, u64>,
     /// The nodes that send it heartbeats but cannot be called, by name, with the reason.
     pub uncallable: BTreeMap<String, String>,
+    /// The version of its program; `None` from an earlier release.
+    pub version: Option<String>,
+    /// The programs of the clients that have called it since it started.
+    pub client_versions: Vec<farshore_proto::wire::ClientVersion>,
+    /// What it knows about nodes that send no heartbeats.
+    pub outages: Vec<farshore_proto::wire::Outage>,
+    /// The newest backups of clients that are in the trash. Only one node lists them.
+    pub forgotten: Vec<farshore_proto::wire::ForgottenBackup>,
     /// The message of its store, if that refuses writes although it answers.
     pub refused_writes: Option<String>,
     /// The same for reads.

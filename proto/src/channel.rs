@@ -4,6 +4,7 @@
 use crate::exec::Scoped;
 use crate::tls::{Expect, Tls};
 use crate::trace::Traced;
+use crate::version;
 use crate::wire::access_client::AccessClient;
 use crate::wire::admin_client::AdminClient;
 use crate::wire::catalogue_client::CatalogueClient;
@@ -71,7 +72,11 @@ pub fn connect_tracked(
         }
     });
     // The certificate identifies the peer. The name in the URI is never resolved.
-    let channel = Endpoint::from_static("http://node.farshore")
+    let endpoint = Endpoint::from_static("http://node.farshore");
+    let named = version::of_program()
+        .and_then(|own| endpoint.clone().user_agent(format!("{}{own}", version::AGENT)).ok());
+    let channel = named
+        .unwrap_or(endpoint)
         .executor(Scoped)
         .http2_keep_alive_interval(Duration::from_millis(KEEPALIVE_INTERVAL_MS))
         .keep_alive_timeout(Duration::from_millis(KEEPALIVE_TIMEOUT_MS))

@@ -36,6 +36,15 @@ pub mod tls;
 pub mod trace;
 
 mod exec;
+mod version;
+
+/// For this project's crates only.
+#[doc(hidden)]
+pub mod __private {
+    pub mod version {
+        pub use crate::version::{of_caller, of_program, set, with_commit};
+    }
+}
 
 /// Every RPC as `Service/Method`, from the same descriptors as [`wire`].
 pub const ROUTES: &[&str] = include!(concat!(env!("OUT_DIR"), "/routes.rs"));

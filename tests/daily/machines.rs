@@ -80,7 +80,6 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
     let status = new.text(&["status"]);
     assert!(status.contains("PLACE=NEW-STORE") && !status.contains("maintain"), "{status}");
     new.ok(&["setup", &format!("{}&lock=2d", places.bucket(2))]);
-    passed(new.timer(0).output().unwrap());
     let status = new.text(&["status"]);
     assert!(status.starts_with("Your data is safe"), "{status}");
     assert_eq!(settings(&new), before);

@@ -174,8 +174,8 @@ mod tests {
     fn every_route_is_fuzzed_except_raft_append_and_vote() {
         let known = |route: &str| OF_CLIENTS.iter().chain(OF_NODES).any(|(known, _)| *known == route);
         let left: Vec<_> = farshore_proto::ROUTES.iter().copied().filter(|route| !known(route)).collect();
-        // Only a slow call asks for its transfer, and no action here is slow.
-        assert_eq!(left, ["Raft/Append", "Raft/Vote", "Observer/GetTransfer"]);
+        // Only a slow call asks for its transfer, and no action here is slow. A running node reports no outage.
+        assert_eq!(left, ["Raft/Append", "Raft/Vote", "Observer/GetTransfer", "Observer/ReportOutage"]);
     }
 
     #[test]

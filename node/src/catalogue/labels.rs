@@ -6,12 +6,13 @@ use super::read::Read;
 use super::stored_live;
 use super::tables::{LiveSets, Trash};
 use super::view::View;
-use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE, has_failed, is_of_job};
+use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job};
 use farshore_core::catalogue::{JobFailed, JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::retention::{Candidate, TagHash};
+use farshore_core::retention::{BackupResult, Candidate, TagHash};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// A snapshot without its given date, its locks and its verification.
 pub(crate) fn unmarked_candidate(snapshot: &SnapshotRecord) -> Candidate {
@@ -83,6 +84,23 @@ impl View {
         Ok(None)
     }
 
+    /// The newest good snapshot in the trash that has no successor of its job, or else of its group.
+    pub(crate) fn newest_forgotten(&self, repo: RepoId) -> Result<Option<SnapshotId>, CatalogueError> {
+        let good = |is_trash| self.labels(repo, is_trash, |row| !has_failed(&row.label.tags));
+        let series = |row: &Candidate| Lineage::of(&row.tags).job.ok_or(row.group);
+        let mut trash = good(true)?;
+        if trash.is_empty() {
+            return Ok(None);
+        }
+        let mut left = good(false)?;
+        left.sort_by_key(|row| row.committed_ms);
+        let keys = |row: &Candidate| [series(row), Err(row.group)].map(|key| (key, row.committed_ms));
+        let mut newest = BTreeMap::new();
+        newest.extend(left.iter().flat_map(keys));
+        trash.retain(|row| newest.get(&series(row)) < Some(&row.committed_ms));
+        Ok(trash.iter().max_by_key(|row| row.committed_ms).map(|row| row.id))
+    }
+
     /// Replaces the backup that a job has reported with its [last good](Self::last_good) one.
     pub(crate) fn with_last_good(
         &self,
@@ -90,7 +108,19 @@ impl View {
         job: JobRecord,
         readable: Option<&LiveSet>,
     ) -> Result<JobRecord, CatalogueError> {
-        let Some(JobSaved { at_ms, snapshot }) = job.saved else { return Ok(job) };
+        let Some(JobSaved { at_ms, snapshot }) = job.saved else {
+            // A recovered catalogue may end between a job's first snapshot and its report.
+            let incomplete = BackupResult::Incomplete.tag().and_then(TagHash::reserved);
+            let is_whole =
+                |row: &SnapshotRecord| incomplete.is_none_or(|tag| !row.label.tags.contains(&tag.0));
+            let is_unreported = |row: &SnapshotRecord| {
+                job.failed.is_none()
+                    && row.committed_ms >= job.since_ms
+                    && is_whole(row)
+                    && is_of_job(row, job.name.as_str(), None)
+            };
+            return Ok(JobRecord { saved: self.last_good(repo, readable, is_unreported)?, ..job });
+        };
         let reported = match self.snapshot_row(repo, snapshot)? {
             Some(row) if !has_failed(&row.label.tags) && self.needs_only(repo, snapshot, readable)? => {
                 return Ok(job);

@@ -14,6 +14,7 @@ pub mod voters;
 
 mod operations;
 
+mod callers;
 mod timers;
 
 pub mod calls;
@@ -198,6 +199,7 @@ struct Inner {
     receiving: Semaphore,
     is_asleep: AtomicBool,
     client_calls: watch::Sender<u64>,
+    client_versions: std::sync::Mutex<callers::ClientVersions>,
     _watcher: Owned,
 }
 
@@ -301,6 +303,7 @@ impl Consensus {
             receiving: Semaphore::new(1),
             is_asleep: AtomicBool::new(false),
             client_calls: watch::Sender::new(0),
+            client_versions: Default::default(),
             _watcher: watcher,
         };
         Ok(Consensus { inner: Arc::new(inner) })

@@ -14,6 +14,7 @@ use crate::rpc::export_wait::wait_after;
 use crate::rpc::internal;
 use farshore_core::catalogue::{Actor, Command, Operation, OperationReply, Reach, Refusal, Reply, Right};
 use farshore_core::topology::Name;
+use farshore_proto::__private::version;
 use farshore_proto::serve;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
@@ -95,6 +96,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Observer/ListUnwritable", Clients(Know)),
     ("Observer/ProbeSnapshot", Clients(Add)),
     ("Observer/ProbeShards", Nodes),
+    ("Observer/ReportOutage", Nodes),
     ("Observer/GetTransfer", Both(List)),
     ("Observer/PlanRecoding", Clients(Inspect)),
     ("Observer/ListLastBackups", Clients(List)),
@@ -149,8 +151,9 @@ impl Gate {
     /// Authorises a request for the scope `reach`, and returns the caller.
     pub async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
         let caller = caller(request)?;
-        if let (Caller::Client(_), Some(consensus)) = (&caller, &self.consensus) {
+        if let (Caller::Client(client), Some(consensus)) = (&caller, &self.consensus) {
             consensus.note_client_call();
+            consensus.note_client_version(client, version::of_caller(request.metadata()));
         }
         let route = serve::route(request).unwrap_or_default();
         self.authorise(&caller, route, reach).await?;

@@ -238,6 +238,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Observer/ListUnwritable" => {
             refused(observer.list_unwritable(wire::GetFactsRequest::default()).await)
         }
+        "Observer/ReportOutage" => refused(observer.report_outage(wire::Outage::default()).await),
         "Observer/ProbeShards" => refused(observer.probe_shards(wire::ProbeShardsRequest::default()).await),
         "History/GetHistory" => refused(history.get_history(wire::GetHistoryRequest::default()).await),
         "History/DiscardHistory" => {

@@ -1,10 +1,12 @@
 //! Lists the last good backup of every job and repository, with its size.
 
-use crate::catalogue::CatalogueError;
+use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::readable_chunks;
+use farshore_core::catalogue::{Reach, Right};
 use farshore_core::limits::JOBS_MAX;
-use farshore_proto::wire::{LastBackup, LastBackups};
+use farshore_proto::wire::{ForgottenBackup, LastBackup, LastBackups};
+use std::collections::BTreeSet;
 
 pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueError> {
     let readable = readable_chunks(ctx).await?;
@@ -32,5 +34,32 @@ pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueErro
         tokio::task::yield_now().await;
     }
     all.backups.truncate(JOBS_MAX);
+    Ok(all)
+}
+
+/// The newest backups that are in the trash, in the repositories that a client may forget in but does not govern.
+pub(super) async fn forgotten(view: &View) -> Result<Vec<ForgottenBackup>, CatalogueError> {
+    let mut watched = BTreeSet::new();
+    for (_, grants) in
+        view.clients()?.iter().filter(|(_, grants)| !grants.allow(Right::Govern, Reach::Cluster))
+    {
+        let mut repos = Vec::from_iter(grants.repos.keys().copied());
+        if grants.cluster.is_some() {
+            repos.extend(view.policies()?.into_keys());
+        }
+        let may = |right, repo| grants.allow(right, Reach::Repo(repo));
+        watched
+            .extend(repos.into_iter().filter(|repo| may(Right::Forget, *repo) && !may(Right::Govern, *repo)));
+    }
+    let mut all = Vec::new();
+    for id in watched {
+        if let Some((snapshot, repo)) = view.newest_forgotten(id)?.zip(view.repo(id)?) {
+            let mut row = ForgottenBackup::default();
+            row.repo = repo.name.into();
+            row.snapshot = snapshot.short();
+            all.push(row);
+        }
+        tokio::task::yield_now().await;
+    }
     Ok(all)
 }

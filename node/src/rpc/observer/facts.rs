@@ -2,6 +2,7 @@
 //! `observer.proto` and in the client's `api`, and set it here.
 
 use super::locks::Coverage;
+use super::outages::Outages;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::call_back::CallBacks;
@@ -12,8 +13,11 @@ use crate::store::object_locks::LockStatus;
 use farshore_core::id::NodeId;
 use farshore_core::limits::STORE_LISTING_MS;
 use farshore_core::topology::NodeState;
+use farshore_proto::__private::version;
 use farshore_proto::status::ApiError;
-use farshore_proto::wire::{ClusterFacts, ExpiringClient, NodeFacts, UncallableNode, UnwritableNodes};
+use farshore_proto::wire::{
+    ClientVersion, ClusterFacts, ExpiringClient, NodeFacts, UncallableNode, UnwritableNodes,
+};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
@@ -21,11 +25,12 @@ use std::collections::BTreeSet;
 pub(super) async fn of_cluster(
     ctx: &NodeContext,
     call_backs: &CallBacks,
+    outages: &Outages,
     coverage: &Coverage,
 ) -> Result<ClusterFacts, ApiError> {
     let mut facts = ClusterFacts::default();
     facts.nodes = of_peers(ctx).await?;
-    facts.nodes.push(of_this_node(ctx, call_backs)?);
+    facts.nodes.push(of_this_node(ctx, call_backs, outages)?);
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
     if let Some(own) = facts.nodes.last_mut().filter(|_| !locked.is_empty()) {
@@ -49,7 +54,11 @@ pub(super) async fn unwritable(ctx: &NodeContext) -> Result<UnwritableNodes, Api
     Ok(reply)
 }
 
-pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<NodeFacts, ApiError> {
+pub(super) fn of_this_node(
+    ctx: &NodeContext,
+    call_backs: &CallBacks,
+    outages: &Outages,
+) -> Result<NodeFacts, ApiError> {
     let view = ctx.view().map_err(internal)?;
     let mut facts = NodeFacts::default();
     facts.node = ctx.own.id.0;
@@ -86,6 +95,15 @@ pub(super) fn of_this_node(ctx: &NodeContext, call_backs: &CallBacks) -> Result<
         client.name = name;
         client.ends_ms = ends_ms;
         facts.expiring_clients.push(client);
+    }
+    facts.outages = outages.list(ctx).map_err(internal)?;
+    facts.version = version::of_program().map(String::from);
+    for (name, (version, seen)) in ctx.consensus.client_versions() {
+        let mut client = ClientVersion::default();
+        client.name = name;
+        client.version = version;
+        client.ago_ms = seen.elapsed().as_millis() as u64;
+        facts.client_versions.push(client);
     }
     for (name, why) in call_backs.failures() {
         let mut node = UncallableNode::default();

@@ -4,6 +4,7 @@
 mod backups;
 mod facts;
 mod locks;
+mod outages;
 mod recoding;
 mod snapshot;
 
@@ -13,11 +14,12 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
 use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::scrub::suspects::Reports;
-use farshore_core::catalogue::Reach;
+use farshore_core::catalogue::{Reach, Right};
 use farshore_core::id::{RepoId, ShardId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_proto::convert::list;
 use farshore_proto::status::ApiError;
+use farshore_proto::tls::Caller;
 use farshore_proto::wire::{self, observer_server};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -32,6 +34,7 @@ pub(super) struct ObserverService {
     reports: Arc<Reports>,
     call_backs: CallBacks,
     coverage: locks::Coverage,
+    outages: outages::Outages,
 }
 
 impl ObserverService {
@@ -42,7 +45,28 @@ impl ObserverService {
         call_backs: CallBacks,
     ) -> Self {
         let gate = Gate::from_parts(&ctx, denials);
-        ObserverService { gate, ctx, reports, call_backs, coverage: Default::default() }
+        ObserverService {
+            gate,
+            ctx,
+            reports,
+            call_backs,
+            coverage: Default::default(),
+            outages: Default::default(),
+        }
+    }
+
+    /// Only callers that may list the whole cluster learn about other clients.
+    async fn facts_for(&self, caller: &Caller) -> Result<wire::ClusterFacts, ApiError> {
+        let mut all = facts::of_cluster(&self.ctx, &self.call_backs, &self.outages, &self.coverage).await?;
+        let view = self.ctx.view().map_err(internal)?;
+        if let Caller::Client(client) = caller
+            && view.lacks(&client.parse()?, Right::List, Reach::Cluster).map_err(internal)?.is_some()
+        {
+            all.nodes.iter_mut().for_each(|facts| facts.client_versions.clear());
+        } else if let Some(own) = all.nodes.last_mut() {
+            own.forgotten = backups::forgotten(&view).await.map_err(internal)?;
+        }
+        Ok(all)
     }
 }
 
@@ -52,8 +76,18 @@ impl observer_server::Observer for ObserverService {
         &self,
         request: Request<wire::GetFactsRequest>,
     ) -> Result<Response<wire::ClusterFacts>, Status> {
-        self.gate.allow(&request, Reach::Anywhere).await?;
-        answer(facts::of_cluster(&self.ctx, &self.call_backs, &self.coverage).await)
+        let caller = self.gate.allow(&request, Reach::Anywhere).await?;
+        answer(self.facts_for(&caller).await)
+    }
+
+    async fn report_outage(
+        &self,
+        request: Request<wire::Outage>,
+    ) -> Result<Response<wire::ReportOutageReply>, Status> {
+        if let Caller::Node(node) = self.gate.allow(&request, Reach::Cluster).await? {
+            self.outages.note(node, request.into_inner());
+        }
+        Ok(Response::new(Default::default()))
     }
 
     async fn get_node_facts(
@@ -61,7 +95,7 @@ impl observer_server::Observer for ObserverService {
         request: Request<wire::GetFactsRequest>,
     ) -> Result<Response<wire::NodeFacts>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        answer(facts::of_this_node(&self.ctx, &self.call_backs))
+        answer(facts::of_this_node(&self.ctx, &self.call_backs, &self.outages))
     }
 
     async fn list_unwritable(
