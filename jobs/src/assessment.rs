@@ -5,7 +5,7 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
 use crate::install::node::roster;
-use crate::machines::MachineBackup;
+use crate::machines::{MachineBackup, MachineVersion};
 use crate::monitor::notify::{STATE_FILE, undelivered};
 use crate::view::{self, JobView};
 use farshore_client::Client;
@@ -28,6 +28,7 @@ pub struct Assessment {
     /// All jobs that the cluster has heard of, as far as this client may list them.
     pub known_jobs: Result<Vec<KnownJob>, Exit>,
     pub machines: Vec<MachineBackup>,
+    pub versions: Vec<MachineVersion>,
     /// Whether this machine runs `setup` for others, and has no backup of its own.
     pub only_operates: bool,
 }
@@ -49,13 +50,22 @@ impl Assessment {
         let mut findings =
             merge(all.of_cluster.clone(), known_jobs.as_deref().unwrap_or_default(), &own_jobs, own);
         findings.extend(undelivered_by_cluster(global).into_iter().chain(all.of_machine.clone()));
-        let has_roster = local_cluster::with_authority(global.profile())
-            .is_some_and(|dir| dir.join(roster::FILE).exists());
+        let authority = local_cluster::with_authority(global.profile());
+        // Other machines may have no right to ask.
+        let clients = match authority.is_some() && listed.is_ok() {
+            true => client.operator()?.clients().await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        let versions = MachineVersion::list(report, clients.iter().map(|known| known.name.to_string()));
+        let has_roster = authority.is_some_and(|dir| dir.join(roster::FILE).exists());
         let only_operates = has_roster && own_jobs.is_empty() && matches!(all.last_backup_ms, Ok(None));
         if only_operates {
             machines
                 .retain(|backup| backup.job.is_some() || Some(&backup.repository) != global.repo.as_ref());
-            findings.extend(machines.iter().filter_map(MachineBackup::never_begun));
+            let is_invited = |backup: &&MachineBackup| {
+                clients.iter().flat_map(|known| known.names.values()).any(|name| *name == backup.repository)
+            };
+            findings.extend(machines.iter().filter(is_invited).filter_map(MachineBackup::never_begun));
         }
         let Health { severity, summary: verdict, findings, .. } = all.judge(findings, !only_operates);
         let timer_called_ms = file.as_ref().ok().and_then(view::timer_called_ms);
@@ -69,16 +79,20 @@ impl Assessment {
             timer_called_ms,
             known_jobs,
             machines,
+            versions,
             only_operates,
         })
     }
 
     /// Whether there is more to list than this machine's own jobs and repository.
     pub fn has_other_machines(&self, global: &Global) -> bool {
-        self.machines.iter().any(|backup| match &backup.known {
-            Some(known) => !self.own_jobs.iter().any(|own| is_same(own, known)),
-            None => Some(&backup.repository) != global.repo.as_ref(),
-        })
+        let mut unscheduled = self.machines.iter().filter(|backup| backup.known.is_none());
+        self.has_other_jobs() || unscheduled.any(|backup| Some(&backup.repository) != global.repo.as_ref())
+    }
+
+    pub fn has_other_jobs(&self) -> bool {
+        let mut known = self.machines.iter().filter_map(|backup| backup.known.as_ref());
+        known.any(|known| !self.own_jobs.iter().any(|own| is_same(own, known)))
     }
 }
 

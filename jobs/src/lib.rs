@@ -63,7 +63,7 @@ pub mod __private {
         pub use crate::identity::{adopt, rename};
     }
     pub mod machines {
-        pub use crate::machines::MachineBackup;
+        pub use crate::machines::{MachineBackup, MachineVersion};
     }
     pub mod record {
         pub use crate::record::{Record, for_backup, has_saved};

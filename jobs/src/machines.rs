@@ -5,6 +5,7 @@ use crate::output::text::ago;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::Bytes;
 use farshore_proto::wire::LastBackup;
+use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Subject, jobs};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -75,5 +76,36 @@ impl MachineBackup {
 
     pub fn size(&self) -> String {
         self.bytes.map_or("-".into(), |bytes| Bytes(bytes).to_string())
+    }
+}
+
+/// The program on a node or a client.
+#[derive(Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MachineVersion {
+    /// Name of the node or the client.
+    pub name: String,
+    /// False for a client.
+    pub is_node: bool,
+    /// Null for an earlier release, a node that is down, or a client that has not called since the nodes started.
+    pub version: Option<String>,
+}
+
+impl MachineVersion {
+    pub(crate) fn list(report: &Report, clients: impl Iterator<Item = String>) -> Vec<Self> {
+        let nodes = report.members().map(|known| MachineVersion {
+            name: known.node.name.to_string(),
+            is_node: true,
+            version: report.facts(known).and_then(|facts| facts.version.clone()),
+        });
+        let clients = clients.map(|name| {
+            let seen = report
+                .members()
+                .filter_map(|node| report.facts(node))
+                .flat_map(|facts| &facts.client_versions);
+            let last = seen.filter(|seen| seen.name == name).min_by_key(|seen| seen.ago_ms);
+            MachineVersion { version: last.map(|seen| seen.version.clone()), name, is_node: false }
+        });
+        nodes.filter(|_| report.stores().is_empty()).chain(clients).collect()
     }
 }

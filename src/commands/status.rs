@@ -4,7 +4,7 @@ use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::jobs::assessment::Assessment;
-use crate::jobs::machines::MachineBackup;
+use crate::jobs::machines::{MachineBackup, MachineVersion};
 use crate::jobs::view::{self, JobView};
 use crate::monitor::report::json::severities;
 use crate::monitor::report::text::{problem_lines, store_table};
@@ -16,6 +16,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::health::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// Runs `farshore status`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {
@@ -58,7 +59,14 @@ fn text(all: &Assessment, global: &Global) -> String {
     } else if !all.only_operates || all.machines.is_empty() {
         out += "\nNo backup is scheduled here; `farshore schedule PATH` sets up a nightly one.\n";
     }
-    if all.has_other_machines(global) {
+    let is_alone = all.versions.len() == 1 && !all.has_other_jobs();
+    if all.has_other_machines(global) && is_alone {
+        let mut table = Table::new([left("  NAME"), left("LAST GOOD"), right("SIZE")]);
+        for backup in all.machines.iter().filter(|backup| backup.job.is_none()) {
+            table.row([format!("  {}", backup.repository), backup.last_good(now), backup.size()]);
+        }
+        out += &format!("\nRepositories without a job\n{table}\n");
+    } else if all.has_other_machines(global) {
         let titles = ["  MACHINE", "JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left);
         let mut table = Table::new(titles.into_iter().chain([right("SIZE")]));
         for backup in &all.machines {
@@ -74,7 +82,19 @@ fn text(all: &Assessment, global: &Global) -> String {
         }
         out += &format!("\nMachines\n{table}\n");
     }
-    out
+    out + &versions(&all.versions)
+}
+
+fn versions(all: &[MachineVersion]) -> String {
+    let mut groups = BTreeMap::<&str, Vec<String>>::new();
+    for MachineVersion { name, is_node, version, .. } in all {
+        let kind = if *is_node { "node " } else { "" };
+        groups.entry(version.as_deref().unwrap_or("unknown")).or_default().push(format!("{kind}{name}"));
+    }
+    let lines = groups
+        .iter()
+        .map(|(version, names)| problem_lines("  ", &format!("{version}: {}", names.join(", ")), ""));
+    if all.len() > 1 { format!("\nVersions\n{}", String::from_iter(lines)) } else { String::new() }
 }
 
 /// The output of `farshore status --json`.
@@ -95,6 +115,8 @@ struct Output {
     jobs: Vec<JobView>,
     /// The jobs of all machines, as far as this client may list them.
     machines: Vec<MachineBackup>,
+    /// The program on each node and, for an operator, on each client.
+    versions: Vec<MachineVersion>,
     /// When a timer, cron or a service last looked for due jobs; null if none ever has.
     timer_called: Option<Time>,
 }
@@ -148,6 +170,7 @@ impl Output {
             stores: stores.collect(),
             jobs: all.own_jobs,
             machines: all.machines,
+            versions: all.versions,
         }
     }
 }

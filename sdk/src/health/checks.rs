@@ -7,7 +7,7 @@ use super::protection::{Protection, date};
 use super::refusals::{describe_refusal, only_seems_full};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
-use super::{certificates, facts, jobs, repair};
+use super::{certificates, facts, jobs, outages, repair};
 use crate::text::{count, period, span};
 use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::host::{WallClock, real::SystemClock};
@@ -47,9 +47,11 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
     for node in &status.nodes {
         let of_node = [
             check_store(details, node).or_else(|| check_refusal(details, node)),
-            check_reachable(status, node).filter(|found| {
-                found.code == Code::NodeLost || !details.store_errors.contains_key(&node.node.id)
-            }),
+            check_reachable(status, node)
+                .filter(|found| {
+                    found.code == Code::NodeLost || !details.store_errors.contains_key(&node.node.id)
+                })
+                .map(|found| outages::explain(found, details, node)),
             check_observed(status, details, node),
             check_missing(details, node),
             check_listing(details, node),
@@ -77,6 +79,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
     findings.extend(check_scrub(status));
     findings.extend(status.late_jobs.iter().map(jobs::late));
     findings.extend(details.failed_jobs.iter().filter_map(|job| jobs::last_run(job, machine)));
+    findings.extend(details.facts.values().flat_map(|facts| &facts.forgotten).map(jobs::forgotten));
     findings.extend(check_budget(status));
     findings.extend(check_space(status, details));
     findings.extend(check_repair(status));

@@ -107,6 +107,8 @@ pub enum Code {
     StoreRefusing,
     /// The key of a store expires soon.
     KeyExpiring,
+    /// The newest backup of a client is in the trash.
+    BackupForgotten,
 }
 
 /// The fixed description of a code.
@@ -150,8 +152,8 @@ impl Severity {
 impl Code {
     /// Every code, in the order of the documentation.
     #[doc(hidden)]
-    pub const ALL: [Code; 47] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 47], 0);
+    pub const ALL: [Code; 48] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 48], 0);
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");

@@ -7,6 +7,7 @@ use crate::text::{ago, period};
 use farshore_client::api::LateJob;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE};
+use farshore_proto::wire::ForgottenBackup;
 
 /// An agent reports an incomplete run as saved, and then as failed with this in place of an exit code.
 pub const INCOMPLETE: u8 = 250;
@@ -24,6 +25,13 @@ pub fn late(job: &LateJob) -> Finding {
         failed.map(|code| format!("; its last run failed with exit code {code}")).unwrap_or_default();
     let what = format!("is overdue by {}{failed}", period(job.late_ms));
     Subject::job(&job.job, &job.repo).finding(Code::RpoMissed, &what, ADVICE)
+}
+
+pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup) -> Finding {
+    let text =
+        format!("snapshot {snapshot} in repository {repo} was forgotten, and no newer one replaces it");
+    let next = format!("unless that was meant, bring it back: farshore -r {repo} undelete {snapshot}");
+    Finding { instance: repo.clone(), ..Finding::new(Code::BackupForgotten, text, next) }
 }
 
 /// The finding of a last run that failed or was incomplete.

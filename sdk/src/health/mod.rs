@@ -30,6 +30,7 @@ pub mod survival;
 
 mod away;
 mod certificates;
+mod outages;
 pub(crate) mod refusals;
 #[cfg(any(test, feature = "testing"))]
 mod testing;

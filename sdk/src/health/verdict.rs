@@ -43,7 +43,9 @@ impl Report {
     /// stores are sound and every job has a good, recent backup.
     pub(crate) fn verdict_with(&self, more: &[Finding]) -> (Verdict, Severity, String) {
         let (status, all) = (self.status(), || self.findings().iter().chain(more));
-        let is_behind = all().any(|finding| finding.is_of_job() || finding.code == Code::ConfigInvalid);
+        let is_behind = all().any(|finding| {
+            finding.is_of_job() || matches!(finding.code, Code::ConfigInvalid | Code::BackupForgotten)
+        });
         let overdue = names(status, |n| match n.node.state {
             NodeState::Up => n.silent_ms > HEARTBEAT_OVERDUE_MS,
             state => matches!(state, NodeState::Suspect | NodeState::Down),

@@ -9,7 +9,7 @@ pub(super) struct Entry {
     pub advice: &'static str,
 }
 
-pub(super) const TABLE: [Entry; 47] = [
+pub(super) const TABLE: [Entry; 48] = [
     Entry {
         code: Code::NoQuorum,
         headline: "the cluster has lost its quorum",
@@ -65,13 +65,12 @@ pub(super) const TABLE: [Entry; 47] = [
             metrics: &["nodes[].state", "nodes[].silent_ms", "nodes[].grace_left_ms"],
             command: "farshore cluster explain NODE",
         },
-        advice: "Start the node before its grace period ends, and no shard has to move. If the node \
-            is running, wait 30 seconds: DNS changes and broken connections resolve \
+        advice: "The status names a full disk, an unmounted disk and a one-way partition, each with its \
+            next step. Otherwise start the node before its grace period ends, and no shard has to move. If \
+            it is running, wait 30 seconds: DNS changes and broken connections resolve \
             themselves. If it stays down, run `farshore doctor` on another machine. If that \
             cannot reach the node either, open its port or fix its address. If it can, only \
-            the leader's connection is broken, so restart the leader. A node also exits when \
-            other files fill its disk completely. Free some space and start it again; its \
-            shards and its log are intact.",
+            the leader's connection is broken, so restart the leader.",
     },
     Entry {
         code: Code::NodeLost,
@@ -675,5 +674,20 @@ pub(super) const TABLE: [Entry; 47] = [
             command: "farshore status",
         },
         advice: "Create a new one, and give the store to `farshore setup` again.",
+    },
+    Entry {
+        code: Code::BackupForgotten,
+        headline: "a newest backup was forgotten",
+        about: About {
+            name: "BACKUP_FORGOTTEN",
+            severity: Severity::Warn,
+            meaning: "The newest good snapshot of a job, or of some paths, is in the trash of a \
+                repository in which a client may forget. Retention rules keep that snapshot.",
+            metrics: &[],
+            command: "farshore cluster audit",
+        },
+        advice: "The audit log shows who forgot it. Unless that was meant, bring it back with \
+            `farshore -r REPOSITORY undelete` before the trash ends, by default after seven days. A newer \
+            backup clears the code too.",
     },
 ];
