@@ -207,7 +207,7 @@ pub use crate::aliases::repository::root::*;
 pub mod __private {
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::client::last_good::GoodBackups;
-    pub use crate::client::purge::kept_from_early_purge;
+    pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
     pub use crate::history::{

@@ -16,7 +16,7 @@ use farshore_client::Repository;
 use farshore_client::attachment::Attachment;
 use farshore_client::local::user_name;
 use farshore_sdk::up::state::State;
-use farshore_sdk::{files, local_cluster};
+use farshore_sdk::{ErrorKind, files, local_cluster};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -118,8 +118,8 @@ pub async fn load(repository: &Repository) -> Result<Vec<(Record, Attachment)>, 
     Ok(all.filter_map(|attachment| Some((Record::decode(&attachment.bytes)?, attachment))).collect())
 }
 
-/// Puts a change of the jobs into this machine's newest record. With a put-only key, or after a
-/// failure, the next backup carries the change.
+/// Puts a change of the jobs into this machine's newest record. That needs an administrator. For others, and
+/// after a failure, the next backup carries the change.
 pub async fn update(file: &JobsFile, global: &Global) {
     let updated = async {
         let (new, access) = (Record::of(file, global)?, profile::open_any_key(global).await?);
@@ -137,6 +137,7 @@ pub async fn update(file: &JobsFile, global: &Global) {
     if config.has_secret()
         && (jobs.is_empty() || jobs.iter().any(|job| has_saved(config, job)))
         && let Err(exit) = Box::pin(updated).await
+        && exit.kind() != ErrorKind::Refused
     {
         warn(
             global,

@@ -95,7 +95,13 @@ async fn forget(job: &str, global: &Global) -> Result<u8, Exit> {
 async fn status(global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let repo = scope(&client, global).await?;
-    let jobs = client.operator()?.jobs(repo).await?;
+    let jobs = match (client.operator()?.jobs(repo).await, &global.repo) {
+        // A client may list only the jobs of its own repository.
+        (Err(farshore_client::Error::Refused(_)), Some(own)) if repo.is_none() => {
+            client.operator()?.jobs(Some(client.find_repository(own).await?.id())).await?
+        }
+        (jobs, _) => jobs?,
+    };
     // Catalogue time stands still while nothing is written.
     let now = client.status().await?.catalogue_ms.max(SystemClock.now_ms());
     if global.json {

@@ -1,7 +1,7 @@
 //! Removes snapshots for good, except those that must stay.
 
 use super::Repository;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use farshore_core::catalogue::RepoChange;
 use farshore_core::id::SnapshotId;
 use farshore_core::topology::NodeState;
@@ -20,6 +20,25 @@ impl Repository {
         let change = |snapshots| RepoChange::Purge { snapshots, early };
         self.client().change_each(self.id(), snapshots, change).await
     }
+}
+
+/// Removes snapshots at once, also from the trash. If this client may not purge, none is forgotten either.
+pub async fn forget_and_purge(
+    repository: &Repository,
+    snapshots: &[SnapshotId],
+    bypass: bool,
+) -> Result<u32> {
+    let mut count = 0;
+    if !repository.dates().await?.may_revise {
+        // It may still remove checkpoints, and an earlier feature level does not tell. So the cluster decides.
+        let refused = "only an administrator may purge. Nothing was changed; forget without --purge";
+        count = repository.purge(snapshots, true).await.map_err(|why| match why {
+            Error::Refused(_) => Error::Refused(refused.into()),
+            other => other,
+        })?;
+    }
+    repository.forget(snapshots, bypass).await?;
+    Ok(count + repository.purge(snapshots, true).await?)
 }
 
 /// Those of the snapshots that even an early purge leaves, because they are stronger than their successors.

@@ -379,7 +379,7 @@ pub enum Refusal {
     #[error(
         "client {client} may not {what}{of}; an administrator allows it with `farshore cluster grant {client} {role}{flag}`",
         what = .right.phrase(),
-        role = .right.least_role(),
+        role = if *.right == Right::List { Role::Audit } else { .right.least_role() },
         of = .repo.as_ref().map_or_else(String::new, |repo| format!(" in repository {repo}")),
         flag = .repo.as_ref().map_or_else(String::new, |repo| format!(" --repo {repo}"))
     )]

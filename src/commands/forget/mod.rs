@@ -14,7 +14,7 @@ use crate::install::identity::Identity;
 use crate::jobs::file::JobsFile;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
-use farshore_client::__private::{History, Saved, Selection, kept_from_early_purge};
+use farshore_client::__private::{History, Saved, Selection, forget_and_purge, kept_from_early_purge};
 use farshore_client::Repository;
 use farshore_client::list::{Filter, pick};
 use farshore_client::retention::{ForgetPlan, Keep};
@@ -208,22 +208,17 @@ async fn remove(
             global,
             &format!("Nothing was changed. Without --dry-run, these snapshots go: {}", short.join(" ")),
         );
+    } else if args.purge {
+        // This count includes snapshots that were already in the trash.
+        let count = forget_and_purge(repository, ids, args.bypass_governance).await?;
+        print_info(global, &format!("{} permanently removed", text::count(count.into(), "snapshot")));
     } else {
-        let count = repository.forget(ids, args.bypass_governance).await?;
-        if args.purge {
-            // This count includes snapshots that were already in the trash.
-            let count = repository.purge(ids, true).await?;
-            print_info(global, &format!("{} permanently removed", text::count(count.into(), "snapshot")));
-        } else {
-            let days = repository.settings().await?.0.trash_ms() / 86_400_000;
-            print_info(
-                global,
-                &format!(
-                    "{} moved to the trash for {days} days; use farshore undelete to recover",
-                    text::count(count.into(), "snapshot")
-                ),
-            );
-        }
+        let count = text::count(repository.forget(ids, args.bypass_governance).await?.into(), "snapshot");
+        let days = repository.settings().await?.0.trash_ms() / 86_400_000;
+        print_info(
+            global,
+            &format!("{count} moved to the trash for {days} days; use farshore undelete to recover"),
+        );
     }
     if args.prune {
         garbage::collect(repository.client(), repository.id(), args.dry_run, global).await?;
