@@ -12,7 +12,11 @@ use std::time::Duration;
 /// Buckets with the same settings share a client, and so the connections to each server. `roots` is PEM.
 pub(super) fn client(options: &ClientOptions, roots: &[u8]) -> reqwest::Result<Arc<Client>> {
     static CLIENTS: Shared<Client> = Shared::new();
-    CLIENTS.get_or_create(format!("{options:?} {}", String::from_utf8_lossy(roots)), || build(options, roots))
+    CLIENTS.get_or_create(format!("{options:?} {}", String::from_utf8_lossy(roots)), || {
+        // A machine without CA certificates can still reach a server that needs none of them.
+        build(options, roots)
+            .or_else(|_| build(&options.clone().with_config(Key::NoSystemCertificates, "true"), roots))
+    })
 }
 
 fn build(options: &ClientOptions, roots: &[u8]) -> reqwest::Result<Client> {
