@@ -39,7 +39,7 @@ pub mod __private {
         pub use crate::membership::{grants, growth, invitation, joining, topology};
     }
     pub mod node {
-        pub use crate::node::{addresses, enrol, installed, ready, roster, systemd};
+        pub use crate::node::{addresses, bucket, enrol, installed, ready, roster, systemd};
     }
     pub mod ssh {
         pub use crate::ssh::{GivenNode, Login, is_valid_machine};

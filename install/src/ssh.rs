@@ -6,19 +6,25 @@ use farshore_proto::profile::is_host_port;
 use farshore_sdk::store::parse_capacity;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
 const SCHEME: &str = "node://";
+const JUMP: &str = "?jump=";
+/// The options of a node that belong to its bucket.
+const STORE_OPTIONS: [&str; 6] = ["endpoint", "region", "account", "credentials", "class", "lock"];
 
 /// A destination of `ssh`. No part of it can be taken for an option or a shell's syntax.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Login {
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// An IPv6 address has its brackets.
     pub host: String,
     pub port: Option<u16>,
+    /// The hosts on the way, as `ssh -J` takes them.
+    pub(crate) jumps: Vec<Login>,
 }
 
 impl Login {
@@ -26,13 +32,32 @@ impl Login {
     pub fn arguments(&self) -> Vec<String> {
         let user = self.user.iter().flat_map(|user| ["-l".into(), user.clone()]);
         let port = self.port.iter().flat_map(|port| ["-p".into(), port.to_string()]);
-        user.chain(port).chain(["--".into(), self.host.trim_matches(['[', ']']).into()]).collect()
+        let jumps = self.jump_list().into_iter().flat_map(|list| ["-J".into(), list]);
+        user.chain(port)
+            .chain(jumps)
+            .chain(["--".into(), self.host.trim_matches(['[', ']']).into()])
+            .collect()
     }
-}
 
-impl FromStr for Login {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn jump_list(&self) -> Option<String> {
+        self.jumps.iter().map(Login::to_string).reduce(|all, next| format!("{all},{next}"))
+    }
+
+    fn set_jumps(&mut self, list: &str) -> Result<(), String> {
+        let hop = |text: &str| Login::parse_direct(text).map_err(|why| format!("jump: {why}"));
+        self.jumps = list.split(',').map(hop).collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, dir: &Path) -> fmt::Result {
+        self.user.iter().try_for_each(|user| write!(f, "{user}@"))?;
+        f.write_str(&self.host)?;
+        self.port.iter().try_for_each(|port| write!(f, ":{port}"))?;
+        write!(f, "{}", dir.display())?;
+        self.jump_list().iter().try_for_each(|list| write!(f, "{JUMP}{list}"))
+    }
+
+    fn parse_direct(text: &str) -> Result<Self, String> {
         let (user, rest) =
             text.trim().rsplit_once('@').map_or((None, text.trim()), |(user, rest)| (Some(user), rest));
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
@@ -40,8 +65,21 @@ impl FromStr for Login {
             return Err("the user is wrong; ssh itself asks for a password".into());
         }
         let (host, port) = split_port(rest)?;
-        Ok(Login { user: user.map(String::from), host, port })
+        Ok(Login { user: user.map(String::from), host, port, jumps: Vec::new() })
     }
+}
+
+impl FromStr for Login {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (text, jumps) = split_jumps(text);
+        let mut login = Login::parse_direct(text)?;
+        jumps.iter().try_for_each(|list| login.set_jumps(list)).map(|()| login)
+    }
+}
+
+fn split_jumps(text: &str) -> (&str, Option<&str>) {
+    text.rsplit_once(JUMP).map_or((text, None), |(before, list)| (before, Some(list)))
 }
 
 /// Splits `HOST[:PORT]`.
@@ -57,9 +95,7 @@ fn split_port(text: &str) -> Result<(String, Option<u16>), String> {
 
 impl fmt::Display for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.user.iter().try_for_each(|user| write!(f, "{user}@"))?;
-        f.write_str(&self.host)?;
-        self.port.iter().try_for_each(|port| write!(f, ":{port}"))
+        self.write(f, Path::new(""))
     }
 }
 
@@ -74,6 +110,7 @@ pub struct NodeAddress {
 impl FromStr for NodeAddress {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
+        let (text, jumps) = split_jumps(text);
         let form = || format!("write it as {SCHEME}[USER@]HOST/DIRECTORY");
         let (login, dir) =
             text.strip_prefix(SCHEME).and_then(|rest| rest.split_once('/')).ok_or_else(form)?;
@@ -83,13 +120,16 @@ impl FromStr for NodeAddress {
             return Err("name a directory by its whole path, such as /srv/farshore".into());
         }
         // A colon before the path is a habit from scp.
-        Ok(NodeAddress { login: login.trim_end_matches(':').parse()?, dir })
+        let mut login = Login::parse_direct(login.trim_end_matches(':'))?;
+        jumps.iter().try_for_each(|list| login.set_jumps(list))?;
+        Ok(NodeAddress { login, dir })
     }
 }
 
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}{}", self.login, self.dir.display())
+        f.write_str(SCHEME)?;
+        self.login.write(f, &self.dir)
     }
 }
 
@@ -121,7 +161,13 @@ pub struct GivenNode {
     pub outer_port: Option<u16>,
     pub port: Option<u16>,
     pub capacity: Option<u64>,
-    pub is_witness: bool,
+    pub is_witness: Option<bool>,
+    /// Where it serves its metrics.
+    pub(crate) http: Option<SocketAddr>,
+    /// The URL of its bucket.
+    pub(crate) store: Option<String>,
+    /// Each as `KEY=VALUE`.
+    pub(crate) store_options: Vec<String>,
 }
 
 impl GivenNode {
@@ -139,7 +185,10 @@ impl GivenNode {
             outer_port: None,
             port: None,
             capacity: None,
-            is_witness: false,
+            is_witness: None,
+            http: None,
+            store: None,
+            store_options: Vec::new(),
         }
     }
 
@@ -154,11 +203,18 @@ impl GivenNode {
                 )
             }
             "capacity" => self.capacity = Some(parse_capacity(value)?),
-            "role" if ["witness", "storage"].contains(&value) => self.is_witness = value == "witness",
+            "role" if ["witness", "storage"].contains(&value) => self.is_witness = Some(value == "witness"),
+            "jump" => self.address.login.set_jumps(value)?,
+            "http" => {
+                let addr = value.parse().ok().filter(|addr: &SocketAddr| addr.port() >= 1024);
+                self.http = Some(addr.ok_or("write http as ADDRESS:PORT, such as 0.0.0.0:7480")?);
+            }
+            "store" => self.store = Some(value.into()),
+            _ if STORE_OPTIONS.contains(&key) => self.store_options.push(format!("{key}={value}")),
             _ => {
-                return Err(
-                    "the options are advertise=HOST[:PORT], port=PORT, capacity=SIZE and role=witness".into(),
-                );
+                let own =
+                    "advertise=HOST[:PORT], port=PORT, capacity=SIZE, role=witness, http, jump and store=URL";
+                return Err(format!("the options are {own}, which takes {}", STORE_OPTIONS.join(", ")));
             }
         }
         Ok(())
@@ -171,7 +227,13 @@ impl FromStr for GivenNode {
         let labelled = text.trim().split_once('=').filter(|(_, rest)| rest.starts_with(SCHEME));
         let (label, rest) =
             labelled.ok_or("it needs a label of two parts, as in home/cellar=node://nas/srv/farshore")?;
-        let (address, options) = split_options(rest);
+        // A bucket's address may be pasted with its own options.
+        let (before, store) = rest.split_at(rest.find("store=").unwrap_or(rest.len()));
+        let rest = format!("{before}{}", store.replace('?', "&"));
+        let (address, options) = split_options(&rest);
+        if before.contains('&') && !before.contains('?') && rest.contains('=') {
+            return Err("the first option follows a ?, and the others an &".into());
+        }
         let mut node =
             GivenNode::at(label.parse::<Region>().map_err(|why| why.to_string())?, address.parse()?);
         options.into_iter().try_for_each(|(key, value)| node.set(key, value)).map(|()| node)
@@ -201,6 +263,14 @@ mod tests {
     }
 
     #[test]
+    fn jump_hosts_and_a_pasted_bucket_are_kept() {
+        let node: GivenNode = "a/b=node://h/x?jump=me@one:2,two&store=s3://b/p?region=r".parse().unwrap();
+        assert_eq!(node.address.login.arguments(), ["-J", "me@one:2,two", "--", "h"]);
+        assert_eq!(node.address.to_string().parse().as_ref(), Ok(&node.address));
+        assert_eq!([node.store.unwrap(), node.store_options.concat()], ["s3://b/p", "region=r"]);
+    }
+
+    #[test]
     fn a_wrong_machine_names_the_cause() {
         for (text, cause) in [
             ("node://nas/tank", "needs a label"),
@@ -209,6 +279,8 @@ mod tests {
             ("a/b=node://nas/~/x", "whole path"),
             ("a/b=node://-oProxyCommand/x", "write the host"),
             ("a/b=node://$(id)/x", "write the host"),
+            ("a/b=node://h/x?jump=-oProxyCommand", "write the host"),
+            ("a/b=node://h/x&store=s3://b/p", "follows a ?"),
             ("a/b=node://::1/x", "in brackets"),
             ("a/b=node://me:hush@nas/x", "the user is wrong"),
             ("a/b=node://nas/x?size=1T", "the options are"),

@@ -1,15 +1,16 @@
-//! `farshore invite`: admits a machine, and gives it a repository and a key of its own.
+//! `farshore invite`: admits a machine, and gives it a repository and a key of its own, or makes an operator.
 
 use crate::args::{Global, InviteMachineArgs};
 use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
 use crate::input::{profile, secret};
 use crate::install::local::sheet;
-use crate::install::machines::clients::{self, Newcomer};
+use crate::install::machines::clients::{Newcomer, Registry};
 use crate::install::membership::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
 use crate::install::ssh::Login;
 use crate::monitor::http::is_loopback;
 use crate::output::json;
+use crate::output::terminal::warn;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
 use farshore_client::{Client, CreateOptions, Error, Repository, Secret};
@@ -36,23 +37,101 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         .map(str::parse::<Login>)
         .transpose()
         .map_err(|why| Exit::failure(format!("--ssh: {why}")))?;
+    // A client's code needs no SSH.
+    let mut registry = match login.is_some() || args.operator {
+        true => Some(Registry::open(&dir, global).await?),
+        false => None,
+    };
     let client = profile::connect(global).await?;
     refuse_revoked(&client, name).await?;
-    refuse_taken(&client, name, global).await?;
+    refuse_taken(&client, args, global).await?;
     let way = match &login {
         Some(login) => {
             let is_for_here = is_loopback(&format!("{}:22", login.host));
             let authority = invitation::check(&dir, is_for_here, &client, global).await?;
-            Way::Ssh(Newcomer::reach(login, global).await?.into(), authority)
+            Way::Ssh(Newcomer::reach(login, args.sudo, global).await?.into(), authority)
         }
         None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
     };
-    let repository = open_or_create(&client, name, global).await?;
-    let endpoints = endpoints(&client).await?.lines().map(String::from).collect();
+    if let Some(registry) = registry.as_mut().filter(|_| args.operator) {
+        Box::pin(appoint(way, registry, &client, args, global)).await?;
+    } else {
+        let next = next_step(&way, args);
+        Box::pin(admit(way, &client, args, global)).await?;
+        if let Some((registry, login)) = registry.as_mut().zip(login) {
+            registry.add_client(name, &login, args.sudo);
+            registry.save().await.unwrap_or_else(|exit| warn(global, &exit.message));
+        }
+        sheet::update(global).await;
+        print!("{next}");
+    }
+    if let Some(registry) = registry {
+        registry.close().await;
+    }
+    Ok(exit::OK)
+}
+
+fn next_step(way: &Way<'_>, args: &InviteMachineArgs) -> String {
+    let Way::Ssh(newcomer, _) = way else { return String::new() };
+    let limit = match newcomer.is_root() {
+        true => "",
+        false => "Its backups have only the files that this user can read. For all, invite it with --sudo.\n",
+    };
+    let sudo = if args.sudo { "sudo " } else { "" };
+    format!(
+        "{limit}Next, on that machine:\n  {sudo}{} schedule PATH --at daily --keep-daily 7\n",
+        newcomer.program()
+    )
+}
+
+async fn appoint(
+    mut way: Way<'_>,
+    registry: &mut Registry<'_>,
+    client: &Client,
+    args: &InviteMachineArgs,
+    global: &Global,
+) -> Result<(), Exit> {
+    let name = &args.name;
+    let authority = match &mut way {
+        Way::Code(invitation) => &invitation.authority,
+        Way::Ssh(newcomer, authority) => newcomer.check_operator(authority).await.map(|()| &*authority)?,
+    };
+    let welcome = Welcome {
+        operator: Some(registry.appointment(name, authority).await?),
+        endpoints: endpoints(client).await?.lines().map(String::from).collect(),
+        repository: profile::repo_name(global)?.into(),
+        key: Vec::new(),
+    };
+    let mut grant = async || {
+        client.operator()?.grant(name, Role::Admin, None).await?;
+        registry.roster.operators.insert(name.clone(), true);
+        registry.save().await
+    };
+    match way {
+        Way::Code(invitation) => {
+            wait_for_guest(invitation, name, &welcome).await?;
+            grant().await?;
+        }
+        Way::Ssh(newcomer, authority) => {
+            grant().await?;
+            let validity = invitation::validity(&authority, &args.invitation);
+            newcomer.enrol(name, &authority, validity, welcome, global).await?;
+        }
+    }
+    println!(
+        "{name} is an operator, and has the CA key. Give them the passphrase, and SSH access to the machines."
+    );
+    Ok(())
+}
+
+async fn admit(way: Way<'_>, client: &Client, args: &InviteMachineArgs, global: &Global) -> Result<(), Exit> {
+    let name = &args.name;
+    let repository = open_or_create(client, name, global).await?;
+    let endpoints = endpoints(client).await?.lines().map(String::from).collect();
     let (secret, key) = Secret::new_key_file(&OsEntropy);
     let note = secret::note(None, Some(name.to_string()));
     let slot = repository.add_key(&NewKey { secret, kdf: KdfParams::default(), note }).await?;
-    let welcome = Welcome { endpoints, repository: name.to_string(), key: key.to_vec() };
+    let welcome = Welcome { endpoints, repository: name.to_string(), key: key.to_vec(), operator: None };
     let grant =
         async || Ok::<_, Exit>(client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?);
     match way {
@@ -75,12 +154,7 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         "{name} has joined. It can use the repository {name}, and no other. Your passphrase opens that too:\n  \
          farshore -r {name} snapshots"
     );
-    sheet::update(global).await;
-    if let Some(login) = &login {
-        clients::record(&dir, name, login, global).await?;
-        println!("Next, on that machine:\n  farshore schedule PATH --at daily --keep-daily 7");
-    }
-    Ok(exit::OK)
+    Ok(())
 }
 
 async fn wait_for_guest(invitation: Invitation<'_>, name: &Name, welcome: &Welcome) -> Result<(), Exit> {
@@ -93,12 +167,21 @@ async fn wait_for_guest(invitation: Invitation<'_>, name: &Name, welcome: &Welco
 }
 
 /// A certificate has all the roles of its name.
-async fn refuse_taken(client: &Client, name: &Name, global: &Global) -> Result<(), Exit> {
+async fn refuse_taken(client: &Client, args: &InviteMachineArgs, global: &Global) -> Result<(), Exit> {
+    let name = &args.name;
     let clients = client.operator()?.clients().await?;
     if clients.is_empty() {
         return Err(Exit::failure("this cluster has no roles yet; see docs/how-to/access-control.md"));
     }
     let mut namesakes = clients.iter().filter(|known| known.name == *name);
+    if args.operator {
+        return match namesakes.all(|known| known.grants.cluster == Some(Role::Admin)) {
+            true => Ok(()),
+            false => Err(Exit::failure(format!(
+                "the client {name} would become an administrator too; choose another name"
+            ))),
+        };
+    }
     let has_more = namesakes.any(|known| {
         known.grants.cluster.is_some() || known.names.values().any(|repo| repo != name.as_str())
     });

@@ -7,6 +7,7 @@ use crate::input::profile;
 use crate::node::roster::{Roster, RosterNode};
 use crate::output::terminal::warn;
 use crate::output::zone;
+use crate::ssh::NodeAddress;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::__private::{machines, store_options};
@@ -52,7 +53,9 @@ pub async fn update(global: &Global) {
 
 /// Without a new `inventory`, that of the old sheet stays.
 fn save(dir: &Path, state: Option<&State>, inventory: Option<String>) -> Result<(), Exit> {
-    let (path, roster) = (dir.join(FILE), Roster::load(dir)?);
+    let path = dir.join(FILE);
+    let mut roster = Roster::load(dir)?.portable();
+    roster.nodes.retain(|node| !node.is_pending);
     let old = files::read(&path).unwrap_or_default();
     let inventory = &inventory.unwrap_or_else(|| inventory::in_sheet(&old));
     let new = match state {
@@ -69,11 +72,44 @@ fn save(dir: &Path, state: Option<&State>, inventory: Option<String>) -> Result<
 }
 
 fn describe_nodes(roster: &Roster) -> String {
-    let line = |RosterNode { name, label, advertise, address }: &RosterNode| {
-        let place = address.as_ref().map(|address| format!("      {address}\n")).unwrap_or_default();
-        format!("  {label}  node {name} at {advertise}\n{place}")
+    let line = |RosterNode { name, label, advertise, address, store, .. }: &RosterNode| {
+        let places = address
+            .iter()
+            .map(ToString::to_string)
+            .chain(store.iter().map(|store| format!("shards in {store}")));
+        format!(
+            "  {label}  node {name} at {advertise}\n{}",
+            String::from_iter(places.map(|place| format!("      {place}\n")))
+        )
     };
     roster.nodes.iter().map(line).collect()
+}
+
+/// Where a recovery reads a node's shards: in its bucket, or in a copy of its directory.
+fn shards_of(RosterNode { name, store, .. }: &RosterNode) -> String {
+    let Some(store) = store else { return format!("./{name}") };
+    format!("{store}{}credentials=./{name}.env", if store.contains('?') { '&' } else { '?' })
+}
+
+/// The steps after which [`shards_of`] can be read.
+fn preparations(roster: &Roster) -> String {
+    let step = |RosterNode { name, address, store, .. }: &RosterNode| match (store, address) {
+        (Some(_), _) => {
+            format!("  # Write the variables with the keys of {name}'s bucket into ./{name}.env\n")
+        }
+        (None, None) => format!("  # Copy the data directory of {name} to ./{name}\n"),
+        (None, Some(NodeAddress { login, dir })) => {
+            let ssh = Vec::from_iter(login.arguments().iter().map(shell_word)).join(" ");
+            let sudo = if login.user.as_deref() == Some("root") { "" } else { "sudo " };
+            let tar = shell_word(format!("{sudo}tar -chC {} shards", shell_word(dir)));
+            format!("  mkdir {name}; ssh {ssh} {tar} | tar -xC {name}\n")
+        }
+    };
+    roster.nodes.iter().map(step).collect()
+}
+
+fn store_flags(roster: &Roster) -> String {
+    roster.nodes.iter().map(|node| format!(" \\\n    --store {}", shell_word(shards_of(node)))).collect()
 }
 
 fn of_machines(roster: &Roster, inventory: &str) -> String {
@@ -81,6 +117,10 @@ fn of_machines(roster: &Roster, inventory: &str) -> String {
         format!(" \\\n    {}", shell_word(format!("{}={address}", node.label)))
     };
     let (nodes, given) = (describe_nodes(roster), roster.addresses().map(given).collect::<String>());
+    let clients =
+        String::from_iter(roster.clients.iter().map(|(name, login)| format!("  client {name} at {login}\n")));
+    let preparations = preparations(roster);
+    let stores = store_flags(roster);
     let repository = roster.repository.as_deref().unwrap_or("main");
     format!(
         "FARSHORE RECOVERY SHEET for a cluster of machines
@@ -90,11 +130,12 @@ will also need the passphrase, and to log in to the machines with SSH.
 
 The passphrase is kept at:     _____________________________________________
 An SSH key is kept at:         _____________________________________________
+Keys of buckets are kept at:   _____________________________________________
 The program, one file, is at:  _____________________________________________
 A VPN or proxy, if necessary:  _____________________________________________
 
-{inventory}Nodes:
-{nodes}
+{inventory}Machines:
+{nodes}{clients}
 To get control back, install Farshore on any Linux machine and run this. It
 skips a machine that is lost, and backups go on meanwhile.
 
@@ -106,19 +147,20 @@ write its name after -r.
   farshore status
   farshore -r {repository} restore --all --target ./restored
 
-If most nodes are lost, copy the directory of each that is left. Then add
-`--store COPY` for each to the last command; it needs no cluster.
+If most nodes are lost, this needs no cluster. Leave out what is gone.
+
+{preparations}  farshore -r {repository} restore --all --target ./restored{stores}
 "
     )
 }
 
 fn text(state: &State, roster: &Roster, repository: &str, inventory: &str) -> String {
-    let copies =
-        String::from_iter(roster.nodes.iter().map(|node| format!(" \\\n    --store ./{}", node.name)));
+    let copies = store_flags(roster);
     let nodes = match describe_nodes(roster) {
         nodes if nodes.is_empty() => nodes,
         nodes => format!(
-            "Nodes on other machines hold shards too. Copy the data directory of each to\n./NAME first, for example with rsync:\n{nodes}\n"
+            "Nodes on other machines hold shards too:\n{nodes}\nFirst prepare those:\n{}\n",
+            preparations(roster)
         ),
     };
     let each = |line: &dyn Fn(&Member) -> String| state.stores.iter().map(line).collect::<String>();
@@ -129,7 +171,8 @@ fn text(state: &State, roster: &Roster, repository: &str, inventory: &str) -> St
     let recover = each(&|member| {
         format!(" \\\n    {}", shell_word(format!("{}={}", member.label, address(state, member))))
     });
-    let copied = |node: &RosterNode| format!(" \\\n    {}=./{}", node.label, node.name);
+    let copied =
+        |node: &RosterNode| format!(" \\\n    {}", shell_word(format!("{}={}", node.label, shards_of(node))));
     let recover = recover + &String::from_iter(roster.nodes.iter().map(copied));
     let spare = if state.stores.len() > 1 { " Leave out a store that is lost." } else { "" };
     let host = host_name();

@@ -1,12 +1,13 @@
 //! Carries out a plan: the nodes that stay, then the new ones, then those that leave.
 
-use super::plan::{Addition, Plan};
+use super::plan::{Addition, Member, Plan};
 use super::remote::Request;
 use super::survey::Survey;
-use super::{connect, restart, trust};
+use super::{clients, connect, restart, sync, trust};
 use crate::args::{Global, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::local::sheet;
+use crate::node::bucket;
 use crate::node::enrol::authority;
 use crate::node::installed::NodeFiles;
 use crate::node::roster::{Roster, RosterNode};
@@ -17,7 +18,6 @@ use farshore_client::{Client, Error};
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{NodeRecord, NodeState};
-use farshore_proto::profile::Profile;
 use farshore_proto::tls::Caller;
 use farshore_sdk::files;
 use farshore_sdk::provision::directory::UP_FILE;
@@ -33,6 +33,7 @@ const VOTERS_WAIT: Duration = Duration::from_secs(60);
 /// Polls in a row without repair work, after which a removal is stuck.
 const STUCK_POLLS: u32 = 120;
 
+/// Returns an error to end with if a change of all machines has missed some.
 pub(super) async fn run(
     dir: &Path,
     roster: &mut Roster,
@@ -40,8 +41,8 @@ pub(super) async fn run(
     survey: &mut Survey<'_>,
     args: &SetupArgs,
     global: &Global,
-) -> Result<(), Exit> {
-    record(dir, roster, &plan)?;
+) -> Result<Option<Exit>, Exit> {
+    record(dir, roster, &plan, |member| !member.has_moved())?;
     if !dir.join("profile.toml").exists() && !roster.is_founded {
         let authority = setup::write_authority(dir, ClusterId(random(&OsEntropy)), "")?;
         let endpoints = plan.additions.iter().map(|new| new.advertise.clone()).collect();
@@ -51,6 +52,15 @@ pub(super) async fn run(
         trust::update_node(dir, &member.installed, survey.session(&member.address.login)?).await?;
     }
     restart::all(dir, &plan, survey).await?;
+    record(dir, roster, &plan, |_| true)?;
+    if !plan.additions.is_empty() {
+        for name in trust::update_clients(dir, roster, global).await? {
+            warn(
+                global,
+                &format!("client {name} was not reached, and may not trust a new node; invite it again"),
+            );
+        }
+    }
     add_nodes(dir, roster, &plan, survey).await?;
     let client = connect(dir, global).await?;
     // A removal may take days, and the sheet must name the new nodes meanwhile.
@@ -62,39 +72,71 @@ pub(super) async fn run(
     remove_nodes(&plan, &client, survey, args.accept_loss).await?;
     publish(dir, roster, &client, survey).await?;
     let changes_all = survey.is_upgrade || !args.notify.is_empty() || !args.settings.is_empty();
-    if changes_all { report_missed(&plan, roster, global) } else { Ok(()) }
+    let mut missed = if changes_all { missed_nodes(&plan, roster, global) } else { Vec::new() };
+    if survey.is_upgrade {
+        missed.extend(clients::upgrade_all(roster, client.topology().await?.cluster, global).await);
+    }
+    let text =
+        format!("these machines stay as they were: {}; repeat this when they answer", missed.join(", "));
+    Ok((!missed.is_empty()).then(|| Exit::code(exit::UNAVAILABLE, text)))
 }
 
-/// Names the nodes that a change of all nodes has not reached. It is an error if SSH should have.
-fn report_missed(plan: &Plan, roster: &Roster, global: &Global) -> Result<(), Exit> {
-    let is_missed = |node: &&NodeRecord| {
-        !plan.removals.contains(node) && plan.members.iter().all(|member| member.id != node.id)
-    };
-    let missed = Vec::from_iter(plan.nodes.iter().filter(is_missed).map(|node| node.name.as_str()));
-    let text =
-        format!("these nodes were not reached through SSH, and stay as they were: {}", missed.join(", "));
-    if roster.addresses().any(|(node, _)| missed.contains(&node.name.as_str())) {
-        return Err(Exit::code(exit::UNAVAILABLE, text));
+/// Starts the members together, and waits for their quorum.
+pub(super) async fn revive(
+    dir: &Path,
+    roster: &mut Roster,
+    plan: &Plan,
+    survey: &mut Survey<'_>,
+) -> Result<(), Exit> {
+    for member in &plan.members {
+        restart::start(member, plan, survey, true).await?;
     }
-    if !missed.is_empty() {
-        warn(global, &text);
+    record(dir, roster, plan, |_| true)?;
+    sync::set_endpoints(dir, roster)?;
+    for member in &plan.members {
+        let wait = Request::Start { dir: member.installed.dir.clone(), is_restart: false, skips_wait: false };
+        survey.session(&member.address.login)?.ask(wait).await?;
     }
+    if plan.members.iter().all(Member::has_moved) {
+        warn(survey.global, "a client that knows only the old addresses finds no node now; invite it again");
+    }
+    survey.refresh().await;
     Ok(())
 }
 
-/// Saves the roster before any machine changes, so that a repeated command knows them.
-fn record(dir: &Path, roster: &mut Roster, plan: &Plan) -> Result<(), Exit> {
-    if !roster.is_founded {
-        roster.nodes.clear();
+/// The nodes that SSH should have reached, and has not. Those without a login only get a warning.
+fn missed_nodes(plan: &Plan, roster: &Roster, global: &Global) -> Vec<String> {
+    let is_missed = |node: &&NodeRecord| {
+        !plan.removals.contains(node) && plan.members.iter().all(|member| member.id != node.id)
+    };
+    let names = plan.nodes.iter().filter(is_missed).map(|node| node.name.to_string());
+    let (missed, others): (Vec<_>, Vec<_>) =
+        names.partition(|name| roster.addresses().any(|(node, _)| node.name.as_str() == name));
+    if !others.is_empty() {
+        warn(
+            global,
+            &format!("these nodes have no known login, and stay as they were: {}", others.join(", ")),
+        );
     }
-    for member in &plan.members {
-        let (name, label) = (member.config.name.clone(), member.config.region.clone());
-        let advertise = member.config.advertise.clone().unwrap_or(member.config.listen.clone());
-        roster.put(RosterNode { name, label, advertise, address: Some(member.address.clone()) });
+    missed
+}
+
+/// Saves the roster before any machine changes, so that a repeated command knows them. A move is recorded only
+/// afterwards, because that command recognises it by the old address.
+fn record(dir: &Path, roster: &mut Roster, plan: &Plan, is_ready: fn(&&Member) -> bool) -> Result<(), Exit> {
+    for member in plan.members.iter().filter(is_ready) {
+        let node = RosterNode::new(
+            member.config.name.clone(),
+            member.config.region.clone(),
+            member.advertise().into(),
+        );
+        let store = bucket::of_config(&member.wanted)?.as_ref().map(bucket::address);
+        roster.put(RosterNode { address: Some(member.address.clone()), store, ..node });
     }
-    for Addition { name, label, advertise, address, .. } in &plan.additions {
-        let (name, label, advertise) = (name.clone(), label.clone(), advertise.clone());
-        roster.put(RosterNode { name, label, advertise, address: Some(address.clone()) });
+    for Addition { name, label, advertise, address, store, .. } in &plan.additions {
+        let node = RosterNode::new(name.clone(), label.clone(), advertise.clone());
+        let store = store.as_ref().map(bucket::address);
+        roster.put(RosterNode { address: Some(address.clone()), store, is_pending: true, ..node });
     }
     files::own_dir(dir)?;
     roster.save(dir)
@@ -109,15 +151,10 @@ async fn add_nodes(
 ) -> Result<(), Exit> {
     let mut peers: Vec<(NodeId, String)> =
         plan.nodes.iter().map(|node| (node.id, node.addr.clone())).collect();
-    if !roster.is_founded {
-        peers.extend(
-            plan.members.iter().filter_map(|member| Some((member.id, member.config.advertise.clone()?))),
-        );
-        set_endpoints(dir, roster.nodes.iter().map(|node| node.advertise.clone()).collect())?;
-    }
     if plan.additions.is_empty() {
-        roster.is_founded = true;
-        return roster.save(dir);
+        return Ok(());
+    } else if !roster.is_founded {
+        sync::set_endpoints(dir, roster)?;
     }
     let (authority, mut certificates) = (authority(dir)?, Vec::new());
     let mut uninstalled = BTreeSet::new();
@@ -138,6 +175,7 @@ async fn add_nodes(
             ca_pem: authority.ca_cert_pem().into(),
             cert_pem,
             key_pem: String::new(),
+            keys: new.store.as_ref().map(|_| new.keys.clone()),
             bootstrap: std::mem::take(&mut founds).then(|| serde_json::json!(voters).to_string()),
         };
         let (global, installs) = (survey.global, plan.installs_program(&new.address.login, survey));
@@ -154,12 +192,15 @@ async fn add_nodes(
             session.ask(Request::InstallProgram).await?;
         }
         let config_dir = session.call(Request::Install(files)).await?;
-        session.ask(Request::Start { dir: config_dir, is_restart: false }).await?;
-        roster.is_founded = true;
-        roster.save(dir)?;
+        let started =
+            session.ask(Request::Start { dir: config_dir, is_restart: false, skips_wait: false }).await;
+        let advice =
+            format!("Correct that and repeat this command, or run `farshore setup --remove {}`", new.name);
+        started.map_err(|exit| Exit::code(exit.code, format!("{}. {advice}", exit.message)))?;
         print_info(global, &format!("Node {} is up.", new.name));
     }
-    Ok(())
+    roster.is_founded = true;
+    roster.save(dir)
 }
 
 /// Until then, the loss of the first machine would stop the cluster.
@@ -259,23 +300,13 @@ async fn publish(
     let (retired, nodes): (Vec<_>, Vec<_>) =
         client.topology().await?.nodes.into_iter().partition(|node| node.state == NodeState::Retired);
     roster.nodes.retain(|known| retired.iter().all(|node| node.name != known.name));
-    if !dir.join(UP_FILE).exists() {
-        set_endpoints(dir, nodes.iter().map(|node| node.addr.clone()).collect())?;
-        for node in nodes {
-            roster.put(RosterNode {
-                name: node.name,
-                label: node.region,
-                advertise: node.addr,
-                address: None,
-            });
+    for node in &nodes {
+        // The nodes of stores on this machine are not listed.
+        if !dir.join(UP_FILE).exists() || roster.nodes.iter().any(|known| known.name == node.name) {
+            roster.put(RosterNode::new(node.name.clone(), node.region.clone(), node.addr.clone()));
         }
     }
-    roster.save(dir)?;
-    sheet::write(dir)?;
-    survey.share(roster).await
-}
-
-fn set_endpoints(dir: &Path, endpoints: Vec<String>) -> Result<(), Exit> {
-    let path = dir.join("profile.toml");
-    files::update(&path, &Profile { endpoints, ..farshore_client::local::profile(&path)? }.to_toml(), true)
+    sync::set_endpoints(dir, roster)?;
+    let shared = sync::share(dir, roster, &nodes, survey).await;
+    sheet::write(dir).and(shared)
 }

@@ -11,9 +11,12 @@ mod apply;
 mod plan;
 mod recover;
 mod restart;
+mod strays;
 mod survey;
+mod sync;
 
 pub mod remote;
+mod route;
 mod session;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
@@ -48,12 +51,21 @@ pub fn is_meant(args: &SetupArgs, flags: &MachinesArgs) -> Result<bool, Exit> {
     Ok(machines > 0 || flags.upgrade || removes_machine || (has_machines && !has_stores))
 }
 
-/// Brings the cluster in line with the arguments. Returns false after a dry run.
+/// How `setup` has left the cluster.
+#[non_exhaustive]
+pub struct Outcome {
+    /// False after a dry run, and if an unfinished cluster was only taken back.
+    pub is_running: bool,
+    /// Names the machines that were missed. The command fails with it once all else is done.
+    pub shortfall: Option<Exit>,
+}
+
+/// Brings the cluster in line with the arguments.
 pub fn setup<'a>(
     args: &'a SetupArgs,
     flags: &'a MachinesArgs,
     global: &'a Global,
-) -> LocalBoxFuture<'a, Result<bool, Exit>> {
+) -> LocalBoxFuture<'a, Result<Outcome, Exit>> {
     Box::pin(async move {
         let (dir, given) = (&args.dir, parse(&args.labelled_stores)?);
         if args.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
@@ -62,30 +74,67 @@ pub fn setup<'a>(
                 "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",
             ));
         }
+        configure(&mut Roster::default(), args)?;
         let mut survey = Survey::new(flags.upgrade, global);
+        let mut missed = Vec::new();
         if args.recover {
-            survey = recover::run(dir, &given, survey, flags, global).await?;
+            (survey, missed) = recover::run(dir, &given, survey, flags, global).await?;
         }
-        let mut roster = Roster::load(dir)?;
-        configure(&mut roster, args)?;
         // A recovery adds no machine, because the sheet's command also names the lost ones.
         let given = if args.recover { Vec::new() } else { given };
-        survey.visit_all(&given, &roster).await?;
-        let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
-        let plan = Plan::new(dir, &roster, &given, &args.remove, &mut survey, client.as_ref()).await?;
-        let text = plan.describe(&survey, client.as_ref()).await?;
-        if !text.is_empty() || flags.dry_run {
-            print_info(global, if text.is_empty() { "Nothing is to be done." } else { &text });
-            if flags.dry_run {
-                survey.close().await;
-                return Ok(false);
-            }
-            confirm(flags)?;
-        }
-        apply::run(dir, &mut roster, plan, &mut survey, args, global).await?;
+        let outcome = Box::pin(converge(&given, &mut survey, args, flags)).await;
         survey.close().await;
-        Ok(true)
+        match (outcome, recover::incomplete(&missed)) {
+            (outcome, None) => outcome,
+            (Ok(outcome), shortfall) => Ok(Outcome { shortfall, ..outcome }),
+            (Err(exit), Some(cause)) => {
+                Err(Exit::code(cause.code, format!("{}. {}", exit.message, cause.message)))
+            }
+        }
     })
+}
+
+async fn converge(
+    given: &[GivenNode],
+    survey: &mut Survey<'_>,
+    args: &SetupArgs,
+    flags: &MachinesArgs,
+) -> Result<Outcome, Exit> {
+    let dir = &args.dir;
+    let global = survey.global;
+    let stopped = Outcome { is_running: false, shortfall: None };
+    let mut roster = sync::gather(dir, given, survey).await?;
+    configure(&mut roster, args)?;
+    roster.is_founded = roster.is_founded || strays::is_in_use(dir, &roster, survey).await;
+    if let Some(plan) = Plan::without_quorum(dir, &roster, given, survey).await? {
+        if !approve(&plan.describe(survey, None).await?, flags, global)? {
+            return Ok(stopped);
+        }
+        apply::revive(dir, &mut roster, &plan, survey).await?;
+    }
+    let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
+    let plan = Plan::new(dir, &roster, given, &args.remove, survey, client.as_ref()).await?;
+    if !approve(&plan.describe(survey, client.as_ref()).await?, flags, global)? {
+        return Ok(stopped);
+    }
+    let is_clean = strays::take_back(dir, &mut roster, &plan.strays, client.as_ref(), survey).await?;
+    if !roster.is_founded && plan.additions.is_empty() {
+        if is_clean && survey.failures.is_empty() {
+            strays::abandon(dir)?;
+        }
+        return Ok(stopped);
+    }
+    let shortfall = apply::run(dir, &mut roster, plan, survey, args, global).await?;
+    Ok(Outcome { is_running: true, shortfall })
+}
+
+/// Shows a plan, and returns whether to carry it out.
+fn approve(plan: &str, flags: &MachinesArgs, global: &Global) -> Result<bool, Exit> {
+    if plan.is_empty() && !flags.dry_run {
+        return Ok(true);
+    }
+    print_info(global, if plan.is_empty() { "Nothing is to be done." } else { plan });
+    if flags.dry_run { Ok(false) } else { confirm(flags).map(|()| true) }
 }
 
 fn parse(texts: &[String]) -> Result<Vec<GivenNode>, Exit> {
@@ -106,6 +155,11 @@ fn configure(roster: &mut Roster, args: &SetupArgs) -> Result<(), Exit> {
         let setting = text
             .split_once('=')
             .ok_or_else(|| Exit::failure(format!("--set {text}: write TABLE.KEY=VALUE")))?;
+        if setting.0.trim() == "http" {
+            return Err(Exit::failure(
+                "each node has its own listener; give its machine with ?http=ADDRESS:PORT",
+            ));
+        }
         roster.settings.insert(setting.0.trim().into(), setting.1.trim().into());
     }
     Ok(())

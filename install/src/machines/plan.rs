@@ -1,39 +1,34 @@
 //! Decides what `setup` does on each machine, and refuses what cannot work before anything is changed.
 
+mod connections;
 mod describe;
+mod members;
 mod new_nodes;
+mod options;
 
+pub(super) use members::Member;
 pub(super) use new_nodes::Addition;
 
+use super::strays::{self, Stray};
 use super::survey::Survey;
-use super::trust;
+use super::{connect, trust};
 use crate::exit::Exit;
 use crate::node::installed::Installed;
 use crate::node::roster::Roster;
 use crate::ssh::{GivenNode, Login, NodeAddress};
 use farshore_client::Client;
-use farshore_client::local::profile;
-use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::topology::{NodeRecord, NodeState};
-use farshore_node::config::Config;
+use farshore_core::id::NodeId;
+use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::provision::directory::UP_FILE;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::timeout;
 
-/// A node of this cluster that is on its machine.
-pub(super) struct Member {
-    pub id: NodeId,
-    pub address: NodeAddress,
-    pub installed: Installed,
-    pub config: Config,
-    /// Its `node.toml` with the cluster's settings.
-    pub wanted: String,
-    /// Whether a running node must restart for that, or for an upgrade.
-    pub needs_restart: bool,
-    /// Whether the command names it.
-    pub is_given: bool,
-}
+/// How long a cluster with stopped or moved nodes gets to show that it has a quorum.
+const QUORUM_WAIT: Duration = Duration::from_secs(15);
 
+#[derive(Default)]
 pub(super) struct Plan {
     /// The members that stay.
     pub members: Vec<Member>,
@@ -46,6 +41,9 @@ pub(super) struct Plan {
     /// Has the settings that all nodes share.
     pub template: Option<NodeConfig>,
     pub voids_sheet: bool,
+    pub strays: Vec<Stray>,
+    /// The clients that an upgrade covers.
+    pub clients: Vec<String>,
 }
 
 impl Plan {
@@ -58,10 +56,27 @@ impl Plan {
         client: Option<&Client>,
     ) -> Result<Self, Exit> {
         let all = match client {
-            Some(client) => client.topology().await?.nodes,
+            Some(client) => {
+                strays::await_admission(roster, survey).await;
+                client.topology().await?.nodes
+            }
             None => Vec::new(),
         };
-        let found = find_members(dir, roster, given, survey)?;
+        members::check_cluster(dir, roster, given, survey)?;
+        let strays = strays::find(roster, &all, given, remove, survey)?;
+        // The cluster does not know these names and labels.
+        let is_of_stray = |text: &&String| {
+            let mut known =
+                roster.nodes.iter().filter(|node| strays.iter().any(|stray| stray.name == node.name));
+            known.any(|node| {
+                node.name.as_str() == *text
+                    || (node.label.as_str() == *text && all.iter().all(|other| other.region != node.label))
+            })
+        };
+        let has_removals = !remove.is_empty();
+        let remove = &Vec::from_iter(remove.iter().filter(|text| !is_of_stray(text)).cloned());
+        let found =
+            members::find(roster, given, survey, &|name| strays.iter().any(|stray| stray.name == *name))?;
         let is_retired = |id| all.iter().any(|node| node.id == id && node.state == NodeState::Retired);
         let is_intact =
             |member: &&Member| member.installed.has_data || all.iter().all(|node| node.id != member.id);
@@ -90,11 +105,70 @@ impl Plan {
         };
         let nodes = Vec::from_iter(all.iter().filter(|node| node.state != NodeState::Retired).cloned());
         let voids_sheet = dir.join(crate::local::sheet::FILE).exists();
-        let mut plan =
-            Plan { members, additions: Vec::new(), removals, leavers, nodes, template, voids_sheet };
+        let clients =
+            Vec::from_iter(roster.clients.keys().filter(|_| survey.is_upgrade).map(ToString::to_string));
+        let mut plan = Plan {
+            members,
+            additions: Vec::new(),
+            removals,
+            leavers,
+            nodes,
+            template,
+            voids_sheet,
+            strays,
+            clients,
+        };
         new_nodes::plan(&mut plan, given, &all, roster, survey).await?;
-        plan.voids_sheet &= plan.changes_nodes();
-        plan.check(dir, roster, survey).map(|()| plan)
+        connections::check(&plan, survey).await?;
+        plan.voids_sheet &= plan.changes_nodes() || plan.members.iter().any(Member::has_moved);
+        let only_takes_back = given.is_empty() && has_removals;
+        if !roster.is_founded
+            && !only_takes_back
+            && !survey.is_upgrade
+            && plan.additions.iter().filter(|new| new.capacity > 0).count() < 2
+        {
+            return Err(Exit::failure(
+                "a cluster needs two nodes that store data, and three machines to go on when one is lost; name them all",
+            ));
+        }
+        plan.check(dir, survey).map(|()| plan)
+    }
+
+    /// The nodes that must start before the cluster can be asked: the stopped ones, and those that have moved.
+    pub async fn without_quorum(
+        dir: &Path,
+        roster: &Roster,
+        given: &[GivenNode],
+        survey: &mut Survey<'_>,
+    ) -> Result<Option<Self>, Exit> {
+        members::check_cluster(dir, roster, given, survey)?;
+        let is_pending = |name: &Name| {
+            !roster.is_founded || roster.nodes.iter().any(|node| node.name == *name && node.is_pending)
+        };
+        let mut members = members::find(roster, given, survey, &is_pending)?;
+        // The others must learn the new addresses.
+        let is_any_moved = members.iter().any(Member::has_moved);
+        members.retain(|member| {
+            member.installed.has_data
+                && (is_any_moved || !member.installed.is_active || member.installed.is_restart_due)
+        });
+        let status = async { connect(dir, survey.global).await.ok()?.status().await.ok() };
+        if members.is_empty()
+            || matches!(timeout(QUORUM_WAIT, status).await, Ok(Some(status)) if !status.stale)
+        {
+            return Ok(None);
+        }
+        members.iter_mut().for_each(|member| member.needs_restart = true);
+        let plan = Plan { members, ..Plan::default() };
+        connections::check(&plan, survey).await?;
+        plan.check(dir, survey).map(|()| Some(plan))
+    }
+
+    /// The nodes on a machine that make way for new ones.
+    pub fn displaced_on(&self, login: &Login) -> Vec<&Installed> {
+        let leavers = self.leavers.iter().filter(|old| self.is_replaced_on(old, login));
+        let strays = self.strays.iter().filter(|stray| stray.address.login == *login);
+        leavers.map(|old| &old.installed).chain(strays.filter_map(|stray| stray.installed.as_ref())).collect()
     }
 
     pub fn changes_nodes(&self) -> bool {
@@ -109,17 +183,10 @@ impl Plan {
             })
     }
 
-    fn check(&self, dir: &Path, roster: &Roster, survey: &Survey<'_>) -> Result<(), Exit> {
+    fn check(&self, dir: &Path, survey: &Survey<'_>) -> Result<(), Exit> {
         if survey.is_upgrade && self.members.is_empty() {
             return Err(Exit::failure(
-                "no node to upgrade is known; name each once, as in aws/eu=node://root@HOST/var/lib/farshore",
-            ));
-        }
-        if !roster.is_founded
-            && self.members.len() + self.additions.iter().filter(|new| new.capacity > 0).count() < 2
-        {
-            return Err(Exit::failure(
-                "a cluster needs two nodes that store data, and three machines to go on when one is lost",
+                "no node to upgrade is known; name each once, as in aws/eu=node://USER@HOST/var/lib/farshore",
             ));
         }
         for member in &self.members {
@@ -154,60 +221,6 @@ fn missing_node(address: &NodeAddress, name: &str, cause: &str) -> Exit {
         "node {name} is not at {address}: {cause}. If a disk is not mounted, mount it. If the node is lost, add \
          --remove {name}, and a new one takes its place"
     ))
-}
-
-/// The nodes at the given and the known addresses.
-fn find_members(
-    dir: &Path,
-    roster: &Roster,
-    given: &[GivenNode],
-    survey: &Survey<'_>,
-) -> Result<Vec<Member>, Exit> {
-    let path = dir.join("profile.toml");
-    let cluster: Option<ClusterId> =
-        path.exists().then(|| profile(&path)).transpose()?.map(|own| own.cluster);
-    let given = given.iter().map(|node| (&node.address, Some(&node.label)));
-    let mut members = Vec::<Member>::new();
-    for (address, label) in given.chain(roster.addresses().map(|(_, address)| (address, None))) {
-        let Some(installed) = survey.node_at(address).cloned() else { continue };
-        let (id, config) = (installed.id()?, installed.parsed()?);
-        if Some(config.cluster) != cluster {
-            return Err(Exit::failure(format!(
-                "{address} is node {} of a cluster that is not the one in {}. Name that cluster's directory with \
-                 --dir, or add --recover if it is lost",
-                config.name,
-                dir.display()
-            )));
-        }
-        if let Some(label) = label.filter(|label| **label != config.region && installed.has_data) {
-            return Err(Exit::failure(format!(
-                "{address} is node {} of {}, not of {label}",
-                config.name, config.region
-            )));
-        }
-        let mut wanted = NodeConfig::parse(&installed.config)?;
-        roster.configure(&mut wanted)?;
-        let needs_restart = survey.is_upgrade || differ(&wanted.to_string(), &installed.config)?;
-        if members.iter().all(|known| known.id != id) {
-            let (address, wanted) = (address.clone(), wanted.to_string());
-            members.push(Member {
-                id,
-                address,
-                installed,
-                config,
-                wanted,
-                needs_restart,
-                is_given: label.is_some(),
-            });
-        }
-    }
-    Ok(members)
-}
-
-/// Whether two configurations differ in more than their notifications, which need no restart.
-fn differ(one: &str, other: &str) -> Result<bool, Exit> {
-    let parse = |text| Config::parse_with_options(text).map_err(Exit::failure);
-    Ok(parse(one)? != parse(other)?)
 }
 
 /// The nodes that `--remove` names. A label leaves out the nodes to be `kept`, so that a command which replaces

@@ -3,6 +3,7 @@
 //! The machines get a new CA to trust beside the old one. They keep their certificates, so nothing stops.
 
 use super::confirm;
+use super::remote::Request;
 use super::survey::Survey;
 use super::trust::Holders;
 use crate::args::{Global, MachinesArgs};
@@ -19,13 +20,14 @@ use farshore_sdk::provision::setup::{self, OPERATOR};
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// Also returns the names of the machines that SSH has missed, although they may be alive.
 pub(super) async fn run<'a>(
     dir: &Path,
     given: &[GivenNode],
     mut survey: Survey<'a>,
     flags: &MachinesArgs,
     global: &Global,
-) -> Result<Survey<'a>, Exit> {
+) -> Result<(Survey<'a>, Vec<String>), Exit> {
     for node in given {
         survey.try_visit(&node.address.login).await;
     }
@@ -45,9 +47,8 @@ pub(super) async fn run<'a>(
             dir.display()
         )));
     }
-    let roster = gather_roster(dir, &found, &survey)?;
-    let logins = roster.addresses().map(|(_, address)| &address.login).chain(roster.clients.values());
-    let logins = Vec::from_iter(BTreeSet::from_iter(logins).into_iter().map(ToString::to_string)).join(", ");
+    let mut roster = gather_roster(dir, &found, &survey)?;
+    let logins = Vec::from_iter(roster.logins().iter().map(ToString::to_string)).join(", ");
     print_info(global, &format!("Plan\n  make a new CA, and have it trusted beside the old one on {logins}"));
     confirm(flags)?;
     files::own_dir(dir)?;
@@ -60,7 +61,8 @@ pub(super) async fn run<'a>(
             cluster,
             &String::from_iter(old.into_iter().flat_map(|pem| [pem, "\n"])),
         )?;
-        let admin = config.admins.first().map_or(OPERATOR, |name| name.as_str());
+        let admin =
+            roster.any_operator().unwrap_or(config.admins.first().map_or(OPERATOR, |name| name.as_str()));
         setup::write_profile(
             dir,
             &authority,
@@ -68,29 +70,49 @@ pub(super) async fn run<'a>(
             roster.nodes.iter().map(|node| node.advertise.clone()).collect(),
         )?;
     }
-    let mut holders = Holders::reach_with(survey, &roster, cluster.to_string()).await;
+    let mut holders = Holders::reach_with(survey, roster.clone(), cluster.to_string()).await;
     holders.check_current(dir)?;
     holders.update(dir, None).await?;
     print_info(
         global,
-        "Other machines do not trust the new CA yet. Invite them again before you add a node or renew.",
+        "Machines that joined with a code do not trust the new CA. Invite them again before you add a node.",
     );
-    Ok(holders.into_survey().await)
+    let mut missed = holders.missed.clone();
+    let mut survey = holders.into_survey().await;
+    // A node is lost if its port is closed too. Nothing tells that of a client.
+    for node in &roster.nodes {
+        if let Some(at) = missed.iter().position(|name| name == node.name.as_str())
+            && let Some(session) = survey.sessions().next()
+            && session.ask(Request::Dial(node.advertise.clone())).await.is_err()
+        {
+            missed.remove(at);
+        }
+    }
+    Ok((survey, missed))
+}
+
+/// The error of a recovery that has missed these machines.
+pub(super) fn incomplete(names: &[String]) -> Option<Exit> {
+    let advice = "Make them reachable, and repeat this command. For a client that is lost, run \
+                  `farshore cluster offboard NAME`, or invite its replacement";
+    let text =
+        format!("SSH has not reached {}, which may be alive without the new CA. {advice}", names.join(", "));
+    (!names.is_empty()).then(|| Exit::code(exit::UNAVAILABLE, text))
 }
 
 /// The copies on the machines together, with the addresses that were given.
 fn gather_roster(dir: &Path, found: &[(&GivenNode, Installed)], survey: &Survey<'_>) -> Result<Roster, Exit> {
     let mut roster = Roster::load(dir)?;
-    for text in survey.machines().filter_map(|machine| machine.found.roster.as_ref()) {
+    for text in
+        found.iter().filter_map(|(given, _)| survey.machine(&given.address.login)?.found.roster.as_ref())
+    {
         let copy = Roster::parse(text).map_err(|why| Exit::failure(format!("a machine's roster: {why}")))?;
-        (roster.repository, roster.notify, roster.settings) = (copy.repository, copy.notify, copy.settings);
-        roster.clients.extend(copy.clients);
-        copy.nodes.into_iter().for_each(|node| roster.put(node));
+        roster.merge(&copy, true);
     }
     for (given, node) in found {
         let config = node.parsed()?;
         let (advertise, address) = (config.advertise.unwrap_or(config.listen), Some(given.address.clone()));
-        roster.put(RosterNode { name: config.name, label: config.region, advertise, address });
+        roster.put(RosterNode { address, ..RosterNode::new(config.name, config.region, advertise) });
     }
     roster.is_founded = true;
     Ok(roster)

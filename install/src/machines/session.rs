@@ -6,7 +6,7 @@ use super::remote::{MARK, Release, Request, STAGED};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::json::to_value;
-use crate::output::terminal::{print_info, warn};
+use crate::output::terminal::{print_info, sanitize, warn};
 use crate::ssh::Login;
 use farshore_core::units::Bytes;
 use serde::de::DeserializeOwned;
@@ -22,17 +22,18 @@ const SSH_FAILED: i32 = 255;
 /// Where systemd looks for the program.
 const SYSTEM_PATH: &str = "PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
 const USER_PATH: &str = r#"PATH="$PATH:/usr/local/bin:$HOME/.local/bin""#;
-const PROBE: &str = r#"echo "@system $(uname -sm)"; echo "@user $(id -u)"; echo "@version $(farshore --version 2>/dev/null)"; farshore remote </dev/null 2>/dev/null; true"#;
+const PROBE: &str = r#"echo "@system $(uname -sm)"; echo "@user $(id -u)"; echo "@path $(command -v farshore)"; echo "@home $HOME"; echo "@version $(farshore --version 2>/dev/null)"; farshore remote </dev/null 2>/dev/null; true"#;
 
-/// What a machine is to be.
+/// The most lines of a refusal that are shown.
+const SAID_LINES: usize = 3;
+
+/// As whom a session runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// The session runs as root.
-    Nodes,
-    /// Like `Nodes`, with a copy of this program unless the machine has the same.
-    Upgrade,
-    /// The session runs as the user who logs in.
-    Client,
+pub(super) enum Account {
+    /// Through sudo, unless root logs in.
+    Root,
+    /// The user who logs in.
+    Login,
 }
 
 /// A connection to `farshore remote` on a machine.
@@ -42,33 +43,41 @@ pub(super) struct Session {
     pub installed: Option<String>,
     /// Whether the session runs on a copy of this program, which can be installed.
     pub is_staged: bool,
+    pub is_root: bool,
+    /// The installed program, if the copy would not take its place.
+    pub foreign_program: Option<String>,
     child: Child,
     input: ChildStdin,
     output: Split<BufReader<ChildStdout>>,
 }
 
 impl Session {
-    /// Copies this program to the machine if that has none which will do.
-    pub async fn open(login: &Login, purpose: Purpose, global: &Global) -> Result<Self, Exit> {
-        let path = if purpose == Purpose::Client { USER_PATH } else { SYSTEM_PATH };
+    /// Copies this program to the machine if that has none which will do, or for an upgrade another one.
+    pub async fn open(
+        login: &Login,
+        account: Account,
+        is_upgrade: bool,
+        global: &Global,
+    ) -> Result<Self, Exit> {
+        let path = if account == Account::Login { USER_PATH } else { SYSTEM_PATH };
         let mut shell = Shell { login, sudo: "", path };
         let probed = shell.run(PROBE, Stdio::null()).await?;
         let probed = String::from_utf8_lossy(&probed.stdout);
         let field = |mark: &str| probed.lines().find_map(|line| Some(line.split_once(mark)?.1.trim()));
-        let (system, is_root) = (field("@system ").unwrap_or("no shell"), field("@user ") == Some("0"));
+        let system = field("@system ").ok_or_else(|| no_shell(login, &probed))?;
+        let is_root = account == Account::Root || field("@user ") == Some("0");
         let release: Option<Release> = field(MARK).and_then(|json| serde_json::from_str(json).ok());
-        if purpose != Purpose::Client && !is_root {
-            shell.sudo = "sudo -n ";
+        if is_root && field("@user ") != Some("0") {
+            shell.sudo = "sudo -n -H ";
             if !shell.run("true", Stdio::null()).await?.status.success() {
                 return Err(Exit::failure(format!(
-                    "{login}: log in as root, or as a user with sudo and no password"
+                    "{login}: this needs a user whose sudo asks for no password"
                 )));
             }
         }
+        let dir = if is_root { "/usr/local/bin" } else { "$HOME/.local/bin" };
         let mut program = "farshore".to_owned();
-        if needs_copy(release.as_ref(), purpose).map_err(|why| Exit::failure(format!("{login}: {why}")))? {
-            let dir =
-                if is_root || purpose != Purpose::Client { "/usr/local/bin" } else { "$HOME/.local/bin" };
+        if needs_copy(release.as_ref(), is_upgrade).map_err(|why| Exit::failure(format!("{login}: {why}")))? {
             match shell.copy_program(system, dir, global).await? {
                 Some(copy) => program = copy,
                 None if release.is_some() => warn(
@@ -87,7 +96,24 @@ impl Session {
             }
         }
         let installed = field("@version farshore ").map(String::from);
-        shell.start(&program, installed).await
+        let own = format!("{}/farshore", dir.replace("$HOME", field("@home ").unwrap_or_default()));
+        let foreign_program = field("@path ").filter(|path| !["", &own].contains(path)).map(String::from);
+        let mut command = shell.command(&format!("umask 022; exec {program} remote"));
+        let mut child = command.stdin(Stdio::piped()).spawn().map_err(no_ssh)?;
+        let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
+        let output = BufReader::new(output).split(b'\n');
+        let is_staged = program != "farshore";
+        let mut session = Session {
+            login: login.clone(),
+            installed,
+            is_staged,
+            is_root,
+            foreign_program,
+            child,
+            input,
+            output,
+        };
+        session.read::<Release>().await.map(|_| session)
     }
 
     /// Sends a request, and returns its answer. An error names the machine.
@@ -124,26 +150,25 @@ impl Session {
     }
 }
 
-fn needs_copy(theirs: Option<&Release>, purpose: Purpose) -> Result<bool, String> {
+fn needs_copy(theirs: Option<&Release>, is_upgrade: bool) -> Result<bool, String> {
     match theirs {
-        Some(theirs) if purpose == Purpose::Upgrade && theirs.is_later_than(&Release::own()) => Err(format!(
+        Some(theirs) if is_upgrade && theirs.is_later_than(&Release::own()) => Err(format!(
             "it has Farshore {}, which is later than this one; upgrade here first",
             theirs.version
         )),
-        Some(theirs) => Ok(purpose == Purpose::Upgrade && *theirs != Release::own()),
+        Some(theirs) => Ok(is_upgrade && *theirs != Release::own()),
         None => Ok(true),
     }
 }
 
-/// The host that `ssh` connects to, which its configuration may give for an alias.
-pub(super) async fn resolve(login: &Login) -> Result<String, Exit> {
-    let output =
-        Command::new("ssh").arg("-G").args(OPTIONS).args(login.arguments()).output().await.map_err(no_ssh)?;
-    let settings = String::from_utf8_lossy(&output.stdout);
-    Ok(match settings.lines().find_map(|line| line.strip_prefix("hostname ")) {
-        Some(host) if host.contains(':') => format!("[{host}]"),
-        host => host.unwrap_or(&login.host).into(),
-    })
+/// A cloud image answers root's key with the name of the right user.
+fn no_shell(login: &Login, output: &str) -> Exit {
+    let lines = Vec::from_iter(output.lines().map(str::trim).filter(|line| !line.is_empty()));
+    let said = sanitize(lines[lines.len().saturating_sub(SAID_LINES)..].join(" "));
+    Exit::failure(format!(
+        "{login} gives no shell{}{said}",
+        if said.is_empty() { "" } else { ", and says: " }
+    ))
 }
 
 fn no_ssh(why: std::io::Error) -> Exit {
@@ -203,16 +228,6 @@ impl Shell<'_> {
         }
         Ok(output.status.success().then_some(copy))
     }
-
-    async fn start(&self, program: &str, installed: Option<String>) -> Result<Session, Exit> {
-        let mut command = self.command(&format!("umask 022; exec {program} remote"));
-        let mut child = command.stdin(Stdio::piped()).spawn().map_err(no_ssh)?;
-        let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
-        let (login, output, is_staged) =
-            (self.login.clone(), BufReader::new(output).split(b'\n'), program != "farshore");
-        let mut session = Session { login, installed, is_staged, child, input, output };
-        session.read::<Release>().await.map(|_| session)
-    }
 }
 
 #[cfg(test)]
@@ -222,13 +237,13 @@ mod tests {
     #[test]
     fn an_upgrade_never_installs_an_earlier_release() {
         let own = Release::own();
-        let copies = |version: &str, level, purpose| {
-            needs_copy(Some(&Release { version: version.into(), level }), purpose).ok()
+        let copies = |version: &str, level, is_upgrade| {
+            needs_copy(Some(&Release { version: version.into(), level }), is_upgrade).ok()
         };
-        assert_eq!(copies(&own.version, own.level, Purpose::Upgrade), Some(false));
-        assert_eq!(copies("0.0.1 (abc)", own.level, Purpose::Upgrade), Some(true));
-        assert_eq!(copies("0.0.1 (abc)", own.level, Purpose::Nodes), Some(false));
-        assert_eq!(copies("0.0.1", own.level + 1, Purpose::Upgrade), None);
-        assert_eq!(copies("99.0.0", own.level, Purpose::Upgrade), None);
+        assert_eq!(copies(&own.version, own.level, true), Some(false));
+        assert_eq!(copies("0.0.1 (abc)", own.level, true), Some(true));
+        assert_eq!(copies("0.0.1 (abc)", own.level, false), Some(false));
+        assert_eq!(copies("0.0.1", own.level + 1, true), None);
+        assert_eq!(copies("99.0.0", own.level, true), None);
     }
 }

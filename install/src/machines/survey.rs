@@ -1,13 +1,13 @@
 //! Connects to the machines, and finds out what is on them. It changes nothing.
 
 use super::remote::{Inspection, Request};
-use super::session::{self, Purpose, Session};
+use super::route;
+use super::session::{Account, Session};
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::node::installed::Installed;
-use crate::node::roster::Roster;
 use crate::output::terminal::warn;
-use crate::ssh::{GivenNode, Login, NodeAddress};
+use crate::ssh::{Login, NodeAddress};
 use std::collections::BTreeMap;
 
 /// A machine that has answered.
@@ -31,17 +31,6 @@ impl<'a> Survey<'a> {
         Survey { global, is_upgrade, machines: BTreeMap::new(), failures: BTreeMap::new() }
     }
 
-    /// Every given machine must answer. The others may be the reason for the command.
-    pub async fn visit_all(&mut self, given: &[GivenNode], roster: &Roster) -> Result<(), Exit> {
-        for node in given {
-            self.visit(&node.address.login).await?;
-        }
-        for (_, address) in roster.addresses().filter(|_| roster.is_founded) {
-            self.try_visit(&address.login).await;
-        }
-        Ok(())
-    }
-
     /// Warns once of a machine that does not answer.
     pub async fn try_visit(&mut self, login: &Login) {
         if !self.failures.contains_key(login)
@@ -53,11 +42,11 @@ impl<'a> Survey<'a> {
     }
 
     /// Machines take turns, because `ssh` may ask for a password or about a host key.
-    async fn visit(&mut self, login: &Login) -> Result<(), Exit> {
+    pub async fn visit(&mut self, login: &Login) -> Result<(), Exit> {
         if !self.machines.contains_key(login) {
-            let purpose = if self.is_upgrade { Purpose::Upgrade } else { Purpose::Nodes };
-            let mut session = Session::open(login, purpose, self.global).await?;
-            let (found, host) = (session.call(Request::Inspect).await?, session::resolve(login).await?);
+            let mut session = Session::open(login, Account::Root, self.is_upgrade, self.global).await?;
+            let found = session.call(Request::Inspect).await?;
+            let host = route::resolve(login).await.host;
             self.machines.insert(login.clone(), Machine { session, host, found });
         }
         Ok(())
@@ -86,14 +75,18 @@ impl<'a> Survey<'a> {
         self.machine(&address.login)?.found.nodes.iter().find(is_there)
     }
 
-    /// Gives a copy of the roster to each machine that it names and that has answered.
-    pub async fn share(&mut self, roster: &Roster) -> Result<(), Exit> {
-        let is_named =
-            |session: &&mut Session| roster.addresses().any(|(_, address)| address.login == session.login);
-        for session in self.sessions().filter(is_named) {
-            session.ask(Request::SaveRoster(roster.text()?)).await?;
+    /// Looks at the machines again. One that has stopped answering is dropped with a warning.
+    pub async fn refresh(&mut self) {
+        for (login, machine) in &mut self.machines {
+            match machine.session.call(Request::Inspect).await {
+                Ok(found) => machine.found = found,
+                Err(exit) => {
+                    warn(self.global, &exit.message);
+                    self.failures.insert(login.clone(), exit);
+                }
+            }
         }
-        Ok(())
+        self.machines.retain(|login, _| !self.failures.contains_key(login));
     }
 
     pub async fn close(self) {

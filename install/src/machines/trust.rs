@@ -1,15 +1,16 @@
 //! Takes certificates to the machines: those of the CA, and renewed ones for the machines' own keys.
 
 use super::remote::Request;
-use super::session::{Purpose, Session};
+use super::session::Session;
 use super::survey::Survey;
+use super::{clients, sync};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::node::enrol::authority;
 use crate::node::installed::Installed;
 use crate::node::roster::Roster;
 use crate::output::terminal::{print_info, warn};
-use crate::ssh::{Login, NodeAddress};
+use crate::ssh::NodeAddress;
 use farshore_core::topology::Name;
 use farshore_proto::pki::{Authority, Validity, pem_blocks, public_key_of};
 use farshore_proto::tls::{Credentials, Expiry};
@@ -60,22 +61,26 @@ enum Place {
 
 /// The machines of a roster.
 pub struct Holders<'a> {
+    pub roster: Roster,
     survey: Survey<'a>,
     reached: Vec<Holder>,
     /// The names of those that did not answer.
-    missed: Vec<String>,
+    pub(super) missed: Vec<String>,
 }
 
 impl<'a> Holders<'a> {
-    pub async fn reach(roster: &Roster, cluster: String, global: &'a Global) -> Self {
-        Self::reach_with(Survey::new(false, global), roster, cluster).await
+    /// Also brings the cluster's directory up to date with what other operators have done.
+    pub async fn reach(dir: &Path, cluster: String, global: &'a Global) -> Result<Self, Exit> {
+        let mut survey = Survey::new(false, global);
+        let roster = sync::gather(dir, &[], &mut survey).await?;
+        Ok(Self::reach_with(survey, roster, cluster).await)
     }
 
-    pub(super) async fn reach_with(mut survey: Survey<'a>, roster: &Roster, cluster: String) -> Self {
+    pub(super) async fn reach_with(mut survey: Survey<'a>, roster: Roster, cluster: String) -> Self {
         let (mut reached, mut missed) = (Vec::new(), Vec::new());
         // Clients come first, because they must trust a CA before a node shows a certificate of it.
-        for (name, login) in &roster.clients {
-            match reach_client(name, login, &cluster, survey.global).await {
+        for name in roster.clients.keys() {
+            match reach_client(&roster, name, &cluster, survey.global).await {
                 Ok(holder) => reached.push(holder),
                 Err(exit) => {
                     warn(survey.global, &exit.message);
@@ -92,10 +97,11 @@ impl<'a> Holders<'a> {
                     let (name, cert_pem) = (known.name.clone(), node.cert_pem.clone());
                     reached.push(Holder { name, cert_pem, place: Place::Node(address.clone(), node.into()) });
                 }
+                None if known.is_pending => {}
                 None => missed.push(known.name.to_string()),
             }
         }
-        Holders { survey, reached, missed }
+        Holders { roster, survey, reached, missed }
     }
 
     /// Refuses an old copy of the cluster's directory.
@@ -126,7 +132,7 @@ impl<'a> Holders<'a> {
                 exit::UNAVAILABLE,
                 format!(
                     "not reached: {names}; repeat this when they are back. For a client that is gone for good, \
-                     run `farshore cluster revoke NAME`"
+                     run `farshore cluster offboard NAME`"
                 ),
             )),
         }
@@ -162,6 +168,7 @@ impl<'a> Holders<'a> {
             }
         }
         if !self.reached.is_empty() {
+            sync::share(dir, &mut self.roster, &[], &mut self.survey).await?;
             let names = Vec::from_iter(self.reached.iter().map(|holder| holder.name.as_str())).join(", ");
             print_info(self.survey.global, &format!("Updated through SSH: {names}."));
         }
@@ -182,8 +189,33 @@ impl<'a> Holders<'a> {
     }
 }
 
-async fn reach_client(name: &Name, login: &Login, cluster: &str, global: &Global) -> Result<Holder, Exit> {
-    let mut session = Session::open(login, Purpose::Client, global).await?;
+/// While several CAs are trusted, a client may lack the one that signs a new node. Returns those that were not
+/// reached.
+pub(super) async fn update_clients(
+    dir: &Path,
+    roster: &Roster,
+    global: &Global,
+) -> Result<Vec<String>, Exit> {
+    let ca_pem = trusted(dir)?;
+    let cluster = authority(dir)?.cluster().to_string();
+    let mut missed = Vec::new();
+    for name in roster.clients.keys().filter(|_| keys(&ca_pem).len() > 1) {
+        let Ok(Holder { name, cert_pem, place: Place::Client(mut session) }) =
+            reach_client(roster, name, &cluster, global).await
+        else {
+            missed.push(name.to_string());
+            continue;
+        };
+        session
+            .ask(Request::UpdateProfile { cluster: cluster.clone(), name, ca_pem: ca_pem.clone(), cert_pem })
+            .await?;
+        session.close().await;
+    }
+    Ok(missed)
+}
+
+async fn reach_client(roster: &Roster, name: &Name, cluster: &str, global: &Global) -> Result<Holder, Exit> {
+    let mut session = clients::reach(roster, name, false, global).await?;
     let cert_pem =
         session.call(Request::ReadCertificate { cluster: cluster.into(), name: name.clone() }).await?;
     Ok(Holder { name: name.clone(), cert_pem, place: Place::Client(session.into()) })

@@ -31,6 +31,17 @@ pub struct Welcome {
     pub repository: String,
     /// The contents of a key file.
     pub key: Vec<u8>,
+    /// For an operator, who gets no key file.
+    pub operator: Option<Appointment>,
+}
+
+/// What makes a client an operator.
+#[derive(Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Appointment {
+    pub(crate) name: Name,
+    pub(crate) ca_key_pem: String,
+    pub(crate) roster: String,
 }
 
 /// An invitation that has its port.

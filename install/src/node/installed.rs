@@ -1,6 +1,7 @@
 //! The nodes that run as services on this machine: finds them, and installs one.
 
 use super::addresses::HTTP_PORT;
+use super::bucket::Keys;
 use super::systemd::{self, Unit};
 use crate::args::CONFIG_DIR;
 use crate::exit::Exit;
@@ -16,11 +17,13 @@ use farshore_sdk::up::note;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 
 const CONFIG: &str = "node.toml";
+/// Lies beside a configuration that the node has not read yet.
+pub(crate) const RESTART_FILE: &str = "restart-due";
 
 /// A node on this machine.
 #[derive(Clone, Serialize, Deserialize)]
@@ -35,16 +38,29 @@ pub struct Installed {
     pub has_data: bool,
     /// Whether its unit runs.
     pub is_active: bool,
+    #[serde(default)]
+    pub(crate) is_restart_due: bool,
+    /// Those of its bucket. `None` if they cannot be read, and from an earlier release.
+    pub(crate) keys: Option<Keys>,
 }
 
 impl Installed {
-    fn read(dir: PathBuf) -> Result<Self, Exit> {
+    pub(super) fn read(dir: PathBuf) -> Result<Self, Exit> {
         let (path, config) = (dir.join(CONFIG), files::read(&dir.join(CONFIG))?);
         let parsed = NodeConfig::parse(&config).and_then(|config| config.check());
         let parsed = parsed.map_err(|exit| Exit::failure(format!("{}: {}", path.display(), exit.message)))?;
         let (keys, is_active) = (credentials(&path, &parsed)?, Unit::of(&dir).is_active());
         let has_data = parsed.data_dir.join(IDENTITY_FILE).exists();
-        Ok(Installed { dir, config, ca_pem: keys.ca_pem, cert_pem: keys.cert_pem, has_data, is_active })
+        Ok(Installed {
+            is_restart_due: dir.join(RESTART_FILE).exists(),
+            keys: Keys::read(&dir).ok(),
+            dir,
+            config,
+            ca_pem: keys.ca_pem,
+            cert_pem: keys.cert_pem,
+            has_data,
+            is_active,
+        })
     }
 
     pub fn parsed(&self) -> Result<Config, Exit> {
@@ -69,6 +85,9 @@ pub struct NodeFiles {
     pub key_pem: String,
     /// The initial voters, for the node that founds the cluster.
     pub bootstrap: Option<String>,
+    /// Those of its bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Keys>,
 }
 
 impl NodeFiles {
@@ -80,6 +99,7 @@ impl NodeFiles {
             ca_pem: pem("ca.pem")?,
             cert_pem: pem("node.pem")?,
             key_pem: pem("node.key")?,
+            keys: None,
             bootstrap: dir.join(BOOTSTRAP).exists().then(|| files::read(&dir.join(BOOTSTRAP))).transpose()?,
         })
     }
@@ -120,12 +140,31 @@ pub fn check_data_dir(dir: &Path) -> Result<u64, Exit> {
     Ok(space.f_bavail.saturating_mul(space.f_frsize) / 10 * 9)
 }
 
+/// Like [`check_data_dir`], for a node that systemd is to run.
+pub fn check_service_dir(dir: &Path) -> Result<u64, Exit> {
+    let bad = |why: String| Exit::failure(format!("{}: {why}", dir.display()));
+    let real = dir.ancestors().find_map(|dir| dir.canonicalize().ok()).unwrap_or_default();
+    let on_the_way = || dir.ancestors().chain(real.ancestors());
+    if let Some(disk) = on_the_way().find(|path| systemd::awaits_mount(path)) {
+        return Err(bad(format!("{} is in /etc/fstab, but is not mounted; mount it first", disk.display())));
+    }
+    // The directory itself is given to the node's user.
+    let is_parent = |path: &&Path| path.exists() && path.canonicalize().ok() != dir.canonicalize().ok();
+    if let Some(closed) = on_the_way().filter(is_parent).find(|path| !systemd::may_enter(path)) {
+        let advice = "choose another directory, such as /srv/farshore";
+        return Err(bad(format!("the node's user may not enter {}; {advice}", closed.display())));
+    }
+    rustix::fs::access(&real, rustix::fs::Access::WRITE_OK).map_err(|why| bad(why.to_string()))?;
+    check_data_dir(dir)
+}
+
 /// Gives a new node its directories, files and unit, without starting it. Returns the directory of its
 /// configuration. That file comes last, so that an interrupted installation leaves no node.
 pub fn install(mut files: NodeFiles) -> Result<PathBuf, Exit> {
     let mut config = NodeConfig::parse(&files.config)?;
-    let (Config { name, data_dir, zone, .. }, others, user) = (config.check()?, list()?, systemd::user()?);
-    check_data_dir(&data_dir)?;
+    let (Config { name, data_dir, zone, http, .. }, others, user) =
+        (config.check()?, list()?, systemd::user()?);
+    check_service_dir(&data_dir)?;
     let is_first = !Path::new(CONFIG_DIR).join(CONFIG).exists();
     let dir = if is_first { CONFIG_DIR.into() } else { Path::new(CONFIG_DIR).join(name.as_str()) };
     if others.iter().any(|other| other.dir == dir) {
@@ -138,7 +177,10 @@ pub fn install(mut files: NodeFiles) -> Result<PathBuf, Exit> {
         let owned = owned.and_then(|path| lchown(path, Some(user.0), Some(user.1)));
         owned.map_err(|e| Exit::failure(format!("cannot create {}: {e}", path.display())))?;
     }
-    config.set("http", free_http_addr(&others)?);
+    match http.and_then(|addr| addr.parse::<SocketAddr>().ok()) {
+        Some(addr) if addr.ip() != Ipv4Addr::LOCALHOST => {}
+        addr => config.set("http", free_http_addr(addr.map_or(HTTP_PORT, |addr| addr.port()), &others)?),
+    }
     // The nodes of one machine fail together.
     let zone = others.iter().find_map(|other| other.parsed().ok()?.zone).or(zone).unwrap_or(name);
     config.set("zone", zone.as_str());
@@ -153,6 +195,8 @@ fn write_files(dir: &Path, files: &NodeFiles) -> Result<(), Exit> {
     for name in ["node.key", BOOTSTRAP] {
         move_away(dir, name)?;
     }
+    let mut of_bucket = files.keys.iter().flat_map(|keys| keys.to_files(dir));
+    of_bucket.try_for_each(|(name, text)| write_for_node(&dir.join(name), &text))?;
     let keys = [("ca.pem", &files.ca_pem), ("node.pem", &files.cert_pem), ("node.key", &files.key_pem)];
     let mut all = keys
         .into_iter()
@@ -184,13 +228,13 @@ pub fn write_for_node(path: &Path, text: &str) -> Result<(), Exit> {
 
 /// Stops a node for good, and moves its configuration aside. Its data stays.
 pub(crate) fn uninstall(dir: &Path) -> Result<(), Exit> {
-    ["disable", "stop"].into_iter().try_for_each(|verb| Unit::of(dir).control(verb))?;
+    Unit::of(dir).remove()?;
     move_away(dir, CONFIG).map(drop)
 }
 
-fn free_http_addr(others: &[Installed]) -> Result<String, Exit> {
+fn free_http_addr(first: u16, others: &[Installed]) -> Result<String, Exit> {
     let taken = Vec::from_iter(others.iter().filter_map(|other| other.parsed().ok()?.http));
-    let mut addrs = (HTTP_PORT..=u16::MAX).map(|port| format!("127.0.0.1:{port}"));
+    let mut addrs = (first..=u16::MAX).map(|port| format!("127.0.0.1:{port}"));
     let free = addrs.find(|addr| !taken.contains(addr) && TcpListener::bind(addr).is_ok());
     free.ok_or_else(|| Exit::failure("no port on loopback is free"))
 }

@@ -1,24 +1,27 @@
 //! `machines.toml`: the other machines of a cluster, and how the operator reaches them.
 
+mod merge;
+
 use crate::exit::Exit;
 use crate::ssh::{Login, NodeAddress};
 use farshore_core::topology::{Name, Region};
 use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::files::parse_toml;
+use farshore_sdk::provision::setup::OPERATOR;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 pub const FILE: &str = "machines.toml";
 const VERSION: u32 = 1;
 
-/// The contents of `machines.toml`. Each node's machine has a copy, for a recovery.
-#[derive(Clone, Serialize, Deserialize)]
+/// The contents of `machines.toml`. Each node's machine has a copy, for a recovery and for other operators.
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roster {
     version: u32,
-    /// False until the first node has run. No node may found the cluster after that.
+    /// False until all first nodes have run. No node may found the cluster after that.
     pub is_founded: bool,
     /// The default repository.
     pub repository: Option<String>,
@@ -29,9 +32,26 @@ pub struct Roster {
     /// The machines that were invited through SSH, by their names.
     pub clients: BTreeMap<Name, Login>,
     pub nodes: Vec<RosterNode>,
+    /// The clients whose backups root makes, although another user logs in.
+    #[serde(default)]
+    pub(crate) sudo_clients: BTreeSet<Name>,
+    /// The clients that have been given the CA key. False for those that were removed since.
+    #[serde(default)]
+    pub operators: BTreeMap<Name, bool>,
+    /// The CA certificates.
+    pub(crate) trusted: Option<String>,
+    /// Where the logins lead by this computer's configuration of `ssh`.
+    #[serde(default)]
+    pub(crate) routes: BTreeMap<Login, Login>,
+    /// How often each entry has changed, which includes its removal.
+    #[serde(default)]
+    revisions: BTreeMap<String, u64>,
+    /// The entries that `revisions` has counted.
+    #[serde(skip)]
+    counted: merge::Entries,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RosterNode {
     pub name: Name,
@@ -40,11 +60,23 @@ pub struct RosterNode {
     pub advertise: String,
     /// `None` for a node that `setup` has not reached through SSH.
     pub address: Option<NodeAddress>,
+    /// The address of its bucket, without keys.
+    pub(crate) store: Option<String>,
+    /// Whether `setup` has begun to make it, and has not seen it in the cluster yet.
+    #[serde(default)]
+    pub(crate) is_pending: bool,
+}
+
+impl RosterNode {
+    pub fn new(name: Name, label: Region, advertise: String) -> Self {
+        RosterNode { name, label, advertise, address: None, store: None, is_pending: false }
+    }
 }
 
 impl Roster {
-    /// Applies the cluster's `--set` and `--notify` to a node, and validates the result.
+    /// Applies the cluster's operators, `--set` and `--notify` to a node, and validates the result.
     pub fn configure(&self, config: &mut NodeConfig) -> Result<(), Exit> {
+        config.change_admins(&self.operators);
         config.apply(&self.settings)?;
         self.notify.iter().for_each(|targets| config.set_notify(targets));
         config.check().map(drop)
@@ -54,16 +86,17 @@ impl Roster {
     pub fn load(dir: &Path) -> Result<Self, Exit> {
         let path = dir.join(FILE);
         if !path.exists() {
-            let (repository, notify, settings, clients, nodes) = Default::default();
             let is_founded = dir.join("pki").exists() || dir.join("profile.toml").exists();
-            return Ok(Roster { version: VERSION, is_founded, repository, notify, settings, clients, nodes });
+            return Ok(Roster { version: VERSION, is_founded, ..Roster::default() });
         }
         Self::parse(&files::read(&path)?).map_err(|why| Exit::failure(format!("{}: {why}", path.display())))
     }
 
     pub fn parse(text: &str) -> Result<Self, String> {
         match parse_toml::<Roster>(text)? {
-            roster if roster.version == VERSION => Ok(roster),
+            roster if roster.version == VERSION => {
+                Ok(Roster { counted: roster.portable().entries(), ..roster })
+            }
             roster => Err(format!("it has version {}, from a later release", roster.version)),
         }
     }
@@ -72,16 +105,49 @@ impl Roster {
         Ok(format!("# Written by `farshore setup`.\n{}", toml::to_string(self).map_err(Exit::failure)?))
     }
 
-    pub fn save(&self, dir: &Path) -> Result<(), Exit> {
+    pub fn save(&mut self, dir: &Path) -> Result<(), Exit> {
+        self.count_changes();
         files::update(&dir.join(FILE), &self.text()?, true)
     }
 
     /// Adds a node, in place of one with its name.
     pub fn put(&mut self, node: RosterNode) {
         match self.nodes.iter_mut().find(|known| known.name == node.name) {
-            Some(known) => *known = RosterNode { address: node.address.or(known.address.take()), ..node },
+            Some(known) if node.address.is_none() => {
+                *known = RosterNode { address: known.address.take(), store: known.store.take(), ..node }
+            }
+            Some(known) => *known = node,
             None => self.nodes.push(node),
         }
+    }
+
+    /// Adds a client, or removes it.
+    pub fn set_client(&mut self, name: &Name, login: Option<Login>, uses_sudo: bool) {
+        self.clients.remove(name);
+        self.sudo_clients.remove(name);
+        self.clients.extend(login.map(|login| (name.clone(), login)));
+        self.sudo_clients.extend(uses_sudo.then(|| name.clone()));
+    }
+
+    /// The name of an administrator, for a new profile.
+    pub fn any_operator(&self) -> Option<&str> {
+        let current = self.operators.iter().filter(|(_, is_current)| **is_current);
+        current.map(|(name, _)| name.as_str()).min_by_key(|name| *name != OPERATOR)
+    }
+
+    /// The same without this computer's aliases.
+    pub fn portable(&self) -> Self {
+        let mut copy = Roster { routes: BTreeMap::new(), ..self.clone() };
+        let of_nodes = copy.nodes.iter_mut().filter_map(|node| Some(&mut node.address.as_mut()?.login));
+        for login in of_nodes.chain(copy.clients.values_mut()) {
+            *login = self.routes.get(login).unwrap_or(login).clone();
+        }
+        copy
+    }
+
+    /// The logins of all nodes and clients.
+    pub(crate) fn logins(&self) -> BTreeSet<Login> {
+        self.addresses().map(|(_, address)| &address.login).chain(self.clients.values()).cloned().collect()
     }
 
     /// The nodes that are reached through SSH.

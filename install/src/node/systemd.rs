@@ -5,6 +5,7 @@ use crate::args::CONFIG_DIR;
 use crate::exit::Exit;
 use farshore_sdk::files;
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -49,6 +50,48 @@ impl Unit {
         self.control("enable")
     }
 
+    /// Stops it for good, and removes what names its directories.
+    pub(super) fn remove(&self) -> Result<(), Exit> {
+        let watcher = self.watcher();
+        for (unit, file) in [(&watcher, watcher.0.clone()), (self, format!("{self}.d/store.conf"))] {
+            let path = Path::new(UNITS_DIR).join(file);
+            if unit.0 == self.0 || path.exists() {
+                ["disable", "stop"].into_iter().try_for_each(|verb| unit.control(verb))?;
+                // It need not have failed, and a node that was installed by hand has no drop-in.
+                let _ = (unit.control("reset-failed"), std::fs::remove_file(path));
+            }
+        }
+        let _ = std::fs::remove_dir(Path::new(UNITS_DIR).join(format!("{self}.d")));
+        run("systemctl", &["daemon-reload"]).map(drop)
+    }
+
+    /// Starts or restarts the node, and the unit that watches its disk. An error has the end of its log.
+    pub fn start(&self, config_dir: &Path, is_restart: bool) -> Result<(), Exit> {
+        let verb = if is_restart { "restart" } else { "start" };
+        self.control(verb)
+            .map_err(|exit| Exit::failure(format!("{} Its log ends: {}", exit.message, self.log(&[]))))?;
+        let watcher = self.watcher();
+        files::write(
+            &Path::new(UNITS_DIR).join(&watcher.0),
+            &watcher_unit(config_dir, &self.property("User")?),
+            false,
+        )?;
+        ["enable", verb].into_iter().try_for_each(|verb| watcher.control(verb))
+    }
+
+    fn watcher(&self) -> Unit {
+        Unit(self.0.replacen("node", "watch", 1).replace('@', "-"))
+    }
+
+    /// The last lines that pass a filter of `journalctl`, or else any.
+    fn log(&self, filter: &[&str]) -> String {
+        let args = ["--unit", &self.0, "--since=-3min", "--lines=4", "--output=cat", "--quiet"];
+        let text = run("journalctl", &[&args, filter].concat()).unwrap_or_default();
+        let mut lines = Vec::from_iter(text.lines());
+        lines.dedup();
+        if lines.is_empty() && !filter.is_empty() { self.log(&[]) } else { lines.join("\n") }
+    }
+
     pub fn is_active(&self) -> bool {
         self.control("is-active").is_ok()
     }
@@ -62,10 +105,11 @@ impl Unit {
     pub async fn wait_until_ready(&self, config_dir: &Path) -> Result<(), Exit> {
         let (deadline, restarts) = (Instant::now() + READY_WAIT, self.restarts()?);
         while let Err(exit) = ready::probe(&config_dir.join("node.toml")).await {
-            let has_ended = self.restarts()? > restarts || self.property("ActiveState")? == "inactive";
+            let has_ended = self.restarts()? > restarts
+                || ["inactive", "failed"].contains(&&*self.property("ActiveState")?);
             if has_ended || Instant::now() > deadline {
-                let log =
-                    run("journalctl", &["--unit", &self.0, "--lines=4", "--output=cat"]).unwrap_or_default();
+                // systemd's lines about the restart would displace the cause. It logs a failed launch in parentheses.
+                let log = self.log(&["--identifier=farshore", "--identifier=(farshore)"]);
                 let what = if has_ended { "has exited" } else { &exit.message };
                 return Err(Exit::code(exit.code, format!("{}: {what}. Its log ends: {log}", self.0)));
             }
@@ -94,9 +138,42 @@ fn drop_in(data_dir: &Path) -> String {
     let path = data_dir.to_string_lossy().replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%");
     let is_hidden = |tops: [&str; 2]| tops.iter().any(|top| data_dir.starts_with(top));
     let mut text = format!("[Unit]\nRequiresMountsFor=\"{path}\"\n\n[Service]\nReadWritePaths=\"{path}\"\n");
+    text += "ConfigurationDirectoryMode=0750\n";
     text.extend(is_hidden(["/home", "/root"]).then_some("ProtectHome=read-only\n"));
     text.extend(is_hidden(["/tmp", "/var/tmp"]).then_some("PrivateTmp=no\n"));
     text
+}
+
+/// It has no mount namespace, so that it sees the disk come and go.
+fn watcher_unit(config_dir: &Path, user: &str) -> String {
+    format!(
+        "[Unit]
+Description=Reports a full or unmounted disk of a Farshore node
+
+[Service]
+User={user}
+ExecStart=farshore node watch --config {}/node.toml
+Restart=on-failure
+RestartSec=1min
+NoNewPrivileges=yes
+
+[Install]
+WantedBy=multi-user.target
+",
+        config_dir.display()
+    )
+}
+
+/// Whether systemd would mount a disk on this directory, and so hide what it holds now.
+pub(super) fn awaits_mount(dir: &Path) -> bool {
+    let is_in = |table| run("findmnt", &[table, "--mountpoint", &dir.to_string_lossy()]).is_ok();
+    is_in("--fstab") && !is_in("--kernel")
+}
+
+/// Whether the nodes' user, who need not exist yet, may pass through a directory.
+pub(super) fn may_enter(dir: &Path) -> bool {
+    dir.metadata().is_ok_and(|found| found.mode() & 0o001 != 0)
+        || run("runuser", &["-u", USER, "--", "test", "-x", &dir.to_string_lossy()]).is_ok()
 }
 
 /// Refuses a machine on which no unit can be installed.

@@ -78,11 +78,29 @@ impl NodeConfig {
         config.0["admins"] = value(Array::from_iter([OPERATOR]));
         config.set_storage(&node.storage);
         config.set_key_dir(Path::new(""));
+        config.set_peers(peers);
+        config
+    }
+
+    /// Replaces the nodes that it contacts while it knows no leader.
+    pub fn set_peers(&mut self, peers: &[(NodeId, String)]) {
         let peer = |(id, addr): &(NodeId, String)| {
             Table::from_iter([("id", id.to_string()), ("addr", addr.clone())])
         };
-        config.0["peers"] = Item::ArrayOfTables(peers.iter().map(peer).collect::<ArrayOfTables>());
-        config
+        self.0["peers"] = Item::ArrayOfTables(peers.iter().map(peer).collect::<ArrayOfTables>());
+    }
+
+    /// Adds the administrators that are true, and removes the others. A node without a list admits all already.
+    pub fn change_admins(&mut self, changes: &BTreeMap<Name, bool>) {
+        let Some(admins) = self.0.get_mut("admins").and_then(Item::as_array_mut) else { return };
+        for (name, is_wanted) in changes {
+            let found = admins.iter().position(|admin| admin.as_str() == Some(name.as_str()));
+            match (found, is_wanted) {
+                (None, true) => admins.push(name.as_str()),
+                (Some(at), false) => _ = admins.remove(at),
+                _ => {}
+            }
+        }
     }
 
     /// The configuration of any node in a cluster's directory, if that has one.

@@ -23,6 +23,9 @@ pub enum NodeCommand {
     /// Check that the node on this machine is ready, for use as a readiness probe
     #[command(after_help = "Examples:\n  farshore node ready --config /etc/farshore/node.toml")]
     Ready(NodeReadyArgs),
+    /// Tell the other nodes when this node's disk is full or not mounted; `setup` runs it as a unit
+    #[command(after_help = "Examples:\n  farshore node watch --config /etc/farshore/node.toml")]
+    Watch(NodeReadyArgs),
     /// Drain this node and retire it (needs the operator's profile)
     #[command(after_help = "Examples:\n  farshore node leave --config /etc/farshore/node.toml --wait 2h")]
     Leave(NodeLeaveArgs),
@@ -167,6 +170,12 @@ pub enum ClusterCommand {
     /// once
     #[command(after_help = "Examples:\n  farshore cluster revoke laptop")]
     Revoke(RevokeArgs),
+    /// Remove a client or an operator for good; its snapshots stay
+    ///
+    /// Revokes its roles, stops expecting its backups, and takes it off the list of machines. An operator
+    /// has the CA key, so the CA is replaced if that locks nobody else out.
+    #[command(after_help = "Examples:\n  farshore cluster offboard web3")]
+    Offboard(RevokeArgs),
     /// List the clients and their roles
     #[command(after_help = "Examples:\n  farshore cluster clients")]
     Clients,

@@ -11,6 +11,12 @@ pub struct InviteMachineArgs {
     /// Set the machine up through your own ssh, instead of printing a code
     #[arg(long, value_name = "[USER@]HOST", conflicts_with_all = ["listen", "advertise", "ttl"])]
     pub ssh: Option<String>,
+    /// Set it up for root through sudo, so that its backups can read every file
+    #[arg(long, requires = "ssh", conflicts_with = "operator")]
+    pub sudo: bool,
+    /// Make a second operator, who gets the CA key and can run `setup` and `invite`
+    #[arg(long)]
+    pub operator: bool,
     /// Directory of the cluster's CA key [default: that of the profile]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

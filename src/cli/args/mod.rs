@@ -249,7 +249,7 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore setup
   farshore setup s3://bucket/x b2/eu=rclone:b2:x /mnt/nas/x
-  farshore setup aws/eu=node://root@a/srv/x gcp/eu=node://root@b/srv/x home/nas=node://nas/tank/x
+  farshore setup aws/eu=node://admin@a/srv/x gcp/eu=node://admin@b/srv/x home/nas=node://nas/tank/x
   farshore setup --remove home/nas home/usb=/mnt/usb/x
   farshore setup --recover s3://bucket/x rclone:b2:x")]
     Setup {
@@ -289,7 +289,8 @@ pub enum Command {
     /// and no access to others. Your passphrase opens its repository too.
     #[command(after_help = "Examples:
   farshore invite laptop
-  farshore invite web1 --ssh root@web1")]
+  farshore invite web1 --ssh admin@web1 --sudo
+  farshore invite bob --operator")]
     Invite(InviteMachineArgs),
     /// Join a cluster with a code from `invite`, and make it the default
     #[command(after_help = "Examples:

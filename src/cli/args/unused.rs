@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 const CLUSTER_FLAGS: [&str; 3] = ["repo", "repository-file", "profile"];
 
 /// The commands that connect to no cluster. A name also stands for its subcommands.
-const UNCONNECTED: [&str; 21] = [
+const UNCONNECTED: [&str; 22] = [
     "bench",
     "cache",
     "completion",
@@ -27,6 +27,7 @@ const UNCONNECTED: [&str; 21] = [
     "node recover-quorum",
     "node rejoin",
     "node run",
+    "node watch",
     "schedule cancel",
     "schedule history",
     "schedule log",

@@ -47,7 +47,7 @@ pub struct SetupArgs {
     /// Without that file, the variables that are set now are saved in DIR.
     ///
     /// `setup` also takes machines, as PROVIDER/REGION=node://[USER@]HOST[:SSH-PORT]/DIRECTORY. Their
-    /// options are advertise, port, capacity and role.
+    /// options are advertise, port, capacity, role, http, jump, and store with the options of a bucket.
     #[arg(value_name = "STORE")]
     pub labelled_stores: Vec<String>,
     /// The keys that the guide has asked for, by the position of their store.

@@ -63,15 +63,20 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let old_sheet = files::read(&args.dir.join(sheet::FILE)).ok();
 
     let approval = Approval::default();
+    let mut shortfall = None;
     let has_machines = machines::is_meant(&args, flags)?;
     let dir = if has_machines && (global.machine.is_some() || (flags.dry_run && args.recover)) {
         return Err(Exit::failure("--machine, and --dry-run with --recover, are only for stores"));
     } else if flags.dry_run && args.recover {
         return Box::pin(recover::dry_run(&args, flags, global)).await.map(|()| exit::OK);
     } else if has_machines {
-        if !machines::setup(&args, flags, global).await? {
+        let outcome = machines::setup(&args, flags, global).await?;
+        shortfall = outcome.shortfall;
+        if !outcome.is_running {
             return Ok(exit::OK);
         }
+        // A recovery or another operator may have brought the default.
+        repository = Roster::load(&args.dir)?.repository.filter(|_| !global.repo_typed).unwrap_or(repository);
         args.dir.canonicalize().map_err(Exit::failure)?
     } else {
         set_up_stores(
@@ -144,7 +149,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         }
         let next = match (is_created, has_stores) {
             (true, true) => "backup PATH",
-            (true, false) => "invite NAME --ssh USER@HOST",
+            (true, false) => "invite NAME --ssh USER@HOST --sudo",
             (false, true) if args.recover => "restore --all --target /",
             (false, _) => "status",
         };
@@ -159,7 +164,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             "A store is missing. To survive another loss, add one: farshore setup PROVIDER/PLACE=NEW-STORE",
         );
     }
-    Ok(exit::OK)
+    shortfall.map_or(Ok(exit::OK), Err)
 }
 
 /// Under `sudo -E`, root's files would keep the user from their own. A script that always runs so may go on.

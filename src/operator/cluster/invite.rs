@@ -94,7 +94,7 @@ async fn invite_node(
     }
     println!("{who} has joined; the code is used up");
     if has_sheet {
-        roster.put(RosterNode { name: new.name, label: new.region, advertise: new.advertise, address: None });
+        roster.put(RosterNode::new(new.name, new.region, new.advertise));
         roster.save(dir)?;
         sheet::write(dir)?;
         println!("Print the new recovery sheet: {}", dir.join(sheet::FILE).display());

@@ -14,6 +14,7 @@ mod invite;
 mod join;
 mod migrate;
 mod nodes;
+mod offboard;
 mod plan;
 mod quota;
 mod rebuild_catalogue;
@@ -50,6 +51,7 @@ pub fn run(command: ClusterCommand, global: &Global) -> LocalBoxFuture<'_, Resul
             ClusterCommand::WhatIf(args) => what_if::run(&args, global).await,
             ClusterCommand::Grant(args) => access::grant(&args, global).await,
             ClusterCommand::Revoke(args) => access::revoke(&args, global).await,
+            ClusterCommand::Offboard(args) => Box::pin(offboard::run(&args, global)).await,
             ClusterCommand::Invite(args) => invite::run(&args, global).await,
             ClusterCommand::Join(args) => join::run(&args).await,
             ClusterCommand::Renew(args) => renew::run(&args, global).await,

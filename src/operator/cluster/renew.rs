@@ -24,11 +24,22 @@ const UNKNOWN_ENDPOINT: &str = "localhost:7400";
 /// Issues new certificates for the existing keys, or performs one step of a CA rotation. The machines that
 /// are known through SSH get the result at once.
 pub async fn run(args: &RenewArgs, global: &Global) -> Result<u8, Exit> {
+    let (advice, complete) = step(args, global).await?;
+    print!("{advice}");
+    complete.map(|()| exit::OK)
+}
+
+/// Returns what is left to do by hand, and whether every machine of the roster has answered.
+pub(super) async fn step(args: &RenewArgs, global: &Global) -> Result<(String, Result<(), Exit>), Exit> {
     let dir = given_or_with_authority(args.dir.as_deref(), global.profile())?;
     let trusted = read_pem(&dir.join("pki/ca.pem"))
         .map_err(|exit| Exit::failure(format!("{}; every node has a copy of ca.pem", exit.message)))?;
-    let (roster, cluster) = (Roster::load(&dir)?, cluster_of_authority(&trusted).map_err(Exit::failure)?);
-    let mut holders = Holders::reach(&roster, cluster.to_string(), global).await;
+    let cluster = cluster_of_authority(&trusted).map_err(Exit::failure)?;
+    let mut holders = Holders::reach(&dir, cluster.to_string(), global).await?;
+    // Another operator may have changed them.
+    let trusted = read_pem(&dir.join("pki/ca.pem"))?;
+    let roster = holders.roster.clone();
+    let mut advice = String::new();
     match (args.authority, args.forget_old) {
         (_, true) => holders.check_signed_by(&signing_authority(&dir, &trusted)?)?,
         // A machine that has missed the new CA would refuse the new certificates.
@@ -48,15 +59,14 @@ pub async fn run(args: &RenewArgs, global: &Global) -> Result<u8, Exit> {
         && up_dir(&read(&dir.join("profile.toml"))?).is_none()
     {
         let files = if validity.is_some() { "node.pem and ca.pem" } else { "ca.pem" };
-        println!("Copy each {files} in {} to its machine.", dir.join("nodes").display());
+        advice += &format!("Copy each {files} in {} to its machine.\n", dir.join("nodes").display());
     }
-    println!(
-        "Running nodes reload their certificates within a minute.\nMachines that joined with a code need a new invitation."
+    advice += "Running nodes reload their certificates within a minute.\n";
+    advice += "Other operators, and machines that joined with a code, need a new invitation.\n";
+    advice.extend(
+        args.authority.then_some("Once all machines trust both CAs, run `farshore cluster renew`.\n"),
     );
-    if args.authority {
-        println!("Once all machines trust both CAs, run `farshore cluster renew`.");
-    }
-    complete.map(|()| exit::OK)
+    Ok((advice, complete))
 }
 
 /// Changes the files in the cluster's directory, and recreates a missing profile. Returns the period of the new
@@ -195,7 +205,8 @@ fn new_profile(dir: &Path, authority: &Authority) -> Result<Profile, Exit> {
         let config = read_config(&path)?;
         endpoints.push(config.advertise.unwrap_or(config.listen));
     }
-    let operator: Name = setup::OPERATOR.parse().map_err(Exit::failure)?;
+    let operator: Name =
+        Roster::load(dir)?.any_operator().unwrap_or(setup::OPERATOR).parse().map_err(Exit::failure)?;
     let issued = authority.issue_client(&operator, setup::validity()).map_err(Exit::failure)?;
     Ok(Profile {
         cluster: authority.cluster(),

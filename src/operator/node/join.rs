@@ -2,6 +2,7 @@
 
 use crate::args::{CONFIG_DIR, DATA_DIR, NodeJoinArgs};
 use crate::exit::{self, Exit};
+use crate::install::node::bucket::Keys;
 use crate::install::node::enrol::{check_writable, read_code, redeem};
 use crate::install::node::installed::{self, Installed, NodeFiles, write_for_node};
 use crate::install::node::systemd::{self, Unit};
@@ -81,7 +82,7 @@ async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit>
         }
         (None, Some(bundle)) => install_new(bundle, store, args.witness, &default_dir)?,
         (None, None) => {
-            installed::check_data_dir(
+            installed::check_service_dir(
                 store
                     .filter(|store| store.is_directory())
                     .map_or(&default_dir, |store| Path::new(&store.location)),
@@ -89,7 +90,7 @@ async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit>
             let Joined { extra: config, ca_pem, cert_pem, key_pem, .. } =
                 redeem(&read_code(&args.code)?, None).await?;
             install_new(
-                NodeFiles { config, ca_pem, cert_pem, key_pem, bootstrap: None },
+                NodeFiles { config, ca_pem, cert_pem, key_pem, bootstrap: None, keys: None },
                 store,
                 args.witness,
                 &default_dir,
@@ -97,7 +98,7 @@ async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit>
         }
     };
     let unit = Unit::of(&dir);
-    unit.control("start")?;
+    unit.start(&dir, false)?;
     if args.bundle.is_some() {
         println!("{unit} is started. The cluster forms once all its first nodes run.");
         return Ok(());
@@ -113,19 +114,14 @@ fn install_new(
     is_witness: bool,
     default_dir: &Path,
 ) -> Result<PathBuf, Exit> {
-    let dir = installed::install(NodeFiles {
+    let mut keys = Keys::default();
+    keys.variables = store.map(Store::environment).transpose()?.unwrap_or_default().0;
+    let keys = Some(keys).filter(|keys| !keys.variables.is_empty());
+    installed::install(NodeFiles {
         config: configure(&files.config, store, is_witness, default_dir)?,
+        keys,
         ..files
-    })?;
-    // The unit reads the keys of a bucket from this file.
-    let variables = store.map(Store::environment).transpose()?.unwrap_or_default().0;
-    let line = |(name, value): (&String, &String)| {
-        format!("{name}=\"{}\"\n", value.replace('\\', r"\\").replace('"', "\\\""))
-    };
-    if !variables.is_empty() {
-        write_for_node(&dir.join("node.env"), &variables.iter().map(line).collect::<String>())?;
-    }
-    Ok(dir)
+    })
 }
 
 /// Gives the inviter's configuration this machine's store.

@@ -2,6 +2,7 @@
 
 mod join;
 mod leave;
+mod outage;
 mod recover;
 mod recover_quorum;
 mod rejoin;
@@ -16,7 +17,16 @@ use futures_util::future::LocalBoxFuture;
 pub fn run(command: NodeCommand, global: &Global) -> LocalBoxFuture<'_, Result<u8, Exit>> {
     Box::pin(async move {
         match command {
-            NodeCommand::Run(args) => serve::run(args).await,
+            NodeCommand::Run(args) => {
+                let path = args.config.clone();
+                let ended = serve::run(args).await;
+                if ended.is_err() {
+                    // The node's own error says more than a failed report.
+                    let _ = outage::report(&path, false).await;
+                }
+                ended
+            }
+            NodeCommand::Watch(args) => outage::watch(&args.config).await,
             NodeCommand::Join(args) => join::run(&args).await,
             NodeCommand::Ready(args) => {
                 ready::probe(&args.config).await?;

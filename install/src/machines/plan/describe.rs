@@ -1,6 +1,6 @@
 //! Shows a plan, with the traffic that it causes.
 
-use super::Plan;
+use super::{Member, Plan};
 use crate::exit::Exit;
 use crate::machines::remote::Release;
 use crate::machines::survey::Survey;
@@ -40,17 +40,26 @@ impl Plan {
                     session.installed.as_ref().map(|old| format!(", in place of {old}")).unwrap_or_default();
                 format!("install Farshore {} on {}{old}", Release::own().version, session.login)
             });
+        let strays = self.strays.iter().filter(|stray| stray.installed.is_some());
+        let strays =
+            strays.map(|stray| format!("take back the unfinished node {} at {}", stray.name, stray.address));
         let members = self.members.iter().filter_map(|member| {
+            let node = format!("node {}{}", member.config.name, changes(member));
             match (member.installed.is_active, member.needs_restart) {
-                (false, _) => Some(format!("start node {}", member.config.name)),
-                (true, true) => Some(format!("restart node {}, while all others are up", member.config.name)),
+                (false, _) => Some(format!("start {node}")),
+                (true, true) if self.nodes.is_empty() => {
+                    Some(format!("restart {node}, since the cluster does not answer"))
+                }
+                (true, true) => Some(format!("restart {node}, while all others are up")),
                 (true, false) => None,
             }
         });
+        let clients = self.clients.iter().map(|name| format!("upgrade client {name}"));
         let additions = self.additions.iter().map(|new| {
             let size = if new.capacity == 0 { "a witness".into() } else { Bytes(new.capacity).to_string() };
-            let (name, label, dir) = (&new.name, &new.label, new.address.dir.display());
-            format!("add node {name} to {label} at {}: {size} in {dir}", new.advertise)
+            let place =
+                new.store.as_ref().map_or(new.address.dir.display().to_string(), |store| store.address());
+            format!("add node {} to {} at {}: {size} in {place}", new.name, new.label, new.advertise)
         });
         let removals = self.removals.iter().map(|node| {
             format!(
@@ -60,7 +69,7 @@ impl Plan {
                 node.state.as_str()
             )
         });
-        programs.chain(members).chain(additions).chain(removals).collect()
+        strays.chain(programs).chain(members).chain(additions).chain(removals).chain(clients).collect()
     }
 
     async fn traffic(&self, client: &Client) -> Result<Vec<String>, Exit> {
@@ -84,4 +93,18 @@ impl Plan {
         }
         Ok(lines)
     }
+}
+
+/// The options of a node that change, as the end of a sentence.
+fn changes(member: &Member) -> String {
+    let Member { config: old, wanted_config: new, .. } = member;
+    let all = [
+        member.has_moved().then(|| format!("advertise={}", member.advertise())),
+        (old.listen != new.listen).then(|| format!("listen={}", new.listen)),
+        (old.capacity != new.capacity).then(|| format!("capacity={}", Bytes(new.capacity))),
+        new.http.as_ref().filter(|_| old.http != new.http).map(|http| format!("http={http}")),
+        member.changes_bucket().then(|| "the given options and keys of its bucket".into()),
+    ];
+    let all = all.into_iter().flatten().reduce(|all, next| format!("{all} and {next}"));
+    all.map(|all| format!(" with {all}")).unwrap_or_default()
 }

@@ -1,12 +1,14 @@
-//! Gives each new node a name, a port and a capacity, and checks that it can reach and be reached.
+//! Gives each new node a name, a port and a capacity, and checks its place.
 
-use super::{Plan, missing_node};
+use super::{Plan, missing_node, options};
 use crate::args::DATA_DIR;
 use crate::exit::Exit;
-use crate::machines::remote::{Request, dial};
+use crate::machines::remote::Request;
+use crate::machines::route;
 use crate::machines::survey::{Machine, Survey};
 use crate::monitor::http::is_loopback;
 use crate::node::addresses::HTTP_PORT;
+use crate::node::bucket::{self, Keys};
 use crate::node::roster::Roster;
 use crate::output::terminal::warn;
 use crate::ssh::{GivenNode, NodeAddress};
@@ -14,11 +16,14 @@ use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, Region};
 use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::provision::setup::{NewNode, Storage};
+use farshore_sdk::store::Store;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// The port of a machine's first node. Further nodes take the following ones.
 const FIRST_PORT: u16 = 7400;
+/// The capacity of a node with a bucket, which has no free space to go by.
+const BUCKET_BYTES: u64 = 1 << 40;
 
 /// A node to be made.
 pub(in crate::machines) struct Addition {
@@ -31,6 +36,9 @@ pub(in crate::machines) struct Addition {
     pub advertise: String,
     /// 0 for a witness.
     pub capacity: u64,
+    pub http: Option<SocketAddr>,
+    pub store: Option<Store>,
+    pub keys: Keys,
 }
 
 impl Addition {
@@ -46,10 +54,13 @@ impl Addition {
             region: self.label.clone(),
             listen: format!("[::]:{}", self.port),
             advertise: self.advertise.clone(),
-            http: format!("127.0.0.1:{HTTP_PORT}"),
+            http: self.http.map_or(format!("127.0.0.1:{HTTP_PORT}"), |addr| addr.to_string()),
             storage: match self.capacity {
                 0 => Storage::Witness,
-                bytes => Storage::Shards { capacity: bytes.to_string(), bucket: None },
+                bytes => Storage::Shards {
+                    capacity: bytes.to_string(),
+                    bucket: self.store.as_ref().and_then(|store| store.remote(&Default::default())),
+                },
             },
         };
         let mut config = NodeConfig::new(cluster, &node, DATA_DIR.as_ref(), peers);
@@ -74,8 +85,21 @@ pub(super) async fn plan(
         if plan.members.iter().any(|member| Some(member.id) == is_member) {
             continue;
         }
-        let free: u64 =
-            survey.session(&address.login)?.call(Request::CheckDataDir(address.dir.clone())).await?;
+        // The files of a stray are deleted before its successor comes.
+        let is_cleared = plan.strays.iter().any(|stray| {
+            stray.address == *address && stray.installed.as_ref().is_some_and(|node| node.has_data)
+        });
+        let dir = if is_cleared { address.dir.join("new") } else { address.dir.clone() };
+        let free: u64 = survey.session(&address.login)?.call(Request::CheckDataDir(dir)).await?;
+        if route::has_proxy_command(&address.login).await {
+            warn(
+                survey.global,
+                &format!(
+                    "{} is reached through a ProxyCommand; write that on the recovery sheet",
+                    address.login
+                ),
+            );
+        }
         let machine =
             survey.machine(&address.login).ok_or_else(|| Exit::failure("the machine has not answered"))?;
         let new = place(plan, node, machine, all, free)?;
@@ -83,7 +107,7 @@ pub(super) async fn plan(
         new.config(ClusterId([0; 16]), &[], plan, roster)?;
         plan.additions.push(new);
     }
-    check_connections(plan, survey).await
+    Ok(())
 }
 
 fn place(
@@ -99,10 +123,8 @@ fn place(
     let names =
         BTreeSet::from_iter(names.chain(plan.additions.iter().map(|new| &new.name)).map(Name::as_str));
     let beside = || plan.additions.iter().filter(|new| new.address.login == node.address.login);
-    let replaced =
-        Vec::from_iter(plan.leavers.iter().filter(|old| plan.is_replaced_on(old, &node.address.login)));
-    let staying =
-        machine.found.nodes.iter().filter(|found| replaced.iter().all(|old| old.installed.dir != found.dir));
+    let displaced = plan.displaced_on(&node.address.login);
+    let staying = machine.found.nodes.iter().filter(|found| displaced.iter().all(|old| old.dir != found.dir));
     let installed = Vec::from_iter(staying.filter_map(|found| found.parsed().ok()));
     let listening = installed.iter().filter_map(|config| config.listen.rsplit_once(':')?.1.parse().ok());
     let ports = BTreeSet::from_iter(listening.chain(beside().map(|new| new.port)));
@@ -111,6 +133,8 @@ fn place(
         unused_name(&node.address.login.host, &node.label, &names).parse().map_err(Exit::failure)?;
     let zones =
         installed.iter().filter_map(|config| config.zone.clone()).chain(beside().map(|new| new.zone.clone()));
+    let (store, keys) = options::given_bucket(node, None)?.unzip();
+    let usual = if store.is_some() { BUCKET_BYTES } else { free.max(1 << 20) };
     Ok(Addition {
         zone: zones.min().unwrap_or(name.clone()),
         name,
@@ -122,7 +146,10 @@ fn place(
             node.outer_port.unwrap_or(port)
         ),
         port,
-        capacity: if node.is_witness { 0 } else { node.capacity.unwrap_or(free.max(1 << 20)) },
+        capacity: if node.is_witness == Some(true) { 0 } else { node.capacity.unwrap_or(usual) },
+        http: node.http,
+        store,
+        keys: keys.flatten().unwrap_or_default(),
     })
 }
 
@@ -162,6 +189,13 @@ fn check_place(plan: &Plan, new: &Addition, roster: &Roster, survey: &Survey<'_>
         };
         return Err(Exit::failure(format!("{other} and {address} {why}")));
     }
+    let of_members = plan.members.iter().filter_map(|member| bucket::of_config(&member.wanted).ok()?);
+    let mut stores = of_members.chain(plan.additions.iter().filter_map(|other| other.store.clone()));
+    if let Some(other) = stores.find(|other| new.store.as_ref().is_some_and(|own| own.overlaps(other))) {
+        return Err(Exit::failure(format!(
+            "the bucket of {address} overlaps {other}; give each node a prefix of its own"
+        )));
+    }
     if plan.additions.iter().any(|other| other.advertise == *advertise) {
         return Err(Exit::failure(format!(
             "two nodes would be reached at {advertise}; give each its own ?port="
@@ -178,45 +212,6 @@ fn check_place(plan: &Plan, new: &Addition, roster: &Roster, survey: &Survey<'_>
         )),
         false => Ok(()),
     }
-}
-
-/// Has every machine call each new node's port, and each new machine the nodes that are up.
-async fn check_connections(plan: &Plan, survey: &mut Survey<'_>) -> Result<(), Exit> {
-    // A node that is being replaced may hold its port, which others have reached before.
-    let is_untried =
-        |new: &&Addition| !plan.leavers.iter().any(|old| plan.is_replaced_on(old, &new.address.login));
-    let untried = Vec::from_iter(plan.additions.iter().filter(is_untried));
-    for new in &untried {
-        survey.session(&new.address.login)?.ask(Request::Listen(new.port)).await?;
-    }
-    let (global, mut failures) = (survey.global, Vec::new());
-    for session in survey.sessions() {
-        let login = session.login.clone();
-        let is_new = plan.additions.iter().any(|new| new.address.login == login);
-        if !is_new && plan.members.iter().all(|member| member.address.login != login) {
-            continue;
-        }
-        let old =
-            plan.nodes.iter().filter(|node| is_new && node.state.answers() && !plan.removals.contains(node));
-        // A router may not forward a connection from inside, and a node does not call itself.
-        let new = untried.iter().filter(|new| new.address.login != login);
-        for addr in new.map(|new| &new.advertise).chain(old.map(|node| &node.addr)) {
-            let failure = session.ask(Request::Dial(addr.clone())).await.err();
-            failures.extend(failure.map(|exit| format!("{addr} cannot be reached from {}", exit.message)));
-        }
-    }
-    if !failures.is_empty() {
-        return Err(Exit::failure(format!(
-            "{}. Open the port, or add ?advertise=HOST:PORT; see docs/how-to/networks.md. Nothing was changed",
-            failures.join("; ")
-        )));
-    }
-    for new in untried.iter().filter(|_| std::env::var_os("FARSHORE_PROXY").is_none()) {
-        if let Err(exit) = dial(&new.advertise).await {
-            warn(global, &format!("this machine cannot reach {}: {}", new.advertise, exit.message));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub(super) use server::dial;
 pub use server::serve;
 
 use crate::membership::invitation::Welcome;
+use crate::node::bucket::Trial;
 use crate::node::installed::{Installed, NodeFiles};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::topology::Name;
@@ -62,7 +63,21 @@ pub(super) enum Request {
     Start {
         dir: PathBuf,
         is_restart: bool,
+        /// The node cannot become ready before others have started too.
+        #[serde(default)]
+        skips_wait: bool,
     },
+    CheckBucket(Box<Trial>),
+    Stop(PathBuf),
+    /// Deletes a node that has never worked. Answers with false if it holds shards, and was only uninstalled.
+    Discard(PathBuf),
+    /// Has an enrolled client call the cluster.
+    Connect {
+        cluster: String,
+        name: Name,
+    },
+    /// Fails unless this user can become an operator of this cluster.
+    CheckOperator(String),
     /// Replaces files of a node by their names, and has it read them.
     Update {
         dir: PathBuf,

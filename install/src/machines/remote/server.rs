@@ -3,8 +3,10 @@
 use super::{Inspection, MARK, Release, Request, STAGED};
 use crate::args::{CONFIG_DIR, Global};
 use crate::exit::{self, Exit};
+use crate::input::profile::connect;
 use crate::membership::joining;
 use crate::monitor::notify::{Message, Target, send};
+use crate::node::discard::discard;
 use crate::node::installed::{self, NodeFiles, write_for_node};
 use crate::node::roster;
 use crate::node::systemd::{self, Unit};
@@ -61,7 +63,7 @@ impl Server<'_> {
     async fn answer(&mut self, request: Request) -> Result<Value, Exit> {
         match request {
             Request::Inspect => return Ok(to_value(&inspect()?)),
-            Request::CheckDataDir(dir) => return Ok(installed::check_data_dir(&dir)?.into()),
+            Request::CheckDataDir(dir) => return Ok(installed::check_service_dir(&dir)?.into()),
             Request::Listen(port) => {
                 let listener = TcpNet.listen(&format!("[::]:{port}")).await;
                 let taken = |e| {
@@ -78,11 +80,23 @@ impl Server<'_> {
                 let key_pem = self.key(&NodeConfig::parse(&files.config)?.check()?.name)?;
                 return Ok(to_value(&installed::install(NodeFiles { key_pem, ..files })?));
             }
-            Request::Start { dir, is_restart } => {
+            Request::Start { dir, is_restart, skips_wait } => {
                 self.ports.clear();
-                Unit::of(&dir).control(if is_restart { "restart" } else { "start" })?;
-                Unit::of(&dir).wait_until_ready(&dir).await?;
+                Unit::of(&dir).start(&dir, is_restart)?;
+                // It is there only after a change.
+                let _ = fs::remove_file(dir.join(installed::RESTART_FILE));
+                if !skips_wait {
+                    Unit::of(&dir).wait_until_ready(&dir).await?;
+                }
             }
+            Request::CheckBucket(trial) => Box::pin(trial.run()).await?,
+            Request::Stop(dir) => Unit::of(&dir).control("stop")?,
+            Request::Discard(dir) => return Ok(Box::pin(discard(&dir)).await?.into()),
+            Request::Connect { cluster, name } => {
+                let own = Global { profile: Some(profile_path(&cluster, &name)?), ..self.global.clone() };
+                connect(&own).await?.topology().await?;
+            }
+            Request::CheckOperator(cluster) => _ = joining::operator_dir(parse_cluster(&cluster)?)?,
             Request::Update { dir, files } => {
                 files.iter().try_for_each(|(name, text)| write_for_node(&dir.join(name), text))?;
                 Some(Unit::of(&dir)).filter(Unit::is_active).map_or(Ok(()), |unit| unit.control("reload"))?;
@@ -94,10 +108,11 @@ impl Server<'_> {
             }
             Request::TestNotify(targets) => return Ok(test_notify(&targets).await?.into()),
             Request::Enrol { cluster, ca_pem, cert_pem, welcome } => {
-                let key = self.key(&welcome.repository.parse().map_err(Exit::failure)?)?;
+                let name =
+                    welcome.operator.as_ref().map_or(&*welcome.repository, |operator| operator.name.as_str());
+                let key = self.key(&name.parse().map_err(Exit::failure)?)?;
                 let (cluster, endpoints) = (parse_cluster(&cluster)?, welcome.endpoints.clone());
                 let profile = Profile { cluster, endpoints, ca_cert: ca_pem, cert: cert_pem, key };
-                joining::check(self.global)?;
                 joining::finish(&profile, &welcome, self.global).await?;
             }
             Request::ReadCertificate { cluster, name } => {
