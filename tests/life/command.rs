@@ -59,21 +59,6 @@ impl Machine {
         }
     }
 
-    /// Runs the first command that the status prints, until only the shared disk of the test's stores is amiss.
-    fn follow_advice(&self) {
-        let mut tried = BTreeSet::new();
-        loop {
-            let status = String::from_utf8(self.ok("status")).unwrap();
-            if status.starts_with("Your data survives the loss of any one store") {
-                return;
-            }
-            let advice =
-                status.split("farshore ").nth(1).and_then(|rest| rest.lines().next()).expect(&status);
-            assert!(tried.insert(advice.to_owned()), "the advice loops: {status}");
-            self.ok(&advice.replace("PROVIDER/PLACE=NEW-STORE", "b/x=./B"));
-        }
-    }
-
     fn start_second_machine(&mut self) {
         let name = format!("other{}", self.ids.len());
         let own = std::mem::replace(&mut self.user, name.clone());
@@ -215,10 +200,35 @@ impl Product for Machine {
             Mishap::LostStore => {
                 self.stop();
                 fs::remove_dir_all(self.path("/B")).unwrap();
-                self.follow_advice();
             }
             Mishap::Fire => self.is_burning = true,
             Mishap::OtherUser => self.next_user += "x",
+        }
+    }
+
+    /// It ends when only the shared disk of the test's stores is amiss.
+    fn follow_advice(&mut self) -> Option<Task> {
+        let mut tried = BTreeSet::new();
+        loop {
+            let status = self.json("status");
+            if status["verdict"].as_str().unwrap().starts_with("Your data survives the loss of any one store")
+            {
+                return None;
+            }
+            let first =
+                status["problems"].as_array().unwrap().iter().find(|problem| problem["next"] != "").unwrap();
+            let next = first["next"].as_str().unwrap();
+            if next.contains("run it") {
+                let is_meant = |job: &&Task| {
+                    [name(job), job.id().unwrap()]
+                        .iter()
+                        .any(|name| first["subject"].as_str().unwrap().contains(name))
+                };
+                return Some(self.jobs.iter().find(is_meant).unwrap_or_else(|| panic!("{status}")).clone());
+            }
+            assert!(tried.insert(next.to_owned()), "the advice loops: {status}");
+            let (_, command) = next.rsplit_once("farshore ").unwrap_or_else(|| panic!("{status}"));
+            self.ok(&command.replace("PROVIDER/PLACE=NEW-STORE", "b/x=./B"));
         }
     }
 
@@ -347,7 +357,6 @@ impl Product for Machine {
             assert!(was_paused || !has_files, "{job:?} has not waited for its files");
         }
         assert_eq!(self.are_paused(), vec![false; self.jobs.len()]);
-        self.follow_advice();
         restored
     }
 }

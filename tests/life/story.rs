@@ -117,6 +117,19 @@ impl<P: Product> Life<P> {
         {
             self.log.push(format!("{mishap:?}"));
             self.product.meet(*mishap);
+            if matches!(mishap, Mishap::LostStore) {
+                self.follow_advice();
+            }
+        }
+    }
+
+    fn follow_advice(&mut self) {
+        let mut tried = std::collections::BTreeSet::new();
+        while let Some(job) = self.product.follow_advice() {
+            assert!(tried.insert(job.job.clone()), "the advice for {job:?} loops");
+            self.world.unreadable = None;
+            self.world.is_disk_away = false;
+            self.back_up(&job);
         }
     }
 
@@ -191,6 +204,7 @@ impl<P: Product> Life<P> {
         self.oracle.check(&restored, None, false);
         self.oracle.recovery = Some((self.day, self.backups));
         self.world = World { files: restored.files, ..World::default() };
+        self.follow_advice();
         self.jobs.clone().iter().for_each(|job| self.back_up(job));
     }
 }

@@ -85,6 +85,10 @@ pub trait Product {
 
     /// Whether a file can be made to change exactly while it is read, and a night takes a day.
     const IS_SIMULATED: bool;
+    /// Follows the status until it is safe, or tells the user to fix a job's source and run that job.
+    fn follow_advice(&mut self) -> Option<Task> {
+        None
+    }
     fn set_jobs(&mut self, jobs: &[Task]);
     /// A job also applies its retention.
     fn back_up(&mut self, task: &Task, world: &World, day: u64);

@@ -53,7 +53,7 @@ pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
             let next = format!("fix that, and run it again: farshore schedule run {name}");
             subject.finding(health, &format!("{what}: {}", cause.text), next)
         }
-        None => subject.finding(health, &what, ADVICE),
+        None => subject.finding(health, &what, format!("fix the cause and run it again; {ADVICE}")),
     })
 }
 

@@ -102,7 +102,8 @@ impl Results {
         let name = &job.name;
         let of_failure = |failure: &Failure, code, what: &str| {
             let (how, next) = failure.describe(job);
-            subject.finding(code, &format!("{what} {how}"), next)
+            let again = if code == Code::JobFailed { "fix the cause and run it again; " } else { "" };
+            subject.finding(code, &format!("{what} {how}"), format!("{again}{next}"))
         };
         let stalled = self.stalled_ms.map(|since| {
             let what = format!("has made no progress for {}", span(now_ms.saturating_sub(since)));
@@ -143,7 +144,10 @@ impl Results {
                 subject.finding(Code::JobPaused, "is paused", format!("farshore schedule resume {name}"))
             }),
         ];
-        let next = format!("fix that, or count it as normal: farshore schedule accept {name}");
+        let next = format!(
+            "fix that, or count it as normal with `farshore schedule accept {name}`; then run it again: \
+             farshore schedule run {name}"
+        );
         let gaps = self.gaps.groups().map(|group| {
             let mut finding = subject.finding(
                 Code::JobIncomplete,
