@@ -9,7 +9,7 @@ use std::process::Command;
 const SSH: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 echo "$*" >>"$here/log"
-case "$*" in *gone*) exit 255 ;; esac
+case "$*" in -G*) exit ;; *gone*) exit 255 ;; *root*) echo 'Please login as the user "ubuntu"'; exit 142 ;; esac
 for command; do :; done
 printf 'Welcome!\nLast login: today'
 exec env -i HOME="$here/home" PATH="$here:/usr/bin:/bin" sh -c "$command"
@@ -60,6 +60,56 @@ fn a_client_is_invited_listed_and_renewed_through_ssh() {
 }
 
 #[test]
+fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
+    let work = temp_dir();
+    let work = work.path();
+    let dev = Dev::start(&work.join("dev"));
+    dev.init();
+    succeed(with_ssh(work, &["invite", "web", "--ssh", "me@localhost"]).envs(dev.env()));
+    let web = |line: &str| {
+        let mut command = with_ssh(work, &Vec::from_iter(line.split(' ')));
+        let output = command.env_clear().env("HOME", work.join("home")).current_dir(work).output().unwrap();
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(!said.contains("cluster grant"), "{line}: {said}");
+        output.status.code().unwrap()
+    };
+    for line in [
+        "schedule ./log --no-timer",
+        "schedule run",
+        "schedule --name=log --keep-last=2 --no-timer",
+        "schedule run",
+        "schedule run",
+        "agent status",
+        "status",
+        "check",
+        "prune",
+        "stats",
+    ] {
+        assert_eq!(web(line), 0, "{line}");
+    }
+    web("doctor");
+    let status = || serde_json::from_str::<serde_json::Value>(&dev.ok(&["status", "--json"])).unwrap();
+    let has_warning = || status()["problems"].to_string().contains("BACKUP_FORGOTTEN");
+    let versions = status()["versions"].as_array().unwrap().clone();
+    assert!(
+        versions.iter().all(|row| row["version"].is_string())
+            && versions.iter().any(|row| row["name"] == "web")
+    );
+    assert_eq!((web("forget latest --purge"), has_warning()), (16, false));
+    assert_eq!((web("forget latest"), has_warning()), (0, true));
+    let advice = dev.ok(&["status"]);
+    let undelete = advice.lines().find(|line| line.contains("-r web undelete")).unwrap();
+    dev.ok(&Vec::from_iter(undelete.split_whitespace().skip(1)));
+    assert!(!has_warning());
+
+    assert!(dev.ok(&["cluster", "offboard", "web"]).contains("1 job"));
+    assert!(
+        !status()["problems"].to_string().contains("web")
+            && dev.ok(&["-r", "web", "snapshots"]).contains("2 snapshots")
+    );
+}
+
+#[test]
 fn setup_names_the_cause_and_creates_nothing() {
     let work = temp_dir();
     let dir = work.path().join("cluster");
@@ -67,6 +117,7 @@ fn setup_names_the_cause_and_creates_nothing() {
         (&["a/x=node://gone/srv/x", "b/x=node://b/srv/x"][..], 13, "ssh cannot reach gone"),
         (&["a/x=node://a/srv/x", "b/x=/mnt/usb"], 1, "either stores or machines"),
         (&["a/x=node://-oProxyCommand=x/srv/x"], 1, "machine 1: write the host"),
+        (&["a/x=node://root@a/srv/x"], 1, "says: Please login as the user \"ubuntu\""),
         (&["--upgrade"], 1, "no node to upgrade is known"),
     ] {
         let mut setup = with_ssh(work.path(), &["setup", "--dir", dir.to_str().unwrap()]);

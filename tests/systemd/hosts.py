@@ -65,25 +65,33 @@ class Host:
         self.root.mkdir()
         subprocess.run(["tar", "-xf", network.image, "-C", self.root], check=True)
         self.set_up_ssh()
+        self.add_admin()
         names = [f"--add-host={other}.example.org:10.77.0.{number(other)}" for other in NAMES]
         options = ["--detach", "--name", name, "--hostname", name, "--network=none", "--cgroups=no-conmon", *names]
         # The nodes' units need mount namespaces for their sandbox.
         podman("run", *options, "--systemd=always", "--cap-add=SYS_ADMIN", "--rootfs", self.root, "/sbin/init")
-        pid = podman("inspect", "--format", "{{.State.Pid}}", name).strip()
+        self.pid = pid = podman("inspect", "--format", "{{.State.Pid}}", name).strip()
         ip(f"link add v{pid} master br0 up type veth peer name eth0 netns {pid}")
         for address in [f"10.77.0.{number(name)}/24", f"fd77::{number(name)}/64 nodad"]:
             ip(f"addr add {address} dev eth0", pid)
         ip("link set eth0 up", pid)
-        self.run("useradd -m admin -p '*'; cp -r /root/.ssh ~admin; chown -R admin: ~admin; echo 'admin ALL=NOPASSWD: ALL' >>/etc/sudoers")
+
+    def add_admin(self):
+        """Refuses root as cloud-init does. It runs before the boot, whose services also change the users."""
+        script = "useradd -m admin -p '*'; cp -r /root/.ssh ~admin; chown -R admin: ~admin; echo 'admin ALL=NOPASSWD: ALL' >>/etc/sudoers"
+        run("chroot", self.root, "bash", "-ec", script)
+        keys = self.root / "root/.ssh/authorized_keys"
+        keys.write_text('command="echo Please login as the user admin.; exit 142" ' + keys.read_text())
 
     def set_up_ssh(self):
-        """The alias `nas` stands for an IPv6 address, and a user with sudo."""
+        """The alias `nas` stands for an IPv6 address behind a jump host. Only the first laptop knows it."""
         ssh = self.root / "root/.ssh"
         ssh.mkdir(mode=0o700, exist_ok=True)
         shutil.copy(self.network.work / "key", ssh / "id_ed25519")
         shutil.copy(self.network.work / "key.pub", ssh / "authorized_keys")
         (ssh / "known_hosts").write_text("* " + (self.root / "etc/ssh/ssh_host_ed25519_key.pub").read_text())
-        (ssh / "config").write_text(f"Host nas\n  HostName fd77::{number('nas')}\n  User admin\n")
+        if self.name == "laptop":
+            (ssh / "config").write_text(f"Host nas\n HostName fd77::{number('nas')}\n ProxyJump hop\nHost hop\n HostName a.example.org\n")
 
     def install(self, program):
         shutil.copy(program, self.root / PROGRAM.lstrip("/"))

@@ -7,20 +7,25 @@ machines.py WORK IMAGE FARSHORE RELEASED [CASE…], where RELEASED is the progra
 import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import object_stores
 from hosts import GATEWAY, Network, say
+from mistakes import interrupted, outages, wrong_paths
+from object_stores import KEYS, in_azure, in_s3
 from runner import wait_for
 
 ODD_DIR = "/srv/it's \"far\" $(reboot) %i é"
-NODES = "aws/eu=node://root@a.example.org/srv/farshore gcp/eu=node://root@b.example.org/srv/farshore"
+NODES = "aws/eu=node://admin@a.example.org/srv/farshore gcp/eu=node://admin@b.example.org/srv/farshore"
 NAS = shlex.quote(f"home/cellar=node://nas{ODD_DIR}")
 MAIL = shlex.quote(f"mailto:ops@example.org?smtp=smtp://{GATEWAY}:2525&starttls=no")
 SHEET = ".local/share/farshore/cluster/recovery-sheet.txt"
+LISTING = "find srv/data -type f | sort | xargs sha256sum"
 
 
 def back_up(clients, codes=(0,)):
@@ -28,12 +33,12 @@ def back_up(clients, codes=(0,)):
         client.run("head -c 3M /dev/urandom >/srv/data/$(date +%s%N); farshore schedule run data", codes)
 
 
-def seven_commands(laptop, clients):
-    laptop.operate(f"farshore setup {NODES} {NAS} --notify {MAIL}")
+def seven_commands(laptop, clients, nodes=NODES):
+    laptop.operate(f"farshore setup {nodes} {NAS} --notify {MAIL}")
     for client in clients:
-        client.run("mkdir /srv/data; echo hello >/srv/data/index.html")
-        laptop.operate(f"farshore invite {client.name} --ssh root@{client.name}.example.org")
-        laptop.operate(f"ssh root@{client.name}.example.org farshore schedule /srv/data --at daily --keep-daily 7")
+        client.run("mkdir -m700 /srv/data; echo hello >/srv/data/index.html")
+        laptop.operate(f"farshore invite {client.name} --ssh admin@{client.name}.example.org --sudo")
+        laptop.operate(f"ssh admin@{client.name}.example.org sudo farshore schedule /srv/data --at daily --keep-daily 7")
 
 
 def expect_refusals(laptop, a):
@@ -42,7 +47,7 @@ def expect_refusals(laptop, a):
         ("home/cellar=node://nas/etc", "is not empty"),
         ("home/cellar=node://nas/unmounted/farshore", "is the disk mounted?"),
         ("home/cellar=node://nas/srv/x?advertise=nas.example.org:9", "cannot be reached from"),
-        ("home/cellar=node://root@a.example.org/srv/second", "fail together"),
+        ("home/cellar=node://admin@a.example.org/srv/second", "fail together"),
     ]:
         assert cause in laptop.operate(f"farshore setup {NODES} '{machine}'", codes=(1,))
     assert "add node a to aws/eu" in laptop.operate(f"farshore setup --dry-run {NODES} {NAS}")
@@ -75,7 +80,7 @@ def cluster(network, program, _):
     back_up(clients)
     assert len(network.wait_for_mail("NODE_DOWN", "node nas")) == 1
     network.boot("nas2")
-    replace = "farshore setup home/cellar=node://root@nas2.example.org/srv/farshore --remove home/cellar"
+    replace = "farshore setup home/cellar=node://admin@nas2.example.org/srv/farshore --remove home/cellar"
     assert "voids the printed recovery sheet" in laptop.operate(replace)
     assert "unchanged" in laptop.operate(replace)
     expect_sound(laptop, clients)
@@ -98,9 +103,8 @@ def recover(network, program, laptop, b, clients):
     laptop.install(program)
     laptop.operate(re.search(r"farshore setup --recover(.*\\\n)*.*", sheet)[0])
     laptop.operate("farshore -r web2 restore latest --target back")
-    listing = "find srv/data -type f | sort | xargs sha256sum"
-    assert laptop.run(f"cd back; {listing}", user="admin") == clients[1].run(f"cd /; {listing}")
-    laptop.operate("farshore setup gcp/eu=node://root@b2.example.org/srv/farshore --remove gcp/eu")
+    assert laptop.run(f"cd back; {LISTING}", user="admin") == clients[1].run(f"cd /; {LISTING}")
+    laptop.operate("farshore setup gcp/eu=node://admin@b2.example.org/srv/farshore --remove gcp/eu")
     back_up(clients)
     laptop.operate("farshore cluster renew --forget-old", codes=(1,))
     laptop.operate("farshore cluster renew && farshore cluster renew --forget-old")
@@ -113,12 +117,62 @@ def recover(network, program, laptop, b, clients):
     laptop.operate("farshore cluster renew --days 100", codes=(13,))
     network.wait_for_mail("RPO_MISSED", "web3")
     network.wait_for_mail("CERTIFICATE_EXPIRING")
-    laptop.operate("farshore cluster revoke web3 && farshore cluster renew")
+    laptop.operate("farshore cluster offboard web3 && farshore cluster renew")
+    assert "job web3" not in laptop.operate("farshore status")
 
     say("the quorum is lost")
     b2.destroy()
     next(host for host in network.hosts if host.name == "nas2").destroy()
     network.wait_for_mail("NO_QUORUM")
+
+
+def team(network, program, _):
+    """Two clouds' buckets and a NAS, with two operators."""
+    laptop, second, a, b, nas, *clients = network.boot("laptop", "laptop2", "a", "b", "nas", "web1", "web2", "web3")
+    for host in [laptop, second]:
+        host.install(program)
+        host.run("cat >keys", user="admin", stdin=KEYS)
+    clouds = f"'aws/eu=node://admin@a.example.org/var/lib/farshore?{in_s3('a')}'"
+    clouds += f" 'azure/eu=node://admin@b.example.org/var/lib/farshore?{in_azure('b')}'"
+    seven_commands(laptop, clients, clouds)
+    back_up(clients)
+    status = laptop.operate("farshore status")
+    assert "Your data is safe" in status and "unknown" not in status
+    assert a.run("find /var/lib/farshore -name '*.shard'; journalctl | grep hush- || true") == ""
+    laptop.operate("farshore invite bob --operator --ssh admin@laptop2.example.org")
+    second.operate("farshore invite late --ssh admin@nas.example.org --sudo")
+    sheet = laptop.operate(f"farshore setup -q && cat {SHEET}")
+    assert "client late" in sheet and "jump=admin@a.example.org" in sheet and "hush" not in sheet
+    laptop.operate("farshore cluster offboard late")
+
+    say("a client forgets its newest snapshot")
+    back_up(clients[:1])
+    clients[0].run("farshore forget latest")
+    second.operate(re.search(r"farshore -r web1 undelete \w+", network.wait_for_mail("BACKUP_FORGOTTEN")[0])[0])
+
+    say("the first operator's computer and one cloud are destroyed")
+    laptop.destroy()
+    b.destroy()
+    shutil.rmtree(network.work / "azure")
+    reader, _ = network.boot("nas2", "b2")
+    reader.install(program)
+    reader.run("cat >a.env", user="admin", stdin=KEYS)
+    reader.operate(re.sub(r" +--store 'az:.*\n", "", sheet[sheet.index("  mkdir nas") :]).replace("-r main", "-r web2"))
+    assert reader.run(f"cd restored; {LISTING}", user="admin") == clients[1].run(f"cd /; {LISTING}")
+    second.operate(f"farshore setup 'gcp/eu=node://admin@b2.example.org/var/lib/farshore?{in_s3('b2')}' --remove azure/eu")
+    second.operate("farshore setup --upgrade")
+    assert "Only the new CA is trusted" in second.operate("farshore cluster offboard operator")
+    back_up(clients)
+    expect_sound(second, clients)
+
+    say("a recovery misses a live machine, and then locks the other operator out of nothing")
+    command = re.search(r"farshore setup --recover(.*\\\n)*.*", second.run(f"cat {SHEET}", user="admin"))[0]
+    nas.run("systemctl stop ssh")
+    assert "has not reached nas" in reader.operate(command, codes=(13,))
+    nas.run("systemctl start ssh")
+    reader.operate(f"{command} && farshore -r web3 restore --all --target back")
+    assert reader.run(f"cd back; {LISTING}", user="admin") == clients[2].run(f"cd /; {LISTING}")
+    second.operate("farshore setup --set timing.grace=2h")
 
 
 def join(network, program, _):
@@ -151,7 +205,7 @@ def join(network, program, _):
 
     say("a disk is lost, and `setup` gives its machine a new node")
     b.run("systemctl stop farshore-node; rm -r /srv/one/*")
-    setup = "farshore setup --dir c b/x=node://root@b.example.org/srv/one"
+    setup = "farshore setup --dir c b/x=node://admin@b.example.org/srv/one"
     assert "--remove b" in laptop.operate(setup, codes=(1,))
     laptop.operate(f"{setup} --remove b")
     expect_sound(laptop, [web1])
@@ -169,8 +223,8 @@ def grown(network, program, _):
     laptop.operate("head -c 3M /dev/urandom >data/new && farshore backup -q data && farshore status")
     sheet = laptop.operate(f"cat {SHEET}")
     laptop.run("systemctl stop up; rm -r ~admin/.local ~admin/.config")
-    for name in "ab":
-        laptop.operate(f"scp -qr root@{name}.example.org:/srv/farshore {name}")
+    for copy in re.findall(r"mkdir .*", sheet):
+        laptop.operate(copy)
     laptop.operate(re.search(r"farshore -r main restore(.*\\\n)*.*", sheet)[0])
     laptop.operate("diff -r data restored/home/admin/data")
     laptop.operate(re.search(r"farshore -r main setup --recover(.*\\\n)*.*", sheet)[0])
@@ -178,35 +232,27 @@ def grown(network, program, _):
 
 
 def upgrade(network, program, released):
-    """From a cluster that the earlier release set up by its manual, under the backups of its client."""
-    laptop, web1, *nodes = hosts = network.boot("laptop", "web1", "a", "b", "nas")
-    for host in hosts:
-        host.install(released)
-    laptop.operate("farshore cluster init --dir c " + " ".join(f"--node {n.name}={n.name}/x={n.name}.example.org:7400" for n in nodes))
-    unit = (Path(__file__).parent / "../../deploy/systemd/farshore-node.service").read_text()
-    for node in nodes:
-        laptop.run(f"scp -qr c/nodes/{node.name} root@{node.name}.example.org:/etc/farshore", user="admin")
-        node.run("cat >/etc/systemd/system/farshore-node.service", stdin=unit)
-        node.run("useradd --system farshore; chown -R farshore: /etc/farshore; systemctl enable --now farshore-node")
-    web1.run("cat >profile.toml", stdin=laptop.run("cat c/profile.toml", user="admin"))
-    env = "export FARSHORE_PROFILE=profile.toml FARSHORE_REPOSITORY=main FARSHORE_PASSWORD=secret"
-    wait_for("the cluster forms", lambda: "3 of 3 nodes up" in web1.run(f"{env}; farshore cluster status || true"))
-    before = web1.run(f"{env}; farshore init; mkdir data; sleep 3; farshore cluster status")
+    """From a cluster that the earlier release set up, under the backups of its client."""
+    laptop, web1, *nodes = network.boot("laptop", "web1", "a", "b", "nas")
+    laptop.install(released)
+    laptop.operate(f"farshore setup {NODES} {NAS} && farshore invite web1 --ssh admin@web1.example.org")
+    before = laptop.operate("farshore cluster status --wait 3m")
     laptop.install(program)
+    assert "jump=" in laptop.operate(f"farshore setup && cat {SHEET}")
 
-    loop = "until [ -e done ]; do head -c 2M /dev/urandom >data/file; farshore backup -q data; echo exit $?; done"
-    command = "farshore setup --dir c " + " ".join(f"{n.name}/x=node://root@{n.name}.example.org/var/lib/farshore" for n in nodes)
+    loop = "mkdir data; until [ -e done ]; do head -c 2M /dev/urandom >data/file; farshore backup -q data; echo exit $?; done"
     with ThreadPoolExecutor() as pool:
-        backups = pool.submit(web1.run, f"{env}; {loop}")
+        backups = pool.submit(web1.run, loop, user="admin")
         try:
-            laptop.operate(f"{command} --upgrade")
+            laptop.operate("farshore setup --upgrade")
         finally:
-            web1.run("touch done")
+            web1.run("touch done", user="admin")
     codes = re.findall(r"^exit (\d+)", backups.result(), re.MULTILINE)
     say(f"{len(codes)} backups ran; {codes.count('14')} were degraded")
     assert len(codes) > 3 and set(codes) <= {"0", "14"}, backups.result()
-    assert "feature level 11" in before and "feature level 11" not in laptop.operate("farshore cluster status --wait 3m")
-    laptop.operate("farshore check --read-data")
+    assert "feature level 12" in before and "feature level 12" not in laptop.operate("farshore cluster status --wait 3m")
+    assert "unknown" not in laptop.operate("farshore -r web1 check --read-data && farshore status")
+    assert web1.run("farshore --version", user="admin") == laptop.run("farshore --version")
 
     say("an upgrade stops at the first node that does not come back")
     for node in nodes:
@@ -217,7 +263,9 @@ def upgrade(network, program, released):
 
 def main(work, image, program, released, *names):
     network, failed = Network(Path(work), image), []
-    for case in [case for case in [cluster, join, grown, upgrade] if not names or case.__name__ in names]:
+    object_stores.start(network.work)
+    cases = [cluster, team, wrong_paths, interrupted, outages, join, grown, upgrade]
+    for case in [case for case in cases if not names or case.__name__ in names]:
         try:
             case(network, program, released)
         except (AssertionError, subprocess.TimeoutExpired):
