@@ -8,6 +8,7 @@ use crate::install::node::roster::Roster;
 use crate::monitor::http::json::Grant;
 use crate::output::json;
 use crate::output::table::{Table, left};
+use crate::output::terminal::warn;
 use farshore_core::catalogue::Role;
 use farshore_core::id::RepoId;
 use farshore_core::topology::Name;
@@ -109,7 +110,11 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
 fn forget_machine(name: &Name, global: &Global) -> Result<(), Exit> {
     let Some(dir) = local_cluster::with_authority(global.profile()) else { return Ok(()) };
     let mut roster = Roster::load(&dir)?;
-    roster.clients.remove(name).map_or(Ok(()), |_| roster.save(&dir))
+    let is_operator = roster.operators.get_mut(name).is_some_and(std::mem::take);
+    if is_operator {
+        warn(global, &format!("{name} still has the CA key; finish with: farshore cluster offboard {name}"));
+    }
+    if roster.clients.remove(name).is_some() || is_operator { roster.save(&dir) } else { Ok(()) }
 }
 
 /// `farshore cluster clients`.
