@@ -159,7 +159,7 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
         let name = cluster_name(&job, &global);
         notes.warnings.push(format!(
-            "the cluster still expects the job ({}); run `farshore agent forget {name}`",
+            "the cluster was not told ({}); if its status still lists the job, run `farshore agent forget {name}`",
             exit.message
         ));
     } else {

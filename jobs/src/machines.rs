@@ -65,7 +65,11 @@ impl MachineBackup {
     /// The finding of a machine that was invited, and has neither a job nor a backup.
     pub fn never_begun(&self) -> Option<Finding> {
         let text = format!("machine {} has no backup and no job", self.machine);
-        let finding = Finding::new(Code::JobNew, text, "on that machine: farshore schedule PATH");
+        let finding = Finding::new(
+            Code::JobNew,
+            text,
+            "on that machine, with sudo if it was invited so: farshore schedule PATH",
+        );
         (self.job.is_none() && self.last_good_ms.is_none())
             .then(|| finding.about(Subject::job("-", &self.repository)))
     }

@@ -101,7 +101,8 @@ impl Defaults {
 pub fn require_profile(profile: Option<&Path>, is_default: bool) -> Result<&Path, Error> {
     let Some(path) = profile else {
         return Err(Error::failure(
-            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; without a cluster, --store reads the stores",
+            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; \
+             without a cluster, --store reads the stores. A machine that was invited with --sudo needs sudo",
         ));
     };
     if is_default && matches!(path.try_exists(), Ok(false)) {

@@ -88,6 +88,10 @@ fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
         assert_eq!(web(line), 0, "{line}");
     }
     web("doctor");
+    assert_eq!(
+        [web("forget --keep-last=3 --set-policy"), web("cluster empty web --yes-remove-every-snapshot")],
+        [16; 2]
+    );
     let status = || serde_json::from_str::<serde_json::Value>(&dev.ok(&["status", "--json"])).unwrap();
     let has_warning = || status()["problems"].to_string().contains("BACKUP_FORGOTTEN");
     let versions = status()["versions"].as_array().unwrap().clone();
@@ -103,6 +107,7 @@ fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
     assert!(!has_warning());
 
     assert!(dev.ok(&["cluster", "offboard", "web"]).contains("1 job"));
+    assert_eq!(web("status"), 16);
     assert!(
         !status()["problems"].to_string().contains("web")
             && dev.ok(&["-r", "web", "snapshots"]).contains("2 snapshots")

@@ -377,11 +377,10 @@ pub enum Refusal {
     StaleSnapshot(SnapshotId),
     /// The client lacks the required grant.
     #[error(
-        "client {client} may not {what}{of}; an administrator allows it with `farshore cluster grant {client} {role}{flag}`",
+        "client {client} may not {what}{of}; {advice}",
         what = .right.phrase(),
-        role = if *.right == Right::List { Role::Audit } else { .right.least_role() },
         of = .repo.as_ref().map_or_else(String::new, |repo| format!(" in repository {repo}")),
-        flag = .repo.as_ref().map_or_else(String::new, |repo| format!(" --repo {repo}"))
+        advice = advise_grant(.client, *.right, .repo.as_ref())
     )]
     NotGranted {
         /// The client.
@@ -400,4 +399,19 @@ pub enum Refusal {
     /// The repository has reached its quota.
     #[error("repository {0} {1}; an administrator can raise its limits with `farshore cluster quota {0}`")]
     OverQuota(Name, OverQuota),
+}
+
+/// Names a grant only where one role fits the task and gives little more.
+fn advise_grant(client: &Name, right: Right, repo: Option<&Name>) -> String {
+    let role = match right {
+        Right::Know => return "it has no role there, as after a revocation; ask an administrator".into(),
+        Right::Govern | Right::Operate => return "have an administrator do that".into(),
+        Right::List => Role::Audit,
+        other => other.least_role(),
+    };
+    let scope = match (repo, role) {
+        (None, Role::Audit) => String::new(),
+        _ => format!(" --repo {}", repo.map_or("REPOSITORY", Name::as_str)),
+    };
+    format!("an administrator allows it with `farshore cluster grant {client} {role}{scope}`")
 }

@@ -163,7 +163,10 @@ impl Mail {
             .header(lettre::message::header::MIME_VERSION_1_0)
             .header(ContentType::TEXT_PLAIN);
         let mail = self.to.iter().fold(mail, |mail, to| mail.to(to.clone().into()));
-        let body = format!("{}\n\nRun `farshore status` on that machine for details.\n", message.text());
+        let body = format!(
+            "{}\n\nFor details, run `farshore status` on that machine or as an operator.\n",
+            message.text()
+        );
         let sent = self.transport()?.send(mail.body(body).map_err(|why| why.to_string())?).await;
         let hint = if self.server.as_str() == DEFAULT_SERVER {
             "; name your mail server, as in mailto:ADDRESS?smtp=smtps://USER:PASSWORD@HOST"

@@ -19,6 +19,7 @@ use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::{Credentials, Expect, Tls, days_left};
+use farshore_sdk::ErrorKind;
 use farshore_sdk::health::checks::SKEW_MS;
 use farshore_sdk::health::jobs::is_failure;
 use farshore_sdk::health::{Code, Finding, Severity, Subject, report};
@@ -288,12 +289,11 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
                     Err(why) => checks.fail(Code::ClusterUnreachable, format!("port {addr}"), why, advice),
                 }
             }
-            return checks.fail(
-                Code::ClusterUnreachable,
-                "cluster",
-                error.message,
-                "start the nodes with `farshore node run`",
-            );
+            let next = match error.kind() {
+                ErrorKind::Refused | ErrorKind::WrongCredential => "ask an operator for a new invitation",
+                _ => "start the nodes with `farshore node run`",
+            };
+            return checks.fail(Code::ClusterUnreachable, "cluster", error.message, next);
         }
     };
     let Assessment { report, severity, verdict, findings, .. } = match Assessment::load(&client, global).await
