@@ -53,6 +53,15 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         }
         None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
     };
+    if let (Some(registry), Way::Ssh(newcomer, authority)) = (&registry, &way)
+        && client.operator()?.jobs(None).await?.iter().any(|known| known.repo_name == name.as_str())
+        && registry.changes_user(name, newcomer, args.sudo, authority.cluster()).await
+    {
+        return Err(Exit::failure(format!(
+            "another user of that machine has the jobs of {name}. Give --sudo as at its last invitation, or first \
+             run `farshore schedule remove JOB` as that user, or choose another name"
+        )));
+    }
     if let Some(registry) = registry.as_mut().filter(|_| args.operator) {
         Box::pin(appoint(way, registry, &client, args, global)).await?;
     } else {

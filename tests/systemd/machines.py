@@ -139,6 +139,7 @@ def team(network, program, _):
     status = laptop.operate("farshore status")
     assert "Your data is safe" in status and "unknown" not in status
     assert a.run("find /var/lib/farshore -name '*.shard'; journalctl | grep hush- || true") == ""
+    assert "another user" in laptop.operate("farshore invite web1 --ssh admin@web1.example.org", codes=(1,))
     laptop.operate("farshore invite bob --operator --ssh admin@laptop2.example.org")
     second.operate("farshore invite late --ssh admin@nas.example.org --sudo")
     sheet = laptop.operate(f"farshore setup -q && cat {SHEET}")

@@ -3,7 +3,7 @@
 use super::remote::Request;
 use super::session::{Account, Session};
 use super::survey::Survey;
-use super::sync;
+use super::{route, sync};
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::membership::invitation::{Appointment, Welcome};
@@ -120,6 +120,28 @@ impl<'a> Registry<'a> {
     pub async fn open(dir: &'a Path, global: &'a Global) -> Result<Self, Exit> {
         let mut survey = Survey::new(false, global);
         Ok(Registry { dir, roster: Box::pin(sync::gather(dir, &[], &mut survey)).await?, survey })
+    }
+
+    /// Whether `--sudo` would move a client to another user of its machine. Renewals reach only one user, so the
+    /// jobs of the other would be locked out.
+    pub async fn changes_user(
+        &self,
+        name: &Name,
+        new: &Newcomer,
+        uses_sudo: bool,
+        cluster: ClusterId,
+    ) -> bool {
+        let Some(login) = self.roster.clients.get(name) else { return false };
+        if self.roster.sudo_clients.contains(name) == uses_sudo
+            || route::resolve(login).await.host != route::resolve(&new.0.login).await.host
+        {
+            return false;
+        }
+        let Ok(mut old) = reach(&self.roster, name, false, self.survey.global).await else { return false };
+        let read = Request::ReadCertificate { cluster: cluster.to_string(), name: name.clone() };
+        let is_other = old.is_root != new.is_root() && old.call::<String>(read).await.is_ok();
+        old.close().await;
+        is_other
     }
 
     /// Records how a client is reached, for upgrades, renewals and recoveries.
