@@ -214,7 +214,10 @@ impl GivenNode {
             _ => {
                 let own =
                     "advertise=HOST[:PORT], port=PORT, capacity=SIZE, role=witness, http, jump and store=URL";
-                return Err(format!("the options are {own}, which takes {}", STORE_OPTIONS.join(", ")));
+                return Err(format!(
+                    "there is no option {key:?}; the options are {own}, which takes {}",
+                    STORE_OPTIONS.join(", ")
+                ));
             }
         }
         Ok(())

@@ -123,6 +123,7 @@ fn setup_names_the_cause_and_creates_nothing() {
         (&["a/x=node://a/srv/x", "b/x=/mnt/usb"], 1, "either stores or machines"),
         (&["a/x=node://-oProxyCommand=x/srv/x"], 1, "machine 1: write the host"),
         (&["a/x=node://root@a/srv/x"], 1, "says: Please login as the user \"ubuntu\""),
+        (&["a/x=node://gone/srv/x", "--set=timing.grcae=1h"], 1, "grcae"),
         (&["--upgrade"], 1, "no node to upgrade is known"),
     ] {
         let mut setup = with_ssh(work.path(), &["setup", "--dir", dir.to_str().unwrap()]);

@@ -137,7 +137,8 @@ A VPN or proxy, if necessary:  _____________________________________________
 {inventory}Machines:
 {nodes}{clients}
 To get control back, install Farshore on any Linux machine and run this. It
-skips a machine that is lost, and backups go on meanwhile.
+skips a machine that is lost, and backups go on meanwhile. If a jump host is
+lost, write another after jump=.
 
   farshore setup --recover{given}
 

@@ -23,10 +23,13 @@ use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::monitor::notify::Target;
+use crate::node::addresses::parse_node;
 use crate::node::roster::{self, Roster};
 use crate::output::terminal::print_info;
 use crate::ssh::GivenNode;
 use farshore_client::Client;
+use farshore_core::id::ClusterId;
+use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::provision::directory::UP_FILE;
 use futures_util::future::LocalBoxFuture;
@@ -74,7 +77,7 @@ pub fn setup<'a>(
                 "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",
             ));
         }
-        configure(&mut Roster::default(), args)?;
+        check_settings(args)?;
         let mut survey = Survey::new(flags.upgrade, global);
         let mut missed = Vec::new();
         if args.recover {
@@ -143,6 +146,16 @@ fn parse(texts: &[String]) -> Result<Vec<GivenNode>, Exit> {
         text.parse().map_err(|why| Exit::failure(format!("machine {number}: {why}")))
     };
     texts.iter().zip(1..).map(parse).collect()
+}
+
+/// Finds a typo before any machine gets the program. Nodes that exist may have further settings, and are the
+/// judge then.
+fn check_settings(args: &SetupArgs) -> Result<(), Exit> {
+    let mut roster = Roster::load(&args.dir)?;
+    configure(&mut roster, args)?;
+    let mut sample =
+        NodeConfig::new(ClusterId([0; 16]), &parse_node("any=any/any=any:1")?, "/".as_ref(), &[]);
+    if roster.is_founded { Ok(()) } else { roster.configure(&mut sample) }
 }
 
 /// Takes over `--notify` and `--set`.

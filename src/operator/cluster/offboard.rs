@@ -38,7 +38,8 @@ pub async fn run(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
         print_info(
             global,
             &format!(
-                "Remove the SSH keys of {name} from the machines, and change the passphrase and the buckets' keys."
+                "Remove the SSH keys of {name} from the machines, and give the buckets new keys.\n\
+                 Change the passphrase of every repository: farshore -r REPOSITORY key passwd"
             ),
         );
     }
@@ -70,7 +71,7 @@ async fn revoke(client: &Client, name: &Name, is_listed: bool, global: &Global) 
     let jobs = count(jobs.len() as u64, "job");
     print_info(
         global,
-        &format!("Revoked the access of {name}, and stopped watching {jobs}. All snapshots stay."),
+        &format!("{name} has no access any more. Stopped watching {jobs}; all snapshots stay."),
     );
     let topology = client.topology().await?;
     for node in behind {
