@@ -35,6 +35,7 @@ pub(crate) async fn ensure(
         return Err(Exit::code(exit::WRONG_CREDENTIAL, "the jobs need the repository's passphrase"));
     }
     let given = Global { profile: saved.profile, repo: saved.repo, ..typed.clone() };
+    let given = with_own_key(config, &given).await.unwrap_or(given);
     let (key, value, note) = match (&given.key_file, &given.password_file, &given.password_command) {
         (Some(file), ..) => {
             open_all(config, &given).await?;
@@ -65,6 +66,20 @@ pub(crate) async fn ensure(
         set(document.as_table_mut(), name, (name == key).then(|| (&value).into()));
     }
     Ok(note)
+}
+
+/// An invited machine prefers its key to a passphrase in the environment, which opens other repositories too.
+async fn with_own_key(config: &ConfigFile, given: &Global) -> Option<Global> {
+    let key_file = home::Defaults::load().ok()??.key_file?;
+    let own = Global {
+        key_file: Some(key_file),
+        password: None,
+        password_file: None,
+        password_command: None,
+        ..given.clone()
+    };
+    let is_chosen = given.key_file.is_some() || given.typed(&SECRET_FLAGS).is_some();
+    (!is_chosen && open_all(config, &own).await.is_ok()).then_some(own)
 }
 
 /// Gives this machine's jobs the secret in `new`, if a change of keys has voided theirs. Returns whether it has.

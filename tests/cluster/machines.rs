@@ -68,7 +68,10 @@ fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
     succeed(with_ssh(work, &["invite", "web", "--ssh", "me@localhost"]).envs(dev.env()));
     let web = |line: &str| {
         let mut command = with_ssh(work, &Vec::from_iter(line.split(' ')));
-        let output = command.env_clear().env("HOME", work.join("home")).current_dir(work).output().unwrap();
+        command
+            .env_clear()
+            .envs(line.starts_with("schedule ./").then_some(("FARSHORE_PASSWORD", "not to be saved")));
+        let output = command.env("HOME", work.join("home")).current_dir(work).output().unwrap();
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(!said.contains("cluster grant"), "{line}: {said}");
         output.status.code().unwrap()
