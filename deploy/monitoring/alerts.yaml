@@ -33,7 +33,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_DOWN in the Farshore cluster"
-          description: "A node is unreachable and its grace period is running. Its shards are not rebuilt before the grace period ends, because the node may return with them. Start the node before its grace period ends, and no shard has to move. Run: farshore cluster status"
+          description: "A node is unreachable and its grace period is running. Its shards are not rebuilt before the grace period ends, because the node may return with them. The status names a full disk, an unmounted disk and a one-way partition, each with its next step. Run: farshore cluster status"
       - alert: FarshoreNodeLost
         expr: "max by (job) (farshore_health{code=\"NODE_LOST\"}) > 0"
         for: 1m
