@@ -53,9 +53,12 @@ impl Assessment {
         let authority = local_cluster::with_authority(global.profile());
         // Other machines may have no right to ask.
         let clients = match authority.is_some() && listed.is_ok() {
-            true => client.operator()?.clients().await.unwrap_or_default(),
-            false => Vec::new(),
+            true => client.operator()?.clients().await.ok(),
+            false => None,
         };
+        // If the clients cannot be listed, any repository may be that of an invited machine.
+        let are_unknown = clients.is_none();
+        let clients = clients.unwrap_or_default();
         let versions = MachineVersion::list(report, clients.iter().map(|known| known.name.to_string()));
         let has_roster = authority.is_some_and(|dir| dir.join(roster::FILE).exists());
         let only_operates = has_roster && own_jobs.is_empty() && matches!(all.last_backup_ms, Ok(None));
@@ -63,7 +66,11 @@ impl Assessment {
             machines
                 .retain(|backup| backup.job.is_some() || Some(&backup.repository) != global.repo.as_ref());
             let is_invited = |backup: &&MachineBackup| {
-                clients.iter().flat_map(|known| known.names.values()).any(|name| *name == backup.repository)
+                are_unknown
+                    || clients
+                        .iter()
+                        .flat_map(|known| known.names.values())
+                        .any(|name| *name == backup.repository)
             };
             findings.extend(machines.iter().filter(is_invited).filter_map(MachineBackup::never_begun));
         }
