@@ -21,7 +21,7 @@ mod session;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
-use crate::input::profile;
+use crate::input::{profile, prompt};
 use crate::monitor::notify::Target;
 use crate::node::addresses::parse_node;
 use crate::node::roster::{self, Roster};
@@ -110,14 +110,14 @@ async fn converge(
     configure(&mut roster, args)?;
     roster.is_founded = roster.is_founded || strays::is_in_use(dir, &roster, survey).await;
     if let Some(plan) = Plan::without_quorum(dir, &roster, given, survey).await? {
-        if !approve(&plan.describe(survey, None).await?, flags, global)? {
+        if !approve(&plan.describe(survey, None).await?, flags, global).await? {
             return Ok(stopped);
         }
         apply::revive(dir, &mut roster, &plan, survey).await?;
     }
     let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
     let plan = Plan::new(dir, &roster, given, &args.remove, survey, client.as_ref()).await?;
-    if !approve(&plan.describe(survey, client.as_ref()).await?, flags, global)? {
+    if !approve(&plan.describe(survey, client.as_ref()).await?, flags, global).await? {
         return Ok(stopped);
     }
     let is_clean = strays::take_back(dir, &mut roster, &plan.strays, client.as_ref(), survey).await?;
@@ -132,12 +132,12 @@ async fn converge(
 }
 
 /// Shows a plan, and returns whether to carry it out.
-fn approve(plan: &str, flags: &MachinesArgs, global: &Global) -> Result<bool, Exit> {
+async fn approve(plan: &str, flags: &MachinesArgs, global: &Global) -> Result<bool, Exit> {
     if plan.is_empty() && !flags.dry_run {
         return Ok(true);
     }
     print_info(global, if plan.is_empty() { "Nothing is to be done." } else { plan });
-    if flags.dry_run { Ok(false) } else { confirm(flags).map(|()| true) }
+    if flags.dry_run { Ok(false) } else { confirm(flags).await.map(|()| true) }
 }
 
 fn parse(texts: &[String]) -> Result<Vec<GivenNode>, Exit> {
@@ -185,13 +185,9 @@ async fn connect(dir: &Path, global: &Global) -> Result<Client, Exit> {
 }
 
 /// Asks only on a terminal.
-fn confirm(flags: &MachinesArgs) -> Result<(), Exit> {
-    if flags.yes || !stdin().is_terminal() {
-        return Ok(());
-    }
-    eprint!("Go on? [y/N] ");
-    match stdin().lines().next().and_then(Result::ok).unwrap_or_default().trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Exit::code(exit::INTERRUPTED, "nothing was changed")),
+async fn confirm(flags: &MachinesArgs) -> Result<(), Exit> {
+    match flags.yes || !stdin().is_terminal() || prompt::confirm("Go on?", false).await? {
+        true => Ok(()),
+        false => Err(Exit::code(exit::INTERRUPTED, "nothing was changed")),
     }
 }

@@ -50,7 +50,7 @@ pub(super) async fn run<'a>(
     let mut roster = gather_roster(dir, &found, &survey)?;
     let logins = Vec::from_iter(roster.logins().iter().map(ToString::to_string)).join(", ");
     print_info(global, &format!("Plan\n  make a new CA, and have it trusted beside the old one on {logins}"));
-    confirm(flags)?;
+    confirm(flags).await?;
     files::own_dir(dir)?;
     roster.save(dir)?;
     // An interrupted recovery has its CA already.
