@@ -17,6 +17,7 @@ use crate::output::terminal::print_info;
 use crate::output::text::period;
 use crate::output::{json, zone};
 use farshore_core::units::Bytes;
+use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -155,10 +156,11 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
         .for_each(|flags| table.row(["  with", &flags.join(" ")]));
     table.row(["  runs", &format!("{}; next: {}", view.when(), view.next())]);
     table.row(["  keeps", &or(job.keep.clone(), "every snapshot; see --keep-daily")]);
-    table.row([
-        "  notifies",
-        &or(file.config.notify.iter().map(ToString::to_string).collect(), "nobody; see --notify"),
-    ]);
+    let nobody = match local_cluster::dir(global.profile()) {
+        Some(_) => "nobody; see --notify",
+        None => "only those whom the cluster notifies; see --notify",
+    };
+    table.row(["  notifies", &or(file.config.notify.iter().map(ToString::to_string).collect(), nobody)]);
     let directory = job.directory.as_ref().map(|dir| dir.to_string_lossy());
     let hooks = ["only if", "before", "after", "on failure", "finally"]
         .into_iter()
