@@ -94,6 +94,8 @@ pub mod backup;
 
 pub mod retention;
 
+mod system;
+
 mod history;
 
 #[doc(hidden)]
@@ -160,6 +162,8 @@ pub mod progress;
 
 mod budget;
 
+mod wording;
+
 mod spawn;
 
 mod spool;
@@ -208,6 +212,8 @@ pub mod __private {
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::client::last_good::GoodBackups;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
+    pub use crate::files::accounts::{AccountKind, renumber_acl};
+    pub use crate::files::mounts::MountTable;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
     pub use crate::history::{
@@ -215,6 +221,8 @@ pub mod __private {
     };
     pub use crate::paths::{is_within, overlap};
     pub use crate::retention::plan::{Selection, plan_history};
+    pub use crate::system::{Sources, can_snapshot, describe_mounts, unread_mounts};
+    pub use crate::wording::shell_quoted;
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -7,7 +7,7 @@ use super::sample::{Counting, fixtures};
 use super::{Recode, Target, joined, one_of, pieces, seeds_for, settles};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_client::__private::Scope;
+use farshore_client::__private::{MountTable, Scope, renumber_acl};
 use farshore_client::api::{ChunkPlace, Located};
 use farshore_client::backup::rules::{Exclude, Rules};
 use farshore_client::backup::tree_cache::read_tail;
@@ -51,6 +51,7 @@ pub const TARGETS: &[Target] = &[
         memory: 2 * CHUNK_BYTES_MAX,
     },
     Target { name: "description", run: description, seeds: description_seeds, memory: 0 },
+    Target { name: "system", run: system, seeds: system_seeds, memory: 0 },
     Target { name: "own-list", run: own_list, seeds: own_list_seeds, memory: 0 },
     Target { name: "slots", run: slots, seeds: slot_seeds, memory: 0 },
     Target { name: "fetch-plan", run: fetch_plan, seeds: fetch_plan_seeds, memory: 0 },
@@ -220,6 +221,17 @@ fn description_seeds() -> Vec<Vec<u8>> {
         DESCRIPTIONS,
         &objects().filter_map(plain).chain([Scope::default().encode()]).collect::<Vec<_>>(),
     )
+}
+
+/// Decodes a mount table and an ACL.
+fn system(bytes: &[u8]) {
+    drop(MountTable::parse(bytes));
+    renumber_acl(&mut bytes.to_vec(), |(_, number)| !number);
+}
+
+fn system_seeds() -> Vec<Vec<u8>> {
+    let table = b"2 1 8:1 / / rw shared:1 - ext4 /dev/a rw\n3 2 0:5 /@a /a\\040b rw - btrfs /dev/c rw\n";
+    vec![table.into(), b"\x02\0\0\0\x02\0\x06\0\x07\0\0\0\x08\0\x04\0\x09\0\0\0".into()]
 }
 
 /// A file in memory.

@@ -10,6 +10,8 @@ use crate::format::scope::{Exclusions, Mount, Origin, Scope, SourceKind};
 use crate::format::snapshot::COLLAPSED_TAG;
 use crate::history::{History, Saved, excludes_below, job_of, machine_of};
 use crate::paths::PathMap;
+use crate::progress::Event;
+use crate::system::System;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::retention::BackupResult;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +22,7 @@ const SOURCES_MAX: usize = 64;
 const MOUNTS_MAX: usize = 256;
 /// With more gaps, a filler is recorded for the whole snapshot.
 const FILLED_PATHS_MAX: usize = 200;
+const ACL_NAMES_MAX: usize = 4_096;
 const FILLERS_MAX: usize = 400;
 
 /// What a backup knows before it reads its source.
@@ -156,13 +159,36 @@ impl Coverage {
             left_out.map(|paths| Exclusions { patterns: options.rules.patterns(), paths });
     }
 
+    /// Records the system, and names the disks that the previous snapshot did not skip. Call it after `end`.
+    pub fn add_system(&mut self, Run { report, .. }: &Run<'_>, system: &System) {
+        let named = report
+            .take_acl_accounts()
+            .into_iter()
+            .filter_map(|id| Some((id, system.accounts.get(&id)?.clone())));
+        self.scope.system.acl_names = named.take(ACL_NAMES_MAX).collect();
+        self.scope.system.layout.clone_from(&system.layout);
+        let before = self.previous.as_ref().and_then(|(_, was)| was.exclusions.as_ref());
+        for disk in &system.skipped {
+            if before.is_none_or(|before| !before.paths.contains(disk)) {
+                let path = String::from_utf8_lossy(disk);
+                let text = &format!(
+                    "{path} is NOT saved, because it is another file system; to save it, add it to the paths"
+                );
+                report.event(Event::Notice { text });
+            }
+            if let Some(now) = self.scope.exclusions.as_mut().filter(|now| !now.paths.contains(disk)) {
+                now.paths.push(disk.clone());
+            }
+        }
+    }
+
     /// Whether the parent can stand for this snapshot if their trees are equal. A job needs one of its own.
     pub fn is_unchanged(&self, parent: &SnapshotInfo) -> bool {
-        let Scope { origin, mounts, .. } = &self.scope;
+        let Scope { origin, mounts, system, .. } = &self.scope;
         self.previous.as_ref().is_none_or(|(info, was)| {
             let is_own =
                 info == parent && Origin { sequence: origin.sequence, ..was.origin.clone() } == *origin;
-            (origin.job.is_none() || is_own) && was.mounts == *mounts
+            (origin.job.is_none() || is_own) && was.mounts == *mounts && was.system == *system
         })
     }
 

@@ -95,6 +95,7 @@ use crate::format::{ChunkSource, Entry, Node, SnapshotInfo, UnreadablePath};
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
 use crate::progress::Event;
 use crate::spawn::spawned;
+use crate::system::System;
 #[doc(inline)]
 pub use crate::{BackupReport, IncompletePath, SnapshotKind};
 use bundle::{Bundle, ParentFiles, SparseBundles};
@@ -110,7 +111,7 @@ use farshore_core::health::NodeHealth;
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS};
-use farshore_core::retention::ENCRYPTED_TAG;
+use farshore_core::retention::{BackupResult, ENCRYPTED_TAG};
 use farshore_core::stripe::Coding;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -196,6 +197,8 @@ pub(crate) struct Extras<'a> {
     pub origin: Option<&'a Origin>,
     /// See [`Backup::accept`](crate::Backup::accept).
     pub accepted: &'a [Pattern],
+    /// The system whose files are the source.
+    pub system: Option<&'a System>,
     /// The scope of the snapshot that is being copied.
     pub copied: Option<&'a Scope>,
     /// Nothing is sealed before this is set, because the keys may still change.
@@ -384,6 +387,8 @@ impl<'a> Run<'a> {
         let tracker = ChunkTracker::new(extras.force);
         let scan_start_ms =
             pages.as_ref().map_or_else(|| self.ctx.host.clock.now_ms(), |pages| pages.began_ms);
+        // A write just after a file system snapshot must count as racy.
+        let scan_start_ms = extras.system.and_then(|system| system.frozen_ms).unwrap_or(scan_start_ms);
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);
         let mut list = self.begin_tree_cache().await;
         let flow = async {
@@ -404,6 +409,10 @@ impl<'a> Run<'a> {
             }
         }
         coverage.end(self).await;
+        if let Some(system) = extras.system {
+            system.verify(&self.ctx.host).await?;
+            coverage.add_system(self, system);
+        }
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
             self.report.event(Event::Notice {
                 text: "saving a snapshot even if nothing changed: a put-only key cannot check that the previous one still exists",
@@ -421,6 +430,9 @@ impl<'a> Run<'a> {
             _ => false,
         };
         let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
+        if extras.system.is_some_and(|system| system.unfrozen.is_some()) {
+            info.tags.extend(BackupResult::Incomplete.tag().map(String::from));
+        }
         // The parent cannot stand for a backup with another result.
         let unchanged = unchanged
             && base

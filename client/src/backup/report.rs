@@ -4,8 +4,9 @@
 use super::Options;
 use super::encryption::Observer;
 use super::incomplete::{Found, IncompletePaths};
-use crate::files::Stat;
+use crate::files::accounts::{AccountId, in_acls};
 use crate::files::source::join;
+use crate::files::{Meta, Stat};
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
 use crate::paths::is_within;
 use crate::progress::{Change, Event, Progress};
@@ -40,6 +41,7 @@ struct Inner {
     watched: Vec<(Vec<u8>, [u64; 2])>,
     left_out: Vec<Vec<u8>>,
     left_out_bytes: usize,
+    acl_accounts: BTreeSet<AccountId>,
 }
 
 /// Paths that could not be read.
@@ -110,6 +112,13 @@ impl Report {
     pub(super) fn take_left_out(&self) -> Option<Vec<Vec<u8>>> {
         let mut inner = self.lock();
         (inner.left_out_bytes <= LEFT_OUT_BYTES_MAX).then(|| std::mem::take(&mut inner.left_out))
+    }
+    pub(super) fn note_acls(&self, meta: &Meta) {
+        in_acls(meta).for_each(|account| _ = self.lock().acl_accounts.insert(account));
+    }
+    /// The users and groups that the saved ACLs refer to.
+    pub(super) fn take_acl_accounts(&self) -> BTreeSet<AccountId> {
+        std::mem::take(&mut self.lock().acl_accounts)
     }
     /// Records a file that changed while it was read.
     pub(super) fn inconsistent(&self, path: &[u8]) {

@@ -171,7 +171,11 @@ impl Comparison<'_> {
             OpenDir { page: Vec::new().into_iter(), is_last_page: false, parent: None, is_identical: false };
         let mut open = vec![above_root];
         while let Some(top) = open.last_mut() {
-            match top.page.next() {
+            let found = top.page.next();
+            if let Some(Found::Entry { stat, .. }) = &found {
+                self.report.note_acls(&stat.meta);
+            }
+            match found {
                 Some(Found::Entry { name, stat, .. }) if stat.kind == FileKind::Dir => {
                     let inner = self.enter(top, name, stat.meta, &mut items).await;
                     open.push(inner);

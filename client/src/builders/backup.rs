@@ -16,8 +16,9 @@ use crate::files::stream_source::{Stream, Verdict};
 use crate::files::{FileKind, RealSource, Source, StreamSource};
 use crate::format::scope::Origin;
 use crate::local;
-use crate::pattern::{Case, Pattern};
+use crate::pattern::{Case, Pattern, PatternList};
 use crate::progress::{Progress, Silent};
+use crate::system::{Sources, System};
 use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
@@ -34,7 +35,8 @@ use tokio::io::AsyncRead;
 /// host and paths are not read. Every snapshot is still complete, so any one can be removed without
 /// affecting the others.
 ///
-/// The stores and the state of any Farshore cluster below the paths are left out.
+/// The stores and the state of any Farshore cluster below the paths are left out, and so are kernel file
+/// systems such as `/proc`.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -61,6 +63,7 @@ pub struct Backup {
     stream: Option<SharedStream>,
     disks: Option<DiskSource>,
     recorded_as: Option<PathBuf>,
+    uses_snapshots: bool,
     saves_atime: bool,
     shares_threads: bool,
     force: bool,
@@ -93,7 +96,7 @@ pub struct BackupReport {
     pub unsaved: BTreeMap<String, u64>,
     /// How each disk was read.
     pub disks: Vec<DiskReport>,
-    /// Why the guest's file systems were not frozen or thawed.
+    /// Why the guest's file systems were not frozen or thawed, or what [`Backup::fs_snapshot`] read live.
     pub freeze_error: Option<String>,
     /// The first thousand of the paths that make the snapshot incomplete.
     pub incomplete: Vec<IncompletePath>,
@@ -144,6 +147,7 @@ impl Backup {
             stream: None,
             disks: None,
             recorded_as: None,
+            uses_snapshots: false,
             saves_atime: false,
             shares_threads: false,
             force: false,
@@ -264,6 +268,17 @@ impl Backup {
         self
     }
 
+    /// Sets whether the files are read from Btrfs or LVM snapshots, which the backup takes and removes. That
+    /// needs root. Paths are recorded as the live ones.
+    ///
+    /// The backup fails if it can take none, or if one fails. Other file systems below the paths are read
+    /// live, which makes it incomplete unless they are [accepted](Self::accept). Dropping a running backup
+    /// blocks until its snapshots are removed.
+    pub fn fs_snapshot(mut self, is_used: bool) -> Self {
+        self.uses_snapshots = is_used;
+        self
+    }
+
     /// Sets whether access times are saved.
     pub fn atime(mut self, is_saved: bool) -> Self {
         self.saves_atime = is_saved;
@@ -345,6 +360,14 @@ impl Backup {
             freeze_error: None,
             incomplete: std::mem::take(&mut incomplete.found().listed),
         };
+        let is_local = self.disks.is_none() && self.source.is_none() && self.stream.is_none();
+        if self.uses_snapshots
+            && (!is_local || self.options.image || self.paths.iter().any(ObjectUrl::is_url))
+        {
+            return Err(Error::Invalid(
+                "file system snapshots apply only to local files and directories".into(),
+            ));
+        }
         if let Some(disks) = &self.disks {
             let access = self.unlock().await?;
             let DiskBackup { summary, disks, freeze_error } =
@@ -358,13 +381,22 @@ impl Backup {
         };
         let mut options = self.resolve(&urls)?;
         let buckets = Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?);
+        let rename = self.recorded_as.as_ref().map(|path| Rename::new(&options.paths, path)).transpose()?;
+        let mut system = System::default();
         let mut source = match self.open_stream(&options)?.or(self.source.clone()) {
             Some(source) => source,
-            None if urls.is_empty() => Arc::new(self.file_system(&options)),
+            None if urls.is_empty() => {
+                let files = Arc::new(self.file_system(&options));
+                let sources = self.sources(&options, rename.as_ref());
+                system =
+                    Box::pin(System::prepare(self.client.host(), files.clone(), sources, progress.clone()))
+                        .await?;
+                files
+            }
             None => buckets.clone(),
         };
-        if let Some(recorded) = &self.recorded_as {
-            let rename = Rename::new(&options.paths, recorded)?;
+        let extras = Extras { system: is_local.then_some(&system), ..extras };
+        if let Some(rename) = rename {
             (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
         }
         let listed = without_cache(&options, self.client.cache().filter(|_| !source.is_snapshot()));
@@ -379,14 +411,35 @@ impl Backup {
         let summary = match &access {
             Access::Whole(whole) => {
                 Box::pin(whole.backup_with(extras, (record, started), &options, source.clone(), progress))
-                    .await?
+                    .await
             }
             Access::PutOnly(put) => {
-                Box::pin(put.backup_with(extras, started, &options, source.clone(), cache, progress)).await?
+                Box::pin(put.backup_with(extras, started, &options, source.clone(), cache, progress)).await
             }
         };
-        let missing_sources = count_missing(&options, &summary, &*source).await;
-        Ok(BackupReport { missing_sources, unsaved: buckets.unsaved(), ..report(&access, summary) })
+        let missing_sources = match &summary {
+            Ok(summary) => count_missing(&options, summary, &*source).await,
+            Err(_) => 0,
+        };
+        let freeze_error = system.unfrozen.take();
+        system.release(self.client.host()).await;
+        Ok(BackupReport {
+            missing_sources,
+            freeze_error,
+            unsaved: buckets.unsaved(),
+            ..report(&access, summary?)
+        })
+    }
+
+    fn sources(&self, options: &Options, rename: Option<&Rename>) -> Sources {
+        Sources {
+            paths: options.paths.clone(),
+            recorded_as: rename.map(|rename| rename.recorded.clone()),
+            excludes: options.rules.excludes(),
+            accepted: PatternList::new(&self.accepted),
+            one_file_system: options.rules.one_file_system,
+            uses_snapshots: self.uses_snapshots,
+        }
     }
 
     async fn unlock(&self) -> Result<Access> {

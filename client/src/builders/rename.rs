@@ -66,7 +66,7 @@ impl Renamed {
             Ok(Stat { kind: FileKind::Dir, meta: Meta { mode, uid, gid, user, group, xattrs, .. } }) => {
                 Meta { mode, uid, gid, user, group, xattrs, ..Meta::default() }
             }
-            _ => Meta { mode: 0o755, ..Meta::default() },
+            _ => Meta::placeholder(),
         };
         Stat { kind: FileKind::Dir, meta }
     }

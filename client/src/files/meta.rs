@@ -54,6 +54,13 @@ pub struct Meta {
     pub xattrs: Vec<Xattr>,
 }
 
+impl Meta {
+    /// For a directory whose own attributes are unknown.
+    pub(crate) fn placeholder() -> Self {
+        Meta { mode: 0o755, ..Meta::default() }
+    }
+}
+
 /// The type of a file, with its type-specific data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileKind {

@@ -25,6 +25,10 @@ pub mod own;
 #[doc(hidden)]
 pub mod trusted_dir;
 
+pub(crate) mod accounts;
+
+pub(crate) mod mounts;
+
 mod syscalls;
 
 #[doc(hidden)]
@@ -52,4 +56,8 @@ pub use target::{BadEntryName, ExistingEntry, MetaOutcome, ReadAt, RelPath, Targ
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     static ZEROS: [u8; 4_096] = [0; 4_096];
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
+}
+
+pub(crate) fn as_path(bytes: &[u8]) -> &std::path::Path {
+    <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(bytes).as_ref()
 }

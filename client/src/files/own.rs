@@ -5,6 +5,7 @@
 //! Their directories may hold the user's files too, so each entry is judged alone. Its name says
 //! what it could be, and a file beside or below it proves that. The calls block.
 
+use super::mounts::is_snapshot_name;
 use super::syscalls::{names, without_atime};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -55,6 +56,8 @@ enum Candidate {
     ClusterSetting,
     /// State that a recovery has renamed.
     GivenUp,
+    /// The file system snapshots of a backup.
+    Snapshots,
     User(UserDir),
 }
 
@@ -71,6 +74,7 @@ fn candidate(name: &[u8]) -> Option<Candidate> {
         "secrets" => Candidate::User(SECRETS),
         "jobs" => Candidate::User(JOBS),
         name if name == STORE_NOTE.0 => Candidate::StoreNote,
+        name if is_snapshot_name(name.as_bytes()) => Candidate::Snapshots,
         name if is_hex(name, 2) => Candidate::InShardDir,
         name if name.ends_with(".shard") => Candidate::Shard,
         name => {
@@ -102,7 +106,7 @@ fn is_own(path: &Path) -> io::Result<bool> {
         Candidate::ClusterData | Candidate::ClusterSetting => {
             has(dir, CLUSTER_MARKER)? || holds_nodes(&dir.join("nodes"))?
         }
-        Candidate::GivenUp => true,
+        Candidate::GivenUp | Candidate::Snapshots => true,
         Candidate::User(dir) => dir.is_at(path),
     })
 }

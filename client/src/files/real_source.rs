@@ -5,13 +5,15 @@
 mod attributes;
 mod file;
 mod listing;
-mod mounts;
 mod threads;
+pub(crate) mod view;
 
+use super::accounts::{AccountKind, Accounts};
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
-use super::own;
+use super::mounts::MountTable;
 use super::source::{Listing, Opened, Source};
 use super::syscalls::{self, is_native, retry};
+use super::{as_path, own};
 use async_trait::async_trait;
 use attributes::{AttributeErrors, xattrs};
 use farshore_core::host::{Compute, compute};
@@ -31,6 +33,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use threads::Threads;
 use tokio::time::Instant;
+use view::{Redirects, View};
 
 /// Retry interval for opening a file that is under a lease.
 const LEASE_POLL: Duration = Duration::from_millis(100);
@@ -49,7 +52,7 @@ impl RealSource {
     /// Creates the source. User and group names are read once from `/etc/passwd` and `/etc/group`;
     /// no other name service is used.
     pub fn new(compute: Arc<dyn Compute>) -> Self {
-        let names = Names { users: id_names("/etc/passwd"), groups: id_names("/etc/group"), atime: false };
+        let names = Names { accounts: Accounts::read("/"), atime: false };
         RealSource {
             compute: Arc::new(Threads::new(compute)),
             names: Arc::new(names),
@@ -87,6 +90,16 @@ impl RealSource {
     #[must_use]
     pub fn for_backup(self, paths: &[Vec<u8>], are_images: bool) -> Self {
         if are_images { self.with_images(paths) } else { self.leading_to(paths) }
+    }
+
+    /// A requested path without its permitted links. It blocks.
+    pub(crate) fn resolve(&self, path: &[u8]) -> io::Result<PathBuf> {
+        Ok(OsString::from_vec(self.requested.resolve(path)?).into())
+    }
+
+    /// Lists mount points as [`view::Unexamined`], and reads from snapshots. Call it before anything is read.
+    pub(crate) fn set_mounts(&self, table: MountTable, redirects: Redirects) {
+        assert!(self.requested.view.set(View::new(table, redirects)).is_ok(), "the source is in use");
     }
 
     fn lister(&self) -> Lister {
@@ -141,6 +154,7 @@ struct Requested {
     /// restored image of one snapshot would seem to match the next.
     device_mtime: FileTime,
     links: OnceLock<Links>,
+    view: OnceLock<View>,
 }
 
 /// Each link's resolved target, or the reason why it is not followed.
@@ -149,6 +163,10 @@ type Links = BTreeMap<Vec<u8>, Result<Vec<u8>, String>>;
 impl Requested {
     fn is_image(&self, path: &[u8]) -> bool {
         self.images && self.paths.iter().any(|requested| requested == path)
+    }
+
+    fn view(&self) -> &View {
+        self.view.get_or_init(View::default)
     }
 
     /// Resolves the permitted links in a path.
@@ -217,8 +235,7 @@ fn without_links(path: &Path) -> io::Result<PathBuf> {
 /// User and group names and other settings for building a [`Meta`].
 #[derive(Clone)]
 struct Names {
-    users: BTreeMap<u32, String>,
-    groups: BTreeMap<u32, String>,
+    accounts: Accounts,
     atime: bool,
 }
 
@@ -231,11 +248,6 @@ pub(super) fn accounts(file: &str) -> Vec<(String, u32)> {
     };
     // Decode lossily, so that one full name in Latin-1 does not invalidate the other lines.
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).lines().filter_map(account).collect()
-}
-
-fn id_names(file: &str) -> BTreeMap<u32, String> {
-    // Reverse, so that the first line for an id wins.
-    accounts(file).into_iter().rev().map(|(name, id)| (id, name)).collect()
 }
 
 #[async_trait]
@@ -261,7 +273,15 @@ impl Source for RealSource {
     }
 
     async fn mounts_below(&self, path: &[u8]) -> Vec<Vec<u8>> {
-        self.at(path, mounts::below).await.unwrap_or_default()
+        let below = |path: &[u8]| {
+            let dir = as_path(path).canonicalize()?;
+            let table = MountTable::read()?;
+            let points = table.iter().filter(|mount| !mount.is_transient()).map(|mount| &mount.point);
+            Ok(points
+                .filter_map(|point| Some(point.strip_prefix(&dir).ok()?.as_os_str().as_bytes().to_vec()))
+                .collect())
+        };
+        self.at(path, below).await.unwrap_or_default()
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {
@@ -275,12 +295,10 @@ impl Source for RealSource {
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
         let (names, is_image, device_mtime) =
             (self.names.clone(), self.requested.is_image(path), self.requested.device_mtime);
+        let requested = self.requested.clone();
         let describe = move |path: &[u8]| {
-            let slash = path.iter().rposition(|byte| *byte == b'/');
-            let (dir, name) = path.split_at(slash.map_or(0, |at| at + 1));
-            // The root is its own parent.
-            let name: &[u8] = if name.is_empty() { b"." } else { name };
-            let (described, lost) = stat_entry(&OpenDir::new(dir)?, name, &names)?;
+            let (described, lost) = stat_path(&requested.view().to_stat(path.into()), &names)?;
+            let described = requested.view().as_live(described, || path.into())?;
             if let (true, FileKind::BlockDev { .. }) = (is_image, &described.kind) {
                 return Ok((image(described, &fingerprint(open_quietly(path)?, device_mtime)?), None));
             }
@@ -384,6 +402,14 @@ fn open(path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
     rustix::fs::openat(&dir, last, flags, Mode::empty())
 }
 
+/// Like [`stat_entry`], for an absolute path.
+fn stat_path(path: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
+    let slash = path.iter().rposition(|byte| *byte == b'/');
+    let (dir, name) = path.split_at(slash.map_or(0, |at| at + 1));
+    // The root is its own parent.
+    stat_entry(&OpenDir::new(dir)?, if name.is_empty() { b"." } else { name }, names)
+}
+
 /// Stats a directory entry. Also returns the reason if extended attributes are missing.
 #[allow(clippy::useless_conversion, reason = "some processors count links in fewer bits")]
 fn stat_entry(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
@@ -400,14 +426,14 @@ fn stat_entry(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, O
         FileType::BlockDevice => FileKind::BlockDev { rdev: stat.st_rdev },
         FileType::Unknown => return Err(io::Error::other("it is of a kind this program does not know")),
     };
-    let name = |map: &BTreeMap<u32, String>, id| map.get(&id).cloned().unwrap_or_default();
+    let name = |kind, id| names.accounts.names.get(&(kind, id)).cloned().unwrap_or_default();
     let (xattrs, lost) = xattrs(dir, entry, stat.st_ino);
     let meta = Meta {
         mode: stat.st_mode & 0o7777,
         uid: stat.st_uid,
         gid: stat.st_gid,
-        user: name(&names.users, stat.st_uid),
-        group: name(&names.groups, stat.st_gid),
+        user: name(AccountKind::User, stat.st_uid),
+        group: name(AccountKind::Group, stat.st_gid),
         mtime: FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 },
         ctime: FileTime { secs: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 },
         atime: names.atime.then_some(FileTime { secs: stat.st_atime, nanos: stat.st_atime_nsec as u32 }),

@@ -90,6 +90,12 @@ pub fn names_up_to(dir: impl AsFd, max: usize) -> Result<Option<Vec<Vec<u8>>>> {
     Ok(Some(names))
 }
 
+/// Whether a directory lists a name as a regular file. That does not touch what is mounted there.
+pub fn is_listed_as_file(dir: impl AsFd, name: &[u8]) -> bool {
+    let mut entries = reopen_dir(dir).and_then(Dir::new).into_iter().flatten().map_while(Result::ok);
+    entries.any(|entry| entry.file_name().to_bytes() == name && entry.file_type().is_file())
+}
+
 /// The length of the hole at an offset; 0 if there is data, or the file system cannot tell.
 /// Moves the file position.
 pub fn hole_at(fd: impl AsFd, offset: u64) -> u64 {

@@ -1,9 +1,11 @@
 //! A snapshot's scope: who made it, and what its backup looked at. It tells a deleted path from one that was
 //! excluded or away. The snapshots of earlier releases have the default.
 
+use crate::files::accounts::AccountNames;
 use crate::pattern::Pattern;
 use farshore_core::__private::Lineage;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The second appended field of a description. Later releases may append to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -24,6 +26,18 @@ pub struct Scope {
     pub empty_sources: Option<Vec<Vec<u8>>>,
     /// For its gaps, the own time of the last ancestor that looked there. The oldest comes first.
     pub fillers: Vec<(Vec<u8>, u64)>,
+    /// It follows the other fields, unless it is empty.
+    #[serde(skip)]
+    pub(crate) system: SystemRecord,
+}
+
+/// What a restore onto another system needs to know of this one.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SystemRecord {
+    /// The names of the users and groups in the snapshot's ACLs.
+    pub acl_names: AccountNames,
+    /// The sections of the disk layout, by name.
+    pub layout: BTreeMap<String, String>,
 }
 
 /// The machine and the job of a backup.
@@ -128,12 +142,16 @@ impl Scope {
 
     /// Decodes the plaintext of the field.
     pub fn decode(bytes: &[u8]) -> Option<Scope> {
-        postcard::from_bytes(bytes).ok()
+        let (scope, rest) = postcard::take_from_bytes(bytes).ok()?;
+        Some(Scope { system: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
     }
 
     /// The plaintext of the field.
     pub fn encode(&self) -> Vec<u8> {
-        super::nodes::encode(self)
+        match self.system == SystemRecord::default() {
+            true => super::nodes::encode(self),
+            false => super::nodes::encode(&(self, &self.system)),
+        }
     }
 
     pub(crate) fn patterns(&self) -> Option<&[Pattern]> {
@@ -151,6 +169,9 @@ mod tests {
             \x01\x01\x01\x04**/x\x00\x01\x01\x02/l\x00\x01\x02/m\x02\x03\x01\x01\x00\x01\x02/m\x09";
         let scope = Scope::decode(&[&stored[..], b"later"].concat()).unwrap();
         assert_eq!(scope.encode(), stored);
+        let longer = [&stored[..], b"\x01\x01\x07\x02lp\x01\x03lvm\x01x"].concat();
+        let with_system = Scope::decode(&[&longer[..], b"later"].concat()).unwrap();
+        assert_eq!((with_system.encode(), &*with_system.system.layout["lvm"]), (longer, "x"));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);
         assert_eq!((scope.lineage().continues, scope.lineage().needs), (vec![6], vec![9]));
         assert_eq!(Scope::decode(&stored.map(|byte| if byte == b'x' { b'[' } else { byte })), None);

@@ -4,6 +4,7 @@
 use crate::error::Error;
 use crate::files;
 use crate::provision::setup::node_dir;
+pub use farshore_client::__private::shell_quoted;
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
@@ -97,11 +98,6 @@ pub fn free_port() -> Result<TcpListener, Error> {
 pub fn reserve_port(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("farshore-port-{port}"));
     name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).is_ok()
-}
-
-/// Quotes a path for a shell.
-pub fn shell_quoted(path: &Path) -> String {
-    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 
 /// Writes `env`, which sets the profile and further `variables`.

@@ -3,6 +3,7 @@
 use super::{Outcomes, Position, SourceRef};
 use crate::backup::rules::{Inherited, Rules};
 use crate::error::Error;
+use crate::files::real_source::view::Unexamined;
 use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Stat};
 use crate::format::tree::name_is_sound;
@@ -282,12 +283,25 @@ impl<'a> Lister<'a> {
     }
 
     async fn visit(&self, dir: &mut Dir, listed: Listed, asked: Wanted, in_target: bool, draft: &mut Draft) {
-        let (Listed { name, stat }, Wanted { whole: is_target, below }) = (listed, asked);
+        let Listed { name, mut stat } = listed;
+        let Wanted { whole: is_target, below } = asked;
         let (path, depth) = (join(&dir.path, &name), dir.depth());
         // A requested path is never excluded. An excluded directory is still traversed if it leads
         // to one.
         let mut whole = is_target || (in_target && !is_excluded(&self.excludes, &path, dir.target_depth));
-        if whole && !is_target && self.source.is_own(&path, depth - dir.target_depth).await {
+        let mut is_skipped = false;
+        if let Some(mount) = Unexamined::of(&stat).filter(|_| whole || !below.is_empty()) {
+            is_skipped = !is_target
+                && (mount.is_kernel
+                    || self.rules.one_file_system && mount.is_boundary
+                    || self.rules.leave_out(&path, &mount.placeholder, &dir.inherited));
+            stat = if is_skipped && below.is_empty() {
+                Ok(mount.placeholder)
+            } else {
+                self.source.stat(&path).await
+            };
+        }
+        if whole && !is_target && !is_skipped && self.source.is_own(&path, depth - dir.target_depth).await {
             draft.found.push(Found::Own(path.clone()));
             whole = false;
         }
@@ -316,7 +330,8 @@ impl<'a> Lister<'a> {
         let left_out = whole && !is_target && self.rules.leave_out(&path, &stat, &dir.inherited);
         // A requested path may be on any file system, but its contents must stay on that one.
         let elsewhere = !is_target && self.rules.one_file_system && stat.meta.dev != dir.dev;
-        let elsewhere = elsewhere && whole && !left_out && self.is_boundary(&path, &stat, draft).await;
+        let elsewhere =
+            is_skipped || elsewhere && whole && !left_out && self.is_boundary(&path, &stat, draft).await;
         let is_dir = stat.kind == FileKind::Dir;
         draft.found.extend((left_out || elsewhere).then(|| Found::LeftOut(path.clone())));
         if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {

@@ -27,7 +27,7 @@ pub(super) fn open_file(
     requested: &Requested,
 ) -> io::Result<Opened> {
     let is_image = requested.is_image(path);
-    let fd = open_quietly(&requested.resolve(path)?)?;
+    let fd = open_quietly(&requested.view().to_read(requested.resolve(path)?)?)?;
     let stat = retry(|| rustix::fs::fstat(&fd))?;
     let size = match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => stat.st_size as u64,

@@ -3,7 +3,8 @@
 
 use super::attributes::AttributeErrors;
 use super::threads::Threads;
-use super::{Names, OpenDir, Requested, stat_entry};
+use super::{Names, OpenDir, Requested, stat_entry, stat_path};
+use crate::files::mounts::is_snapshot_name;
 use crate::files::source::join;
 use crate::files::syscalls::{self, is_native, retry};
 use crate::files::{Listed, Listing, Stat};
@@ -59,11 +60,15 @@ impl Lister {
 
     /// Most directories have one page, which then takes no second trip to another thread.
     fn open(&self, path: Vec<u8>, names_max: usize) -> io::Result<Option<Box<dyn Listing>>> {
-        let dir = OpenDir::new(&self.requested.resolve(&path)?)?;
+        let live = self.requested.resolve(&path)?;
+        let dir = OpenDir::new(&self.requested.view().to_read(live.clone())?)?;
+        let has_starts = self.requested.view().has_starts_in(&live);
         let page_entries = self.page_entries();
         self.threads.timed(|| match retry(|| syscalls::names_up_to(&dir.fd, names_max)) {
-            Ok(Some(names)) => {
-                let (entries, mut left) = (Entries { dir, path, lister: self.clone() }, names.into_iter());
+            Ok(Some(mut names)) => {
+                names.retain(|name| !is_snapshot_name(name));
+                let entries = Entries { dir, path, live, has_starts, lister: self.clone() };
+                let mut left = names.into_iter();
                 let first = entries.describe(left.by_ref().take(page_entries).collect());
                 let count = ENTRIES_PER_DIR + first.len() + left.len() / PAGE_ENTRIES;
                 // A directory that is done needs no descriptor.
@@ -125,6 +130,10 @@ struct Entries {
     dir: OpenDir,
     /// The path under which the directory was requested.
     path: Vec<u8>,
+    /// The same without links.
+    live: Vec<u8>,
+    /// Whether a mount or a snapshot begins at one of the entries.
+    has_starts: bool,
     lister: Lister,
 }
 
@@ -139,11 +148,19 @@ impl Entries {
     }
 
     fn stat(&self, name: &[u8]) -> io::Result<Stat> {
-        let (stat, lost) = stat_entry(&self.dir, name, &self.lister.names)?;
+        let view = self.lister.requested.view();
+        let live = self.has_starts.then(|| join(&self.live, name));
+        if let Some(mount) = live.as_ref().and_then(|live| view.unexamined(live, &self.dir.fd)) {
+            return Err(io::Error::other(mount));
+        }
+        let (stat, lost) = match live.filter(|live| view.is_redirected(live)) {
+            Some(live) => stat_path(&view.to_stat(live), &self.lister.names)?,
+            None => stat_entry(&self.dir, name, &self.lister.names)?,
+        };
         if lost.is_some() {
             self.lister.attribute_errors.set(&join(&self.path, name), lost);
         }
-        Ok(stat)
+        view.as_live(stat, || join(&self.live, name))
     }
 
     /// A share with the wrong character set lists names that it cannot look up. Those files were

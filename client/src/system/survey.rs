@@ -1,0 +1,149 @@
+//! Works out from the mount table alone which mounts a backup will read.
+
+use crate::files::mounts::{MountEntry, MountTable};
+use crate::files::{RealSource, as_path};
+use crate::history::excludes_below;
+use crate::pattern::{PatternList, names};
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// What a backup was asked to read.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Sources {
+    /// Absolute paths.
+    pub paths: Vec<Vec<u8>>,
+    /// The path under which the only one is recorded.
+    pub recorded_as: Option<Vec<u8>>,
+    /// The exclude patterns.
+    pub excludes: PatternList,
+    /// The paths that may be read live.
+    pub accepted: PatternList,
+    /// Whether it stops at other file systems.
+    pub one_file_system: bool,
+    /// Whether it reads from file system snapshots.
+    pub uses_snapshots: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fate {
+    Saved,
+    Excluded,
+    Kernel,
+    BelowKernel,
+    /// The backup stays on one file system.
+    Beyond,
+}
+
+/// Its paths are live ones, without links.
+pub(super) struct Survey {
+    pub table: MountTable,
+    pub sources: Sources,
+    /// Each source, and its path in the backup.
+    pub roots: BTreeMap<PathBuf, Vec<u8>>,
+    /// The mount points at and below the sources.
+    pub fates: BTreeMap<PathBuf, Fate>,
+}
+
+impl Survey {
+    pub fn take(source: &RealSource, mut sources: Sources) -> Self {
+        let paths = std::mem::take(&mut sources.paths).into_iter();
+        let roots = BTreeMap::from_iter(paths.filter_map(|path| {
+            Some((source.resolve(&path).ok()?, sources.recorded_as.clone().unwrap_or(path)))
+        }));
+        // An automounted source enters the table only once it is used.
+        for root in roots.keys().filter(|root| sources.uses_snapshots && !root.is_symlink()) {
+            drop(root.join(".").metadata());
+        }
+        // A chroot may have no /proc.
+        Self::new(MountTable::read().unwrap_or_default(), roots, sources)
+    }
+
+    fn new(table: MountTable, roots: BTreeMap<PathBuf, Vec<u8>>, sources: Sources) -> Self {
+        let mut survey = Survey { table, sources, roots, fates: BTreeMap::new() };
+        for mount in survey.table.iter() {
+            let fate = survey.fate(&mount.point, survey.table.is_boundary(mount));
+            survey.fates.extend(fate.map(|fate| (mount.point.clone(), fate)));
+        }
+        survey
+    }
+
+    /// The innermost source that holds a path, and the path as the backup records it.
+    fn locate<'a>(&self, path: &'a Path) -> Option<(&'a Path, Vec<u8>)> {
+        let root = path.ancestors().find(|root| self.roots.contains_key(*root))?;
+        let recorded =
+            PathBuf::from_iter(as_path(&self.roots[root]).iter().chain(path.strip_prefix(root).ok()?));
+        Some((root, recorded.into_os_string().into_vec()))
+    }
+
+    /// The fate of a mount point or a subvolume; `None` outside the sources.
+    pub fn fate(&self, path: &Path, is_boundary: bool) -> Option<Fate> {
+        let (root, recorded) = self.locate(path)?;
+        let outer =
+            path.ancestors().take_while(|dir| *dir != root).skip(1).find_map(|dir| self.fates.get(dir));
+        Some(match outer {
+            _ if path == root => Fate::Saved,
+            _ if excludes_below(&self.sources.excludes, &self.roots[root], &recorded) => Fate::Excluded,
+            Some(Fate::Kernel | Fate::BelowKernel) => Fate::BelowKernel,
+            _ if self.table.at(path).is_some_and(|mount| self.table.is_kernel(mount)) => Fate::Kernel,
+            Some(Fate::Beyond) => Fate::Beyond,
+            _ if is_boundary && self.sources.one_file_system => Fate::Beyond,
+            _ => Fate::Saved,
+        })
+    }
+
+    pub fn is_accepted(&self, path: &Path) -> bool {
+        self.locate(path)
+            .is_some_and(|(_, path)| self.sources.accepted.matches(&Vec::from_iter(names(&path))))
+    }
+
+    /// The paths at which the backup enters a mount.
+    pub fn regions(&self) -> impl Iterator<Item = &Path> {
+        let inner = self
+            .fates
+            .iter()
+            .filter(|(point, fate)| **fate == Fate::Saved && !self.roots.contains_key(*point));
+        self.roots.keys().chain(inner.map(|(point, _)| point)).map(PathBuf::as_path)
+    }
+
+    /// The mounts that a user would know of.
+    pub fn notable(&self) -> impl Iterator<Item = (&MountEntry, Fate)> {
+        let all = self.fates.iter().filter_map(|(point, fate)| Some((self.table.at(point)?, *fate)));
+        all.filter(|(mount, fate)| match fate {
+            Fate::Kernel => true,
+            Fate::BelowKernel if mount.fs_type == "tmpfs" => false,
+            _ => !mount.is_transient(),
+        })
+    }
+
+    /// Their paths are the recorded ones.
+    pub fn skipped_disks(&self) -> Vec<Vec<u8>> {
+        let skipped = self
+            .notable()
+            .filter(|(mount, fate)| matches!(fate, Fate::Beyond | Fate::BelowKernel) && mount.is_local());
+        skipped.filter_map(|(mount, _)| Some(self.locate(&mount.point)?.1)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pattern::Pattern;
+
+    #[test]
+    fn one_file_system_skips_other_subvolumes_and_all_below_them() {
+        let table = MountTable::parse(
+            b"2 1 0:9 /@ / rw - btrfs /dev/a subvolid=256\n3 2 0:9 /@home /home rw - btrfs /dev/a subvolid=257\n\
+              4 2 0:9 /@/srv /bound rw - btrfs /dev/a subvolid=256\n5 2 0:5 / /dev rw - devtmpfs udev rw\n\
+              6 5 0:6 / /dev/shm rw - tmpfs shm rw\n7 3 8:1 / /home/usb rw - vfat /dev/b rw\n\
+              8 2 0:8 / /nas rw - nfs4 nas:/ rw\n9 2 8:2 / /old rw - xfs /dev/c rw\n10 2 8:3 / /var rw - xfs /dev/d rw",
+        );
+        let roots = BTreeMap::from(["/", "/var"].map(|path| (path.into(), path.into())));
+        let excludes = PatternList::new([&Pattern::exactly(b"/old")]);
+        let survey =
+            Survey::new(table, roots, Sources { excludes, one_file_system: true, ..Sources::default() });
+        assert_eq!(survey.skipped_disks(), [&b"/home"[..], b"/home/usb"]);
+        assert_eq!(Vec::from_iter(survey.regions()), ["/", "/var", "/bound"].map(Path::new));
+    }
+}
