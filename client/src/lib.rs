@@ -209,6 +209,7 @@ pub use crate::aliases::repository::root::*;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::builders::saved_layout;
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::client::last_good::GoodBackups;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};

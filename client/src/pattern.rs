@@ -83,6 +83,11 @@ impl Pattern {
         names(&self.text).last() == names(path).last()
     }
 
+    /// Whether it spells out the last name of this path, at its end or on the way.
+    pub(crate) fn mentions(&self, path: &[u8]) -> bool {
+        !self.negated && names(&self.text).any(|name| Some(name) == names(path).last())
+    }
+
     /// Whether it matches this path itself, given by its names from the root.
     pub fn matches(&self, path: &[&[u8]]) -> bool {
         self.alone().matches_below(path, path.len())
@@ -100,6 +105,17 @@ impl Pattern {
 
     fn alone(&self) -> PatternList {
         PatternList::new([&Pattern { negated: false, ..self.clone() }])
+    }
+}
+
+impl std::fmt::Display for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = String::from_utf8_lossy(&self.text);
+        let sign = if self.negated { "!" } else { "" };
+        match text.strip_prefix("**/") {
+            Some(anywhere) => write!(f, "{sign}{anywhere}"),
+            None => write!(f, "{sign}/{}", text.trim_start_matches('/')),
+        }
     }
 }
 

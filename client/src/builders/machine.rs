@@ -1,10 +1,13 @@
 //! The [`MachineRestore`] builder, and the steps through which it and the command restore a machine.
 
+use super::live_system;
 use super::restore::Restore;
+use super::warnings::Warnings;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::Meta;
 use crate::files::RelPath;
+use crate::files::real_target::shared::{SAVED_SUFFIX, Shared};
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
 use crate::history::{History, LastState, Part, Remark, RemarkKind, Wanted};
@@ -29,6 +32,9 @@ const FALLBACKS_MAX: usize = 32;
 ///
 /// Each path comes from the newest readable snapshot that looked at it. What that snapshot could not read
 /// comes from the last one that could.
+///
+/// A restore to `/` keeps what describes this machine's disks, boot and network, such as `/etc/fstab`. It puts
+/// the saved versions beside them, and names them in a notice.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -100,18 +106,28 @@ impl MachineRestore {
     pub async fn run_with_report(self) -> Result<MachineReport> {
         let history = self.repository.history().await?;
         let mut plan = MachinePlan::new(&self.repository, history, self.wanted, Select::default()).await?;
+        plan.set_target(&self.dir, false).await;
         let mut report = MachineReport::default();
         while let Some(step) = plan.next().await? {
-            let restore = Restore::new(&step.repository, &step.part.snapshot, step.target(&self.dir));
+            let restore = step.restore(&step.target(&self.dir));
             let restore = restore.options(|options, _| options.select = step.select.clone());
             report.restored.push((
                 step.part.snapshot.id,
                 restore.progress(step.watch(self.progress.clone())).run().await?,
             ));
         }
+        plan.warnings().iter().for_each(|text| self.progress.event(Event::Notice { text }));
         report.foreign = plan.foreign(&self.dir).await?.0;
         Ok(MachineReport { remarks: plan.state.remarks, ..report })
     }
+}
+
+/// The sections of the disk layout that a backup of `/` has recorded, by name.
+pub async fn saved_layout(
+    repository: &Repository,
+    snapshot: &crate::list::Snapshot,
+) -> Result<BTreeMap<String, String>> {
+    Ok(repository.appended_fields(snapshot).await?.1.system.layout)
 }
 
 /// The paths of one step that have failed, each with its error, and whether the stores are at fault.
@@ -121,15 +137,23 @@ type Failures = Arc<Mutex<BTreeMap<Vec<u8>, (String, bool)>>>;
 #[non_exhaustive]
 pub struct RestoreStep {
     /// Only this handle can restore the part.
-    pub repository: Repository,
+    repository: Repository,
     /// What to restore.
     pub part: Part,
     /// The paths to restore.
     pub select: Select,
     failures: Failures,
+    warnings: Option<Arc<Warnings>>,
 }
 
 impl RestoreStep {
+    /// Prepares the restore of the part into its [directory](Self::target).
+    pub fn restore(&self, target: &Path) -> Restore {
+        let mut restore = Restore::new(&self.repository, &self.part.snapshot, target);
+        restore.warnings.clone_from(&self.warnings);
+        restore
+    }
+
     /// Its directory, if the machine goes to `dir`.
     pub fn target(&self, dir: &Path) -> PathBuf {
         if self.part.is_diverted { dir.join(self.part.snapshot.id.short()) } else { dir.into() }
@@ -197,6 +221,7 @@ pub struct MachinePlan {
     failures: Vec<(SnapshotId, Failures)>,
     failed: Vec<Remark>,
     fallbacks: usize,
+    warnings: Option<Arc<Warnings>>,
 }
 
 impl MachinePlan {
@@ -226,10 +251,39 @@ impl MachinePlan {
             failures: Vec::new(),
             failed: Vec::new(),
             fallbacks: 0,
+            warnings: None,
         };
         plan.update().await?;
         plan.state.parts.clone().into_iter().for_each(|part| plan.push(part, plan.select.clone()));
         Ok(plan)
+    }
+
+    /// Finds what must be kept in the machine's directory. Call it before the first step.
+    pub async fn set_target(&mut self, dir: &Path, is_by_name: bool) {
+        let bytes = farshore_core::units::total(
+            self.state.parts.iter().map(|part| part.snapshot.info.stats.total_bytes),
+        );
+        let mut shared = Shared { bytes_left: bytes.into(), ..Shared::default() };
+        if let Some(files) = &self.state.files
+            && dir.canonicalize().is_ok_and(|dir| dir == Path::new("/"))
+        {
+            shared.kept = Box::pin(live_system::machine_paths(
+                &self.repository(),
+                files,
+                b"/",
+                &self.select,
+                is_by_name,
+            ))
+            .await;
+        }
+        let mut warnings = Warnings::new(dir, &self.select.include, shared);
+        warnings.is_by_name = is_by_name;
+        self.warnings = Some(Arc::new(warnings));
+    }
+
+    /// Like [`OpenRestore::warnings`](super::OpenRestore::warnings), after the last step.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.iter().flat_map(|warnings| warnings.texts()).collect()
     }
 
     async fn update(&mut self) -> Result<()> {
@@ -284,7 +338,13 @@ impl MachinePlan {
     fn push(&mut self, part: Part, select: Select) {
         let failures = Failures::default();
         self.failures.push((part.snapshot.id, failures.clone()));
-        self.steps.push_back(RestoreStep { repository: self.repository(), part, select, failures });
+        self.steps.push_back(RestoreStep {
+            repository: self.repository(),
+            part,
+            select,
+            failures,
+            warnings: None,
+        });
     }
 
     /// The next step. The one before must have ended.
@@ -300,7 +360,7 @@ impl MachinePlan {
             });
             self.state.remarks.splice(0..0, self.failed.drain(..));
         }
-        Ok(self.steps.pop_front())
+        Ok(self.steps.pop_front().map(|step| RestoreStep { warnings: self.warnings.clone(), ..step }))
     }
 
     async fn fall_back(&mut self) -> Result<()> {
@@ -341,8 +401,14 @@ impl MachinePlan {
     /// Like [`OpenRestore::foreign`](super::OpenRestore::foreign), for the machine's files in `dir`.
     pub async fn foreign(&self, dir: &Path) -> Result<(u64, Vec<RelPath>)> {
         let Some(files) = &self.state.files else { return Ok(Default::default()) };
-        let restore = Restore::new(&self.repository(), files, dir)
-            .options(|options, _| options.select = self.select.clone());
+        let mut select = self.select.clone();
+        for kept in self.warnings.iter().flat_map(|warnings| &warnings.shared.kept) {
+            select
+                .exclude
+                .extend(["", SAVED_SUFFIX].map(|end| Pattern::exactly(format!("/{kept}{end}").as_bytes())));
+        }
+        let restore =
+            Restore::new(&self.repository(), files, dir).options(|options, _| options.select = select);
         restore.open().await?.foreign().await
     }
 }

@@ -3,12 +3,14 @@
 
 mod backup;
 mod live_settings;
+mod live_system;
 mod machine;
 mod open_restore;
 mod rename;
 mod restore;
+mod warnings;
 
 pub use backup::{Backup, BackupReport};
-pub use machine::{MachinePlan, MachineReport, MachineRestore, RestoreStep};
+pub use machine::{MachinePlan, MachineReport, MachineRestore, RestoreStep, saved_layout};
 pub use open_restore::OpenRestore;
 pub use restore::{Restore, RestorePlan, RestoreSource};

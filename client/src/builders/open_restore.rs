@@ -1,5 +1,6 @@
 //! A restore whose directory or bucket is open.
 
+use super::warnings::Warnings;
 use crate::bucket::BucketTarget;
 use crate::client::Repository;
 use crate::error::Result;
@@ -21,6 +22,7 @@ pub struct OpenRestore {
     pub(super) options: Options,
     pub(super) target: Destination,
     pub(super) progress: Arc<dyn Progress>,
+    pub(super) warnings: Option<Arc<Warnings>>,
 }
 
 pub(super) enum Destination {
@@ -31,7 +33,7 @@ pub(super) enum Destination {
 impl OpenRestore {
     /// Restores as [`Restore::run`](crate::Restore::run) does.
     pub async fn run(&self) -> Result<Summary> {
-        let OpenRestore { repository, snapshot, options, target, progress } = self;
+        let OpenRestore { repository, snapshot, options, target, progress, .. } = self;
         match target {
             Destination::Directory(target) => {
                 repository.restore(snapshot, options, target, &**progress).await
@@ -42,9 +44,15 @@ impl OpenRestore {
         }
     }
 
+    /// What the user should know after the run, such as include patterns that matched nothing, and owners'
+    /// numbers that have other names here. [`Restore::run`](crate::Restore::run) sends them as notices.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.iter().flat_map(|warnings| warnings.texts()).collect()
+    }
+
     /// Reads the restored files back, and compares them with the snapshot.
     pub async fn verify(&self) -> Result<Verified> {
-        let OpenRestore { repository, snapshot, options, target, progress } = self;
+        let OpenRestore { repository, snapshot, options, target, progress, .. } = self;
         match target {
             Destination::Directory(target) => repository.verify(snapshot, options, target, &**progress).await,
             Destination::Bucket(target) => {

@@ -1,15 +1,18 @@
 //! The [`Restore`] builder, and the plan of what it would read from each region.
 
-use super::live_settings;
 use super::open_restore::{Destination, OpenRestore};
+use super::warnings::Warnings;
+use super::{live_settings, live_system};
 use crate::bucket::{BucketTarget, Environment, ObjectUrl};
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
+use crate::files::real_target::shared::Shared;
 use crate::files::source::join;
-use crate::files::{RealTarget, TargetOptions, WriteMode, trusted_dir};
+use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, as_path, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
+use crate::paths::is_within;
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Options, Overwrite, Summary};
@@ -55,6 +58,8 @@ pub struct Restore {
     how: WriteMode,
     target_options: TargetOptions,
     shares_threads: bool,
+    /// Those of the machine, if this is one step of its restore.
+    pub(super) warnings: Option<Arc<Warnings>>,
     progress: Arc<dyn Progress>,
 }
 
@@ -72,6 +77,7 @@ impl Restore {
             how: WriteMode::default(),
             target_options: TargetOptions::default(),
             shares_threads: false,
+            warnings: None,
             progress: Arc::new(Silent),
         }
     }
@@ -152,7 +158,10 @@ impl Restore {
     /// Cancel-safe: a dropped restore leaves only complete files and never changes the repository.
     /// The next run downloads only what is missing.
     pub async fn run(self) -> Result<Summary> {
-        Box::pin(Box::pin(self.open()).await?.run()).await
+        let open = Box::pin(self.open()).await?;
+        let summary = Box::pin(open.run()).await?;
+        open.warnings().iter().for_each(|text| open.progress.event(Event::Notice { text }));
+        Ok(summary)
     }
 
     /// Like [`Restore::run`], but after restoring all that it can, fails with [`Error::CheckFailed`] if a path
@@ -177,13 +186,68 @@ impl Restore {
         let root = options.root.as_deref().unwrap_or_default();
         options.select.include.extend(patterns(&self.include, root)?);
         options.select.exclude.extend(patterns(&self.exclude, root)?);
+        let root = &Path::new("/").join(as_path(root)).components().collect::<PathBuf>();
+        let warnings = match &self.warnings {
+            Some(of_machine) => of_machine.clone(),
+            None => Arc::new(Box::pin(self.own_warnings(root, &options)).await),
+        };
         let target = match ObjectUrl::is_url(&self.dir) {
             true => Destination::Bucket(self.open_bucket().await?.into()),
-            false => Destination::Directory(self.open_dir(root).await?),
+            false => Destination::Directory(self.open_dir(root.as_os_str().as_bytes(), &warnings).await?),
         };
         self.keep_settings(&mut options).await;
-        let Restore { repository, snapshot, progress, .. } = self;
-        Ok(OpenRestore { repository, snapshot, options, target, progress })
+        self.keep_runtime(root.as_os_str().as_bytes(), &mut options).await;
+        let progress = warnings.watch(self.progress);
+        let warnings = self.warnings.is_none().then_some(warnings);
+        Ok(OpenRestore {
+            repository: self.repository,
+            snapshot: self.snapshot,
+            options,
+            target,
+            progress,
+            warnings,
+        })
+    }
+
+    async fn own_warnings(&self, root: &Path, Options { select, .. }: &Options) -> Warnings {
+        let shared = Shared { bytes_left: self.snapshot.info.stats.total_bytes.into(), ..Shared::default() };
+        let mut warnings = Warnings::new(&self.dir, &select.include, shared);
+        warnings.is_by_name = self.how.owners_by_name;
+        if self.dir.canonicalize().is_ok_and(|dir| dir == root) {
+            let root = root.as_os_str().as_bytes();
+            warnings.replaced =
+                live_system::machine_paths(&self.repository, &self.snapshot, root, select, false).await;
+        }
+        warnings
+    }
+
+    /// Writes nothing into a kernel file system, unless the backup or an include pattern has named it.
+    async fn keep_runtime(&self, root: &[u8], Options { select, .. }: &mut Options) {
+        let dir = self.dir.clone();
+        for point in
+            compute(&*self.repository.host().compute, move || live_system::runtime_mounts(&dir)).await
+        {
+            let saved = join(root, &point);
+            if self.snapshot.info.paths.iter().any(|path| is_within(path, &saved))
+                || select.include.iter().any(|asked| asked.mentions(&point))
+            {
+                continue;
+            }
+            let entry = self.repository.entry(&self.snapshot, &saved).await;
+            if matches!(entry, Err(Error::PathMissing { .. })) {
+                continue;
+            }
+            select.exclude.push(Pattern::exactly(&join(b"/", &point)));
+            if select.include.is_empty()
+                && entry.ok().flatten().is_none_or(|entry| entry.meta != Meta::placeholder())
+            {
+                let path = String::from_utf8_lossy(&saved);
+                let text = &format!(
+                    "{path} belongs to the running system, and is not restored; include what you need of it by its path"
+                );
+                self.progress.event(Event::Notice { text });
+            }
+        }
     }
 
     async fn keep_settings(&self, Options { root, select, .. }: &mut Options) {
@@ -217,7 +281,7 @@ impl Restore {
         BucketTarget::connect(&ObjectUrl::parse(&self.dir)?, &Environment::of_process()).await
     }
 
-    async fn open_dir(&self, root: &[u8]) -> Result<RealTarget> {
+    async fn open_dir(&self, root: &[u8], warnings: &Warnings) -> Result<RealTarget> {
         let (mut host, dir) = (self.repository.host().clone(), self.dir.clone());
         if !self.shares_threads {
             host.compute = Arc::new(real::Processors::new());
@@ -231,7 +295,18 @@ impl Restore {
             false => trusted_dir::create(&dir, owner),
         })
         .await?;
-        let target = RealTarget::open_with(&host, &self.dir, self.how, self.target_options.clone()).await;
+        // Without the names, ACL entries keep their numbers, and a warning says so.
+        let (_, scope) = match self.how.owners_by_name || rustix::process::geteuid().is_root() {
+            true => Box::pin(self.repository.appended_fields(&self.snapshot)).await.unwrap_or_default(),
+            false => Default::default(),
+        };
+        let options = TargetOptions {
+            acl_names: scope.system.acl_names,
+            spec: Some(format!("{}:{}", self.snapshot.id.short(), String::from_utf8_lossy(root)).into()),
+            shared: warnings.shared.clone(),
+            ..self.target_options.clone()
+        };
+        let target = RealTarget::open_with(&host, &self.dir, self.how, options).await;
         target.map_err(|e| Error::local(format!("cannot use {}", self.dir.display()), e))
     }
 }

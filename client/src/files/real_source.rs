@@ -239,17 +239,6 @@ struct Names {
     atime: bool,
 }
 
-/// Parses the names and ids (first and third field) of `/etc/passwd` or `/etc/group`.
-pub(super) fn accounts(file: &str) -> Vec<(String, u32)> {
-    let account = |line: &str| {
-        let mut fields = line.split(':');
-        let (name, id) = (fields.next()?, fields.nth(1)?);
-        Some((name.to_owned(), id.parse().ok()?))
-    };
-    // Decode lossily, so that one full name in Latin-1 does not invalidate the other lines.
-    String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).lines().filter_map(account).collect()
-}
-
 #[async_trait]
 impl Source for RealSource {
     fn take_attribute_error(&self, path: &[u8]) -> Option<io::Error> {

@@ -5,15 +5,18 @@
 
 mod file;
 mod groups;
+mod owners;
+pub(crate) mod shared;
 
+use super::accounts::{AccountNames, Accounts, is_acl};
 use super::meta::{FileKind, FileTime, Meta, Xattr};
 use super::own;
-use super::real_source::accounts;
 use super::syscalls::{names, reopen_dir, without_atime};
 use super::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
 use super::xattr::{self, unwanted};
 #[doc(hidden)]
 pub use crate::aliases::pipeline::real_target::*;
+use crate::wording::shell_quoted;
 use async_trait::async_trait;
 use farshore_core::host::{Compute, Entropy, Host, compute, random};
 use farshore_core::id::{hex, sum_parts};
@@ -21,9 +24,10 @@ use farshore_core::limits::TREE_DEPTH_MAX;
 use file::{NewFile, OpenFile, OpenForReading, RealFile};
 use groups::Order;
 use rustix::fs::{
-    self, AtFlags, FileType, Gid, Mode, OFlags, StatxFlags, Timespec, Timestamps, UTIME_OMIT, Uid, XattrFlags,
+    self, AtFlags, FileType, Mode, OFlags, StatxFlags, Timespec, Timestamps, UTIME_OMIT, XattrFlags,
 };
 use rustix::time::{ClockId, clock_gettime};
+use shared::Shared;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
@@ -62,7 +66,7 @@ struct Root {
     /// Notices that have not been delivered yet.
     notices: Mutex<Vec<String>>,
     /// Local user and group ids, if owners are restored by name.
-    ids: Option<Ids>,
+    accounts: Option<Accounts>,
     /// On a case-insensitive file system, the paths used by this restore. Case sensitivity is
     /// probed at the first write, because read-only users such as a dry run must not create files.
     claimed: OnceLock<Option<Claimed>>,
@@ -74,13 +78,13 @@ type Claimed = Mutex<BTreeMap<[u8; 8], [u8; 8]>>;
 /// How files are written into the target directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WriteMode {
-    /// Leave runs of zeros as holes.
+    /// Leave runs of zeros as holes, even where there is space for them.
     pub sparse: bool,
     /// Keep unfinished files for the next restore to resume. Those of a killed process remain in
     /// any case.
     pub keep_begun: bool,
-    /// Restore owners by their recorded names where those exist locally, and by their numeric ids
-    /// otherwise.
+    /// Restore owners and ACL entries by their recorded names where those exist locally, and by their
+    /// numeric ids otherwise.
     pub owners_by_name: bool,
 }
 
@@ -100,16 +104,11 @@ pub struct TargetOptions {
     /// Further files that count as the live settings of Farshore.
     #[doc(hidden)]
     pub settings: Vec<PathBuf>,
-}
-
-struct Ids {
-    users: BTreeMap<String, u32>,
-    groups: BTreeMap<String, u32>,
-}
-
-fn ids(file: &str) -> BTreeMap<String, u32> {
-    // Reverse, so that the first line for a name wins.
-    accounts(file).into_iter().rev().collect()
+    /// The names of the users and groups in the snapshot's ACLs.
+    pub(crate) acl_names: AccountNames,
+    /// What is restored, as `ID:PATH`.
+    pub(crate) spec: Option<PathBuf>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl RealTarget {
@@ -143,7 +142,7 @@ impl RealTarget {
                 how,
                 options,
                 notices: Mutex::default(),
-                ids: how.owners_by_name.then(|| Ids { users: ids("/etc/passwd"), groups: ids("/etc/group") }),
+                accounts: how.owners_by_name.then(|| Accounts::read("/")),
                 claimed: OnceLock::new(),
             })
         })
@@ -329,14 +328,17 @@ impl Root {
     /// Opens the directory at a path. Fails if any component is not a directory, in particular if
     /// it is a symbolic link.
     fn dir(&self, path: &RelPath) -> io::Result<Arc<OwnedFd>> {
-        let Some((parent, name)) = path.split() else { return Ok(self.fd.clone()) };
+        if path.as_bytes().is_empty() {
+            return Ok(self.fd.clone());
+        }
         self.check_case_collision(path)?;
         if let Some(fd) = self.dirs.lock().expect("lock poisoned").get(path) {
             return Ok(fd.clone());
         }
-        let parent = self.dir(&parent)?;
-        let fd =
-            Arc::new(open_dir(|flags| fs::openat(&*parent, name, flags | OFlags::NOFOLLOW, Mode::empty()))?);
+        let (parent, name) = self.place(path)?;
+        let opened =
+            open_dir(|flags| fs::openat(&*parent, &name[..], flags | OFlags::NOFOLLOW, Mode::empty()));
+        let fd = Arc::new(opened.map_err(|error| self.explain_link(path, error.into()))?);
         let mut dirs = self.dirs.lock().expect("lock poisoned");
         if dirs.len() >= DIRS_OPEN_MAX {
             dirs.clear();
@@ -345,10 +347,26 @@ impl Root {
         Ok(fd)
     }
 
+    /// Says how to restore a directory whose place a link to another has taken.
+    fn explain_link(&self, path: &RelPath, error: io::Error) -> io::Error {
+        let path = super::as_path(path.as_bytes());
+        let link = self.path.join(path);
+        let is_link = error.kind() == io::ErrorKind::NotADirectory && link.is_dir();
+        let Some(spec) = self.options.spec.as_ref().filter(|_| is_link) else { return error };
+        let command =
+            format!("farshore restore {} --target {}", shell_quoted(&spec.join(path)), shell_quoted(&link));
+        io::Error::new(
+            error.kind(),
+            format!(
+                "a symbolic link is in the way of a directory: remove it, or restore through it with: {command}"
+            ),
+        )
+    }
+
     /// Returns the open parent directory of a path, and its last component.
     fn place(&self, path: &RelPath) -> io::Result<(Arc<OwnedFd>, Vec<u8>)> {
         let (parent, name) = path.split().ok_or_else(|| io::Error::from(io::ErrorKind::IsADirectory))?;
-        Ok((self.dir(&parent)?, name.to_vec()))
+        Ok((self.dir(&parent)?, self.options.shared.name_of(path, name)))
     }
 
     fn look(&self, path: &RelPath) -> io::Result<Option<ExistingEntry>> {
@@ -448,10 +466,12 @@ impl Root {
     }
 
     fn make_dir(&self, path: &RelPath) -> io::Result<()> {
-        let Some((parent, name)) = path.split() else { return Ok(()) };
+        if path.as_bytes().is_empty() {
+            return Ok(());
+        }
         self.claim(path)?;
-        let parent = self.dir(&parent)?;
-        match fs::mkdirat(&*parent, OsStr::from_bytes(name), Mode::from_raw_mode(0o700)) {
+        let (parent, name) = self.place(path)?;
+        match fs::mkdirat(&*parent, &name[..], Mode::from_raw_mode(0o700)) {
             Err(rustix::io::Errno::EXIST) => {}
             other => other?,
         }
@@ -462,6 +482,12 @@ impl Root {
 
     fn set_dir_meta(&self, path: &RelPath, mut meta: Meta) -> io::Result<MetaOutcome> {
         let dir = self.dir(path)?;
+        // A mount point that the backup has not examined says nothing of what is mounted there now.
+        if meta == Meta::placeholder()
+            && self.place(path).is_ok_and(|(parent, _)| mount(&*parent).ok() != mount(&*dir).ok())
+        {
+            return Ok(MetaOutcome::default());
+        }
         // Keep the root writable for the next restore: `make_dir` unlocks only the directories
         // below it.
         if *path == RelPath::root() && !self.privileged {
@@ -534,10 +560,10 @@ impl Root {
         for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::fremovexattr(fd, OsStr::from_bytes(name)));
         }
-        let (lists, plain): (Vec<&Xattr>, Vec<&Xattr>) =
-            self.xattrs(meta).partition(|(name, _)| name.starts_with(b"system.posix_acl"));
-        let set =
-            |(name, value): &Xattr| fs::fsetxattr(fd, OsStr::from_bytes(name), value, XattrFlags::empty());
+        let (lists, plain): (Vec<&Xattr>, Vec<&Xattr>) = self.xattrs(meta).partition(|xattr| is_acl(xattr));
+        let set = |xattr: &Xattr| {
+            fs::fsetxattr(fd, OsStr::from_bytes(&xattr.0), &self.local_value(xattr), XattrFlags::empty())
+        };
         plain.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
         let mode = kept.mode(self.numbers(meta), meta.mode, || fs::fstat(fd));
         kept.note("mode", fs::fchmod(fd, mode));
@@ -562,8 +588,9 @@ impl Root {
         for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::lremovexattr(&path, OsStr::from_bytes(name)));
         }
-        for (name, value) in self.xattrs(meta) {
-            let set = fs::lsetxattr(&path, OsStr::from_bytes(name), value, XattrFlags::empty());
+        for xattr @ (name, _) in self.xattrs(meta) {
+            let set =
+                fs::lsetxattr(&path, OsStr::from_bytes(name), &self.local_value(xattr), XattrFlags::empty());
             kept.note_xattr(name, set);
         }
         if special {
@@ -583,25 +610,6 @@ impl Root {
     /// The extended attributes of an entry that are to be restored.
     fn xattrs<'a>(&self, meta: &'a Meta) -> impl Iterator<Item = &'a Xattr> {
         meta.xattrs.iter().filter(|(name, _)| self.restores_xattr(name))
-    }
-
-    /// The local user and group ids for an entry.
-    fn numbers(&self, meta: &Meta) -> (u32, u32) {
-        let of =
-            |ids: &BTreeMap<String, u32>, name: &String, number| ids.get(name).copied().unwrap_or(number);
-        self.ids.as_ref().map_or((meta.uid, meta.gid), |ids| {
-            (of(&ids.users, &meta.user, meta.uid), of(&ids.groups, &meta.group, meta.gid))
-        })
-    }
-
-    /// The owner to pass to `chown`. The id -1 is rejected, because `chown` treats it as
-    /// "unchanged".
-    fn owner(&self, meta: &Meta) -> rustix::io::Result<(Option<Uid>, Option<Gid>)> {
-        let (uid, gid) = self.numbers(meta);
-        if uid == u32::MAX || gid == u32::MAX {
-            return Err(rustix::io::Errno::INVAL);
-        }
-        Ok((Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid))))
     }
 }
 

@@ -51,6 +51,20 @@ impl PatternList {
         self.tries.iter().any(|trie| trie.walk(path, depth).is_match())
     }
 
+    /// The indexes of the patterns that are not negated. Of equal ones, only the last counts.
+    pub(crate) fn plain(&self) -> impl Iterator<Item = usize> {
+        self.tries.iter().flat_map(|trie| &trie.nodes).filter_map(Node::plain_index)
+    }
+
+    /// Calls `each` with those of them that match a path or a directory above it.
+    pub(crate) fn for_each_match(&self, path: &[&[u8]], mut each: impl FnMut(usize)) {
+        for trie in &self.tries {
+            trie.walk_with(path, 0, |walk| {
+                walk.active.iter().filter_map(|node| trie.nodes[*node].plain_index()).for_each(&mut each)
+            });
+        }
+    }
+
     /// Whether the list matches a directory or may match something below it.
     pub fn may_match_within(&self, dir: &[&[u8]]) -> bool {
         self.tries.iter().any(|trie| {
@@ -82,6 +96,12 @@ struct Node {
     last_negated: u32,
     /// Position of the last plain pattern that ends here or below.
     last_below: u32,
+}
+
+impl Node {
+    fn plain_index(&self) -> Option<usize> {
+        (self.last_plain as usize).checked_sub(1)
+    }
 }
 
 /// The state after some names of a path.
@@ -131,12 +151,19 @@ impl Trie {
 
     /// Follows a path. Plain patterns that match fewer than `depth` names are ignored.
     fn walk(&self, path: &[&[u8]], depth: usize) -> Walk {
+        self.walk_with(path, depth, |_| {})
+    }
+
+    /// Also shows `observe` the state at the root and after each name.
+    fn walk_with(&self, path: &[&[u8]], depth: usize, mut observe: impl FnMut(&Walk)) -> Walk {
         let mut walk = Walk::default();
         self.arrive(&mut walk, vec![0], depth == 0);
+        observe(&walk);
         for (name, taken) in path.iter().zip(1..) {
             let name = glob::fold(name, self.case);
             let next = walk.active.iter().flat_map(|node| self.successors(*node, &name)).collect();
             self.arrive(&mut walk, next, taken >= depth);
+            observe(&walk);
         }
         walk
     }

@@ -314,11 +314,11 @@ fn why(error: &io::Error) -> String {
         io::ErrorKind::IsADirectory => {
             "a directory is in the way: remove it, or use --delete with one snapshot, which keeps excluded contents".into()
         }
-        io::ErrorKind::NotADirectory => {
-            "a file or link is in the way of a directory: remove it, or use --delete with one snapshot, which keeps excluded paths"
+        io::ErrorKind::NotADirectory if error.get_ref().is_none() => {
+            "a file or link is in the way of a directory: remove it. Within the saved paths, --delete with one snapshot does that"
                 .into()
         }
-        _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file"),
+        _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file, and --sparse none for its zeros"),
         _ => error.to_string(),
     }
 }

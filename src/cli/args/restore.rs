@@ -27,8 +27,8 @@ pub struct RestoreArgs {
     /// Restore the last state of one machine, from all its jobs and manual backups
     ///
     /// Each path comes from the newest readable snapshot that looked at it. What is older, torn, missing or
-    /// suspect is listed, and gives exit code 3. With `--target /`, it resumes the jobs that `setup --recover`
-    /// has paused.
+    /// suspect is listed, and gives exit code 3. With `--target /`, it keeps this machine's own settings for disks,
+    /// boot and network, and resumes the jobs that `setup --recover` has paused.
     #[arg(long, conflicts_with_all = ["snapshot", "delete", "ignore_format"])]
     pub all: bool,
     /// With --all, the state before this time or this snapshot
@@ -58,10 +58,10 @@ pub struct RestoreArgs {
     /// Write an image to a disk although only one of them is in a format such as qcow2
     #[arg(long)]
     pub ignore_format: bool,
-    /// Restore runs of zeros as holes
+    /// Restore runs of zeros as holes, even if there is space for them
     #[arg(long)]
     pub sparse: bool,
-    /// Set owners by the recorded user and group names instead of the numeric ids
+    /// Set owners and ACL entries by the recorded user and group names instead of the numeric ids
     #[arg(long)]
     pub ownership_by_name: bool,
     /// Do not read from the nodes of this region; may be repeated

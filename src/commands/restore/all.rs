@@ -38,6 +38,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let forgotten = forgotten_jobs(request, &history, &wanted);
     let mut plan =
         interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
+    plan.set_target(&args.target, args.ownership_by_name).await;
     list(&plan.state, global);
     if args.dry_run && request.options.select == Select::default() {
         interruptible(plan.probe()).await?;
@@ -55,6 +56,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
         }
     }
     report_foreign(request, plan.foreign(&args.target)).await?;
+    plan.warnings().iter().for_each(|text| warn(global, text));
     print_remarks(&plan.state.remarks, global);
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))

@@ -189,7 +189,8 @@ async fn restore(
     let mode =
         WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     let meter = Arc::new(Meter::new(global, Work::Restore));
-    let restore = Restore::new(step.map_or(repository, |step| &step.repository), snapshot, target)
+    let restore = step
+        .map_or_else(|| Restore::new(repository, snapshot, target), |step| step.restore(target))
         .options(|all, how| (*all, *how) = (options.clone(), mode))
         .target_options(request.target_options.clone())
         .share_threads()
@@ -228,6 +229,7 @@ async fn restore(
     } else if !global.quiet {
         print!("{}", outcome.text());
     }
+    restore.warnings().iter().for_each(|text| warn(global, text));
     if step.is_none() {
         report_foreign(request, restore.foreign()).await?;
     }

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Granularity for detecting zeros and differences: the usual file system block size.
 const BLOCK_BYTES: usize = 4_096;
@@ -39,6 +40,8 @@ pub(super) struct OpenFile {
     fd: OwnedFd,
     /// It has earlier contents, of which only the blocks that differ are overwritten.
     begun: bool,
+    /// Runs of zeros are left as holes.
+    is_sparse: bool,
 }
 
 /// What holds for every file that is created in one directory.
@@ -67,7 +70,7 @@ pub(super) fn write_all(root: &Arc<Root>, files: &[WholeFile]) -> Vec<io::Result
         // Zeros may be left as a hole. Any other last byte gives the file its length.
         let ends_file = |(offset, bytes): &(u64, Bytes)| {
             offset + bytes.len() as u64 == file.size
-                && bytes.last().is_some_and(|last| *last != 0 || !root.how.sparse)
+                && bytes.last().is_some_and(|last| *last != 0 || !open.is_sparse)
         };
         if !file.pieces.iter().any(ends_file) {
             open.extend(file.size)?;
@@ -179,7 +182,16 @@ impl OpenFile {
         if stat.st_size as u64 != size {
             fs::ftruncate(&fd, size)?;
         }
-        Ok(OpenFile { root: root.clone(), dir, path: path.clone(), name, temp: None, fd, begun: true })
+        Ok(OpenFile {
+            root: root.clone(),
+            dir,
+            path: path.clone(),
+            name,
+            temp: None,
+            fd,
+            begun: true,
+            is_sparse: false,
+        })
     }
 
     fn temporary(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
@@ -209,14 +221,13 @@ impl OpenFile {
                 make(&temp)?
             }
         };
-        if !root.how.sparse
-            && let Err(error) = preallocate(&fd, size)
-        {
+        let is_sparse = root.how.sparse || root.options.shared.lacks_space(&fd, size);
+        if !is_sparse && let Err(error) = preallocate(&fd, size) {
             // Remove it even with `keep_begun`: it has no data, and it holds all the free space.
             let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
             return Err(error);
         }
-        Ok(OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: false })
+        Ok(OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: false, is_sparse })
     }
 
     /// Reopens the unfinished file of an earlier restore and resizes it to `size`. It must be ours
@@ -249,14 +260,23 @@ impl OpenFile {
         }
         fs::fchmod(&fd, Mode::from_raw_mode(0o600))?;
         fs::ftruncate(&fd, size)?;
-        Ok(Some(OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: true }))
+        Ok(Some(OpenFile {
+            root,
+            dir,
+            path: path.clone(),
+            name,
+            temp: Some(temp),
+            fd,
+            begun: true,
+            is_sparse: false,
+        }))
     }
 
     pub(super) fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if self.begun {
             let old = read_all_at(&self.fd, offset, bytes.len())?;
             self.write_blocks(offset, bytes, |block| old.get(block.clone()) == Some(&bytes[block]))
-        } else if self.root.how.sparse {
+        } else if self.is_sparse {
             self.write_blocks(offset, bytes, |block| is_zero(&bytes[block]))
         } else {
             write_all_at(&self.fd, offset, bytes)
@@ -286,7 +306,7 @@ impl OpenFile {
     /// Writes pieces. A hole arrives as many pieces that share one buffer of zeros, which is
     /// scanned once.
     fn write_pieces(&self, pieces: &[(u64, Bytes)]) -> io::Result<()> {
-        let keeps_holes = self.root.how.sparse || self.begun;
+        let keeps_holes = self.is_sparse || self.begun;
         for same in pieces.chunk_by(|(_, a), (_, b)| std::ptr::eq(&a[..], &b[..])) {
             let are_zeros = keeps_holes && is_zero(&same[0].1);
             for (offset, bytes) in same {
@@ -317,6 +337,12 @@ impl OpenFile {
     }
 
     fn finish_new(mut self, meta: &Meta, new: Option<NewFile>) -> io::Result<MetaOutcome> {
+        let has_holes = |stat: fs::Stat| {
+            fs::seek(&self.fd, fs::SeekFrom::Hole(0)).is_ok_and(|at| at < stat.st_size as u64)
+        };
+        if self.is_sparse && !self.root.how.sparse && fs::fstat(&self.fd).is_ok_and(has_holes) {
+            self.root.options.shared.has_forced_holes.store(true, Ordering::Relaxed);
+        }
         let kept = self.root.new_file_meta(&self.fd, meta, new);
         // A network file system may report a lack of space only at `fsync`.
         if new.map_or_else(|| is_on_network(&self.fd), |new| new.is_on_network) {
