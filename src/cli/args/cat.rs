@@ -7,7 +7,8 @@ pub struct CatArgs {
     /// Object to print
     #[arg(value_enum)]
     pub what: CatObject,
-    /// Snapshot: `latest`, an id or an id prefix; for `tree`, optionally followed by `:PATH`
+    /// Snapshot: `latest`, an id or an id prefix; for `tree`, optionally followed by `:PATH`, and for `layout`
+    /// by `:SECTION`
     pub snapshot: Option<String>,
 }
 
@@ -20,4 +21,6 @@ pub enum CatObject {
     Snapshot,
     /// The entries of a directory in a snapshot
     Tree,
+    /// The partitions, volumes and file systems that a backup of / has recorded
+    Layout,
 }
