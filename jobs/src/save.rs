@@ -9,11 +9,12 @@ use crate::edit::GROUP_BY;
 use crate::edit::given_hooks;
 use crate::exit::Exit;
 use crate::file::{self, JobsFile, path_text};
-use crate::input::{backup_options, paths, patterns, profile};
+use crate::input::{backup_options, paths, profile};
 use crate::install::local::sheet;
 use crate::monitor::notify::{Message, Target, send};
 use crate::record;
 use crate::{credentials, edit, environment, timer};
+use farshore_client::__private::describe_mounts;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
 use farshore_core::catalogue::JobReport;
@@ -54,7 +55,7 @@ pub async fn save(
     let targets = set_notifications(&mut document, &file.config, &args)?;
     let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
-    check_source(job, old.as_ref(), global)?;
+    notes.info.extend(check_source(job, old.as_ref(), global)?);
     notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, job, global, may_prompt)).await?);
     let config = file::parse(&document)?;
     if let Some(saved) =
@@ -307,14 +308,16 @@ pub(crate) fn set_cluster(
     Ok(())
 }
 
-/// Refuses a mistyped flag or path, unless a hook may create the path or the job waits for it.
-fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<(), Exit> {
+/// Refuses a mistyped flag or path, unless a hook may create the path or the job waits for it. Returns the
+/// list of its mounts, if that may have changed.
+fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<String>, Exit> {
     let mut new =
         job.paths.iter().filter(|path| path.is_absolute() && old.is_none_or(|old| !old.paths.contains(path)));
     let may_appear = job.hooks.before.is_some() || job.hooks.condition.is_some();
     if let Some(path) = new.find(|path| !may_appear && matches!(path.try_exists(), Ok(false))) {
         return Err(Exit::failure(format!("{} does not exist", path.display())));
     }
+    let mut mounts = Vec::new();
     if let Some(mut backup) =
         job.backup().filter(|_| old.is_none_or(|old| old.flags != job.flags || old.paths != job.paths))
     {
@@ -322,9 +325,13 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<(), Exi
         [&mut excludes.exclude_file, &mut excludes.iexclude_file]
             .into_iter()
             .for_each(|files| files.retain(|file| !may_appear || file.exists()));
-        backup_options::options(&backup, global)?;
-        patterns::accepted(&backup.accept, global)?;
+        let sources = backup_options::sources(&backup, false, global)?;
         backup.disk_source()?;
+        if !sources.paths.is_empty() {
+            mounts = describe_mounts(sources)
+                .or_else(|why| if may_appear { Ok(vec![why.to_string()]) } else { Err(why) })?;
+        }
     }
-    sources::check_kinds(job).map_err(Exit::failure)
+    sources::check_kinds(job).map_err(Exit::failure)?;
+    Ok((!mounts.is_empty()).then(|| format!("Mounted file systems:\n  {}", mounts.join("\n  "))))
 }

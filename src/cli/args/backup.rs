@@ -66,6 +66,9 @@ pub struct BackupArgs {
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     pub accept: Vec<OsString>,
+    /// Read from Btrfs or LVM snapshots, so that files in use are saved at one instant; needs root
+    #[arg(long, conflicts_with_all = ["stdin", "stdin_from_command", "image", "qmp"])]
+    pub fs_snapshot: bool,
     /// Store access times
     #[arg(long)]
     pub with_atime: bool,

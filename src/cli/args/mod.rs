@@ -354,7 +354,7 @@ pub enum Command {
     /// yet fully redundant.
     #[command(after_help = "Examples:
   farshore backup /home --exclude-caches --exclude \"*.tmp\"
-  farshore backup /mnt/lvm-snapshot --as /srv
+  farshore backup /srv --fs-snapshot
   farshore backup --tag db --stdin-filename db.sql --stdin-from-command -- pg_dump shop")]
     Backup(BackupArgs),
     /// List snapshots

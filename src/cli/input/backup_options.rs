@@ -1,20 +1,24 @@
 //! Turns the flags of `backup` into the library's options. `schedule` checks a job's flags with it.
 
+use super::exclude_check::ExcludeCheck;
 use super::patterns;
 use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
 use crate::exit::Exit;
+use crate::output::terminal::warn;
 use crate::output::zone;
+use farshore_client::__private::Sources;
 use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{Options, Parent};
 use farshore_client::format::Compression;
 use farshore_client::local;
+use farshore_client::pattern::PatternList;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::units::Bytes;
 use std::os::unix::ffi::OsStrExt;
 
-/// The options that follow from the flags alone.
-pub fn options(args: &BackupArgs, global: &Global) -> Result<Options, Exit> {
+/// The options that follow from the flags alone. An unattended run warns of fewer exclude patterns.
+pub fn options(args: &BackupArgs, is_unattended: bool, global: &Global) -> Result<Options, Exit> {
     let kind = match (args.kind, args.force) {
         (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
         (BackupKind::Incremental, _) => SnapshotKind::Incremental,
@@ -27,7 +31,7 @@ pub fn options(args: &BackupArgs, global: &Global) -> Result<Options, Exit> {
         kind,
         user: local::user_name(),
         tags: args.tag.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty()).map(Into::into).collect(),
-        rules: rules(&args.exclusions, global)?,
+        rules: rules(&args.exclusions, ExcludeCheck::new(args, is_unattended), global)?,
         compression: args.compression.as_deref().map(parse_compression).transpose()?,
         parent: Parent::Newest(args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?),
         trust: Trust { ctime: !args.ignore_ctime && !args.ignore_inode, inode: !args.ignore_inode },
@@ -39,8 +43,29 @@ pub fn options(args: &BackupArgs, global: &Global) -> Result<Options, Exit> {
     })
 }
 
-fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
-    let exclude = patterns::excludes(&args.excludes, b"", global, Exclude::parse)?;
+/// Checks the flags of a job, whose paths are absolute, and returns what decides about its mounts.
+pub fn sources(args: &BackupArgs, is_unattended: bool, global: &Global) -> Result<Sources, Exit> {
+    let rules = options(args, is_unattended, global)?.rules;
+    let mut sources = Sources::default();
+    sources.paths = args
+        .paths
+        .iter()
+        .filter(|_| !args.input.stdin_from_command)
+        .map(|path| path.as_bytes().into())
+        .collect();
+    sources.recorded_as = args.recorded_as.as_ref().map(|path| path.as_os_str().as_bytes().into());
+    sources.excludes = rules.excludes();
+    sources.accepted = PatternList::new(&patterns::accepted(&args.accept, global)?);
+    sources.one_file_system = rules.one_file_system;
+    sources.uses_snapshots = args.fs_snapshot;
+    Ok(sources)
+}
+
+fn rules(args: &BackupExclusions, mut check: ExcludeCheck<'_>, global: &Global) -> Result<Rules, Exit> {
+    let exclude = patterns::excludes(&args.excludes, b"", global, |text, case| {
+        check.warning(text, case).inspect(|warning| warn(global, warning));
+        Exclude::parse(text, case)
+    })?;
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
     for text in &args.exclude_if_present {
         let mut parts = text.as_bytes().splitn(2, |b| *b == b':');

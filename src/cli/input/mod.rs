@@ -2,6 +2,7 @@
 
 pub mod backup_options;
 pub mod cache;
+mod exclude_check;
 pub mod filter;
 pub mod holds;
 pub mod layout;

@@ -17,7 +17,7 @@ pub fn excludes<T>(
     args: &Excludes,
     root: &[u8],
     global: &Global,
-    parse: impl Fn(&[u8], Case) -> Result<T, BadPattern>,
+    mut parse: impl FnMut(&[u8], Case) -> Result<T, BadPattern>,
 ) -> Result<Vec<T>, Exit> {
     let mut all = Vec::new();
     for (flags, files, case) in [

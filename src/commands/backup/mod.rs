@@ -42,7 +42,8 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Validates the arguments before prompting or connecting.
     let disks = disks::source(&args)?;
     let (paths, gaps) = if disks.is_some() { Default::default() } else { all_paths(&args, global)? };
-    let mut options = Options { gaps, ..options(&args, global)? };
+    let mut options =
+        Options { gaps, ..options(&args, global.quiet || origin::inherited().is_some(), global)? };
     let accepted = patterns::accepted(&args.accept, global)?;
     let (client, sealed) = profile::find_for_backup(global).await?;
     let policy = sealed.policy();
@@ -70,6 +71,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let host_name = args.host.clone().filter(|name| !name.is_empty());
     let backup = backup
         .force(args.force)
+        .fs_snapshot(args.fs_snapshot)
         .accept(accepted)
         .origin(origin(&args))
         .attach(record::for_backup(global))

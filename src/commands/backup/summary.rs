@@ -65,7 +65,8 @@ pub struct Summary {
     collapsed: bool,
     /// The disks of a machine or an NBD export; empty for other sources.
     disks: Vec<DiskJson>,
-    /// Why the guest agent did not freeze or thaw the guest; null if it did, or was not asked.
+    /// Why the guest agent did not freeze or thaw the guest, or what `--fs-snapshot` had to read live;
+    /// otherwise null.
     freeze_error: Option<String>,
     /// The kind of backup.
     #[schemars(extend("enum" = ["full", "incremental", "differential"]))]

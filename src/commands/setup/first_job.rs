@@ -8,6 +8,7 @@ use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
 use crate::monitor::notify::{Message, Target, send};
+use farshore_client::__private::can_snapshot;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::PathBuf;
 
@@ -27,7 +28,18 @@ pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
         if notify.is_none() {
             notify = Some(ask_for_mail().await?);
         }
-        match prompt::interruptible(create(&path, &at, notify.clone().unwrap_or_default(), global)).await {
+        let is_possible = answers::path(&path).is_ok_and(|path| can_snapshot(path.as_bytes()));
+        let question = "Read it from a file system snapshot, so that files in use are saved at one instant?";
+        let uses_snapshots = is_possible && prompt::confirm(question, true).await?;
+        match prompt::interruptible(create(
+            &path,
+            &at,
+            uses_snapshots,
+            notify.clone().unwrap_or_default(),
+            global,
+        ))
+        .await
+        {
             Err(exit) if exit.code != exit::INTERRUPTED => eprintln!("That does not work: {}", exit.message),
             saved => return saved,
         }
@@ -37,7 +49,13 @@ pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
     }
 }
 
-async fn create(path: &str, at: &str, notify: Vec<String>, global: &Global) -> Result<Notes, Exit> {
+async fn create(
+    path: &str,
+    at: &str,
+    uses_snapshots: bool,
+    notify: Vec<String>,
+    global: &Global,
+) -> Result<Notes, Exit> {
     let [keep_daily, keep_weekly, keep_monthly] = ["7", "4", "12"].map(|count| Some(count.into()));
     let path = PathBuf::from(answers::path(path)?);
     let is_home = std::env::home_dir().as_ref() == Some(&path);
@@ -47,10 +65,12 @@ async fn create(path: &str, at: &str, notify: Vec<String>, global: &Global) -> R
         kind: SettingKind::Text,
         values: vec![path.join(".cache").display().to_string()],
     });
+    let mut backup = BackupFlags::only("fs-snapshot", vec![uses_snapshots.to_string()]);
+    backup.0.extend(without_cache);
     let args = JobArgs {
         paths: vec![path],
         at: Some(answers::time(at)),
-        backup: BackupFlags(Vec::from_iter(without_cache)),
+        backup,
         notify,
         keep_daily,
         keep_weekly,

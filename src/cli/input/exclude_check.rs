@@ -1,0 +1,122 @@
+//! Finds the exclude patterns of a backup that do not do what they seem to. A generic list has many that match
+//! nothing, and those are no mistake.
+
+use super::paths::absolute;
+use crate::args::{BackupArgs, Excludes};
+use farshore_client::__private::MountTable;
+use farshore_client::bucket::ObjectUrl;
+use farshore_client::pattern::{Case, Pattern};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+/// Pairs of a pattern and a source that are examined. Longer lists were not written by hand.
+const CHECKS_MAX: usize = 4_096;
+/// People exclude these from any backup.
+const SYSTEM_DIRS: [&str; 11] = [
+    "/dev",
+    "/lost+found",
+    "/media",
+    "/mnt",
+    "/proc",
+    "/run",
+    "/swapfile",
+    "/sys",
+    "/tmp",
+    "/var/cache",
+    "/var/tmp",
+];
+
+pub(super) struct ExcludeCheck<'a> {
+    /// Each source as it is read and as it is recorded; empty unless the arguments name them all.
+    sources: Vec<(PathBuf, PathBuf)>,
+    /// The flags, if somebody has just typed them.
+    typed: Option<&'a Excludes>,
+    mounts: MountTable,
+    checks_left: usize,
+}
+
+impl<'a> ExcludeCheck<'a> {
+    pub fn new(args: &'a BackupArgs, is_unattended: bool) -> Self {
+        let input = &args.input;
+        let has_lists =
+            input.files_from.len() + input.files_from_verbatim.len() + input.files_from_raw.len() > 0;
+        let local = args
+            .paths
+            .iter()
+            .filter(|path| !has_lists && !input.stdin_from_command && !ObjectUrl::is_url(path));
+        let paths = local.filter_map(|path| Some(PathBuf::from(OsString::from_vec(absolute(path).ok()?))));
+        ExcludeCheck {
+            sources: paths.map(|path| (path.clone(), args.recorded_as.clone().unwrap_or(path))).collect(),
+            typed: (!is_unattended).then_some(&args.exclusions.excludes),
+            mounts: MountTable::read().unwrap_or_default(),
+            checks_left: CHECKS_MAX,
+        }
+    }
+
+    pub fn warning(&mut self, text: &[u8], case: Case) -> Option<String> {
+        self.checks_left = self.checks_left.checked_sub(self.sources.len().max(1))?;
+        let pattern = Pattern::parse(text, case).ok().filter(|_| !text.starts_with(b"!"))?;
+        let text = OsStr::from_bytes(text);
+        let why = self
+            .misses_its_spelling(&pattern, text.as_ref())
+            .or_else(|| self.cannot_match(&pattern, text))?;
+        Some(format!("the exclude pattern {} {why}", text.display()))
+    }
+
+    fn misses_its_spelling(&self, pattern: &Pattern, text: &Path) -> Option<String> {
+        let dirs = self.sources.iter().map(|(read, _)| read.clone()).chain(std::env::current_dir());
+        let in_home =
+            text.strip_prefix("~").ok().zip(std::env::home_dir()).map(|(rest, home)| home.join(rest));
+        let mut paths = dirs.map(|dir| dir.join(text)).chain(in_home);
+        let is_special = text.to_string_lossy().contains(['[', '\\']);
+        let missed = paths.find(|path| is_special && !pattern.covers(&names(path)) && self.exists(path))?;
+        Some(format!(r"does not match {}; write \[ for a bracket and \\ for a backslash", missed.display()))
+    }
+
+    fn cannot_match(&self, pattern: &Pattern, text: &OsStr) -> Option<String> {
+        let spelled = PathBuf::from(pattern.to_string());
+        let rest = spelled.strip_prefix("/").ok().filter(|_| !self.sources.is_empty())?;
+        let goes_below = |source: &Path| {
+            spelled.iter().count() > source.iter().count() || rest.iter().any(|name| name == "**")
+        };
+        if self.sources.iter().any(|(_, recorded)| pattern.leads_to(&names(recorded)) && goes_below(recorded))
+        {
+            return None;
+        }
+        let is_typed = self
+            .typed
+            .is_some_and(|flags| flags.exclude.iter().chain(&flags.iexclude).any(|flag| flag == text));
+        let literal = PathBuf::from_iter(
+            rest.iter().take_while(|name| !name.to_string_lossy().contains(['*', '?', '['])),
+        );
+        let is_generic = SYSTEM_DIRS.iter().any(|dir| literal == Path::new(&dir[1..]));
+        if self.sources.iter().any(|(_, recorded)| pattern.covers(&names(recorded))) {
+            return (is_typed && !is_generic)
+                .then(|| "has no effect: a path that the backup names is never excluded".into());
+        }
+        match self
+            .sources
+            .iter()
+            .find(|(read, _)| !literal.as_os_str().is_empty() && self.exists(&read.join(&literal)))
+        {
+            Some((_, recorded)) if is_typed || self.typed.is_some() && !is_generic => Some(format!(
+                "cannot match, because a leading / is the root of the machine; write {}",
+                recorded.join(rest).display()
+            )),
+            _ => (is_typed && !is_generic)
+                .then(|| "cannot match: it lies outside the paths of the backup".into()),
+        }
+    }
+
+    /// Does not touch a file server that holds no source.
+    fn exists(&self, path: &Path) -> bool {
+        let point = path.ancestors().find(|dir| self.mounts.is_mount_point(dir));
+        let is_used = point.is_some_and(|point| self.sources.iter().any(|(read, _)| read.starts_with(point)));
+        point == Some(path) || (is_used || !self.mounts.may_hang(path)) && path.symlink_metadata().is_ok()
+    }
+}
+
+fn names(path: &Path) -> Vec<&[u8]> {
+    path.iter().skip(1).map(OsStr::as_bytes).collect()
+}
