@@ -11,6 +11,7 @@ use super::state::{self, Memory, Request};
 use super::turns::Turn;
 use super::watch::Changes;
 use crate::exit::{self, Exit};
+use crate::input::backup_options;
 use crate::input::paths::cache_dir;
 use farshore_client::cache::Cache;
 use farshore_core::host::{WallClock, real::SystemClock};
@@ -117,7 +118,13 @@ impl Scheduler {
         let (job, store) = (&config.jobs[at], &self.agent.store);
         // Both schedules were validated when the file was read.
         let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
-        let watched = |watch| Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval());
+        let watched = |watch| {
+            let global = Runner::new(&self.agent, &config, job).global;
+            // The run reports flags that are wrong.
+            let sources = job.backup().and_then(|args| backup_options::sources(&args, true, &global).ok());
+            Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval())
+                .within(sources.unwrap_or_default())
+        };
         let mut changes = job.watch.as_ref().filter(|_| self.agent.scope == Scope::Service).map(watched);
         self.clean_up_after_kill(&Runner::new(&self.agent, &config, job)).await;
         while !self.agent.is_stopping() && Arc::ptr_eq(&config, &self.agent.config()) {

@@ -5,9 +5,11 @@
 use super::config::Job;
 use super::state::{Gap, Store};
 use crate::input::path_lists::named_dirs;
+use farshore_client::__private::MountTable;
 use farshore_client::files::real_source::list_names;
 use farshore_core::id::SnapshotId;
 use serde::Deserialize;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
@@ -168,7 +170,14 @@ fn paths_with_data(
 /// data and could not read everything.
 fn has_data(root: &Path, list: List) -> Result<bool, String> {
     let (mut pending, mut result) = (vec![root.to_owned()], Ok(false));
+    let mounts = LazyCell::new(|| MountTable::read().unwrap_or_default());
+    let resolved = LazyCell::new(|| root.canonicalize().unwrap_or(root.into()));
     while let Some(path) = pending.pop() {
+        // The backup may exclude a share because it hangs, so that it is mounted must be enough.
+        let inner = path.strip_prefix(root).ok().filter(|_| path != root).map(|rest| resolved.join(rest));
+        if inner.is_some_and(|path| mounts.is_mount_point(&path) && mounts.may_hang(&path)) {
+            return Ok(true);
+        }
         let names = match path.symlink_metadata() {
             Ok(found) if found.is_dir() => list(&path),
             Ok(found) if !found.is_file() || found.len() > 0 => return Ok(true),

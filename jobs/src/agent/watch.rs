@@ -1,6 +1,7 @@
 //! Detects changes below a set of paths. The only user of the `notify` crate.
 
 use super::config::Watch;
+use farshore_client::__private::{Sources, unread_mounts};
 use farshore_client::files::own;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ pub struct Changes {
     paths: Vec<PathBuf>,
     /// Changes below these paths are ignored.
     ignored: Vec<PathBuf>,
+    sources: Sources,
     quiet: Duration,
     at_most: Duration,
     /// Interval between rescans. Notifications miss anything that is mounted over a path or
@@ -37,7 +39,7 @@ struct Notifications {
 
 impl Notifications {
     /// Registers watches, which walks every directory.
-    fn of(paths: &[PathBuf], ignored: Vec<PathBuf>) -> Option<Self> {
+    fn of(paths: &[PathBuf], ignored: Vec<PathBuf>, unread: &[PathBuf]) -> Option<Self> {
         let ((sender, changes), sources) = (mpsc::channel(1), paths.to_vec());
         let notice = move |event: notify::Result<notify::Event>| {
             let is_ignored = |path: &PathBuf| {
@@ -57,8 +59,7 @@ impl Notifications {
         // A symlink is backed up as a link, and its target could be the whole file system.
         let config = notify::Config::default().with_follow_symlinks(false);
         let watcher = RecommendedWatcher::new(notice, config).and_then(|mut watcher| {
-            let mut watch = |path: &Path| watcher.watch(path, RecursiveMode::Recursive);
-            paths.iter().try_for_each(|path| watch_below(path, &mut watch))?;
+            paths.iter().try_for_each(|path| watch_around(path, unread, &mut watcher))?;
             Ok(watcher)
         });
         let watcher = watcher.inspect_err(|error| {
@@ -77,16 +78,35 @@ fn is_left_out(path: &Path, sources: &[PathBuf]) -> bool {
     })
 }
 
+/// Watches a path without touching the `unread` mounts. A directory that is created beside one is watched from
+/// the next rescan on.
+fn watch_around(path: &Path, unread: &[PathBuf], watcher: &mut RecommendedWatcher) -> notify::Result<()> {
+    if !unread.iter().any(|point| point.starts_with(path)) {
+        return watch_below(path, &mut |path| watcher.watch(path, RecursiveMode::Recursive));
+    }
+    watcher.watch(path, RecursiveMode::NonRecursive)?;
+    watch_inside(std::fs::read_dir(path)?, &mut |dir| match unread.iter().any(|point| point == dir) {
+        true => Ok(()),
+        false => watch_around(dir, unread, watcher),
+    })
+}
+
 /// Watches a directory recursively. An unreadable or vanished subdirectory aborts the walk of
 /// `watch`, so the subdirectories are then watched one by one.
 fn watch_below(path: &Path, watch: &mut dyn FnMut(&Path) -> notify::Result<()>) -> notify::Result<()> {
     let Err(error) = watch(path) else { return Ok(()) };
-    let inside = match std::fs::read_dir(path) {
-        Ok(inside) if !is_full(&error) => inside.flatten(),
-        _ => return Err(error),
-    };
-    for dir in inside.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
-        match watch_below(&dir.path(), watch) {
+    match std::fs::read_dir(path) {
+        Ok(inside) if !is_full(&error) => watch_inside(inside, &mut |dir| watch_below(dir, watch)),
+        _ => Err(error),
+    }
+}
+
+fn watch_inside(
+    inside: std::fs::ReadDir,
+    watch: &mut dyn FnMut(&Path) -> notify::Result<()>,
+) -> notify::Result<()> {
+    for dir in inside.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+        match watch(&dir.path()) {
             Err(error) if is_full(&error) => return Err(error),
             Err(error) => tracing::info!(%error, dir = %dir.path().display(), "cannot watch this directory"),
             Ok(()) => {}
@@ -110,6 +130,7 @@ impl Changes {
         Changes {
             paths,
             ignored,
+            sources: Sources::default(),
             quiet,
             at_most,
             rescan_interval,
@@ -118,6 +139,11 @@ impl Changes {
             pending,
             next_scan,
         }
+    }
+
+    /// Stays out of the mounts that this backup does not read.
+    pub fn within(self, sources: Sources) -> Self {
+        Changes { sources, ..self }
     }
 
     /// Waits for the next change. Cancel-safe.
@@ -145,7 +171,11 @@ impl Changes {
     pub async fn start_backup(&mut self) {
         if self.registered_at.is_none_or(|registered_at| registered_at.elapsed() >= self.rescan_interval) {
             let (paths, ignored) = (self.paths.clone(), self.ignored.clone());
-            let notifications = tokio::task::spawn_blocking(move || Notifications::of(&paths, ignored)).await;
+            let sources = self.sources.clone();
+            let notifications = tokio::task::spawn_blocking(move || {
+                Notifications::of(&paths, ignored, &unread_mounts(sources))
+            })
+            .await;
             // If registering fails, the old watcher still covers most paths.
             self.notifications = notifications.ok().flatten().or(self.notifications.take());
             self.registered_at = Some(Instant::now());
