@@ -13,3 +13,4 @@ mod on_demand;
 mod refusals;
 mod schedule;
 mod serving;
+mod system;

@@ -1,0 +1,116 @@
+# shellcheck shell=bash
+# The steps that run in the guest. vda is its own disk, and /work has the stores.
+
+export FARSHORE_PASSWORD='a long passphrase'
+
+list_snapshots() { lvs && dmsetup ls; }
+
+set_up() {
+  farshore setup a/x=/work/a b/x=/work/b c/x=/work/c
+  sed -i 's/^linger_seconds.*/linger_seconds = 120/' ~/.local/share/farshore/cluster/on-demand.toml
+}
+
+lvm_databases() {
+  vgcreate vg /dev/vda
+  lvcreate -L 400M -n srv vg
+  mkfs.ext4 -q /dev/vg/srv
+  mount /dev/vg/srv /srv
+  set_up
+  RATE=20 back_up_databases /srv "$1"
+  cp ~/{frozen,live} /work
+}
+
+lvm_faults() {
+  vgcreate vg /dev/vda
+  lvcreate -L 100M -n srv vg
+  lvcreate --config 'global/thin_check_executable=""' --thin -L 400M -V 320M -n thin vg/pool
+  mkfs.ext4 -q /dev/vg/srv
+  mkfs.xfs -q /dev/vg/thin
+  mount /dev/vg/srv /srv
+  mount --mkdir /dev/vg/thin /srv/thin
+  echo old | tee /srv/{.,thin}/file
+  set_up
+  # shellcheck disable=SC2016
+  intercept lvm 'real && case ${!#} in vg/srv) echo new >/srv/file ;; vg/thin) echo new >/srv/thin/file ;; esac'
+  intercepted 0 backup --fs-snapshot /srv
+  ends 0 restore latest:/srv --target ~/back
+  [ "$(cat {~/back,/srv}/{.,thin}/file | xargs)" = 'old old new new' ]
+  umount /srv/thin
+  mkdir /srv/data
+  cp /srv/file /srv/data
+  survives_kills lvm /srv/data
+
+  lvcreate -l $(($(vgs --noheadings -o vg_free_count vg) - 2)) -n filler vg
+  head -c 20M /dev/urandom >/srv/data/large
+  ends 0 snapshots
+  mv ~/said ~/before
+  {
+    until grep -q farshore-snapshot /proc/mounts; do sleep 0.2; done
+    dd if=/dev/zero of=/srv/data/large bs=1M count=20 conv=notrunc,fsync
+  } 2>/dev/null &
+  ends 1 backup --fs-snapshot /srv/data --limit-upload 1024
+  said overflowed
+  nothing_is_left
+  ends 0 snapshots
+  diff ~/{before,said}
+  lvextend -l +100%FREE vg/filler
+  ends 1 backup --fs-snapshot /srv/data
+  said 'has no free space'
+  nothing_is_left
+}
+
+# runbook HEADING: runs the commands of that section, with this machine's stores and UUIDs.
+runbook() {
+  # shellcheck disable=SC2016
+  sed -n "/^## $1/,/^## /p" /work/empty-disk.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
+    sed "s#/media/usb#/work/a#; s#/media/nas#/work/b#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
+  # shellcheck source=/dev/null
+  . ~/section
+}
+
+install_server() {
+  printf 'label: gpt\n,1M,21686148-6449-6E6F-744E-656564454649\n,200M\n,,V\n' | sfdisk -q /dev/vda
+  udevadm settle
+  vgcreate vg /dev/vda3
+  lvcreate -L 1G -n root vg
+  mkfs.ext4 -q /dev/vda2
+  mkfs.ext4 -q /dev/vg/root
+  mount /dev/vg/root /mnt
+  mount --mkdir /dev/vda2 /mnt/boot
+  tar -c --one-file-system --exclude=postgresql --exclude='libicu*' --exclude='perl*' -C / . | tar -xC /mnt
+  printf 'UUID=%s %s ext4 defaults 0 0\n' "$(blkid -s UUID -o value /dev/vg/root)" / "$(blkid -s UUID -o value /dev/vda2)" /boot >/mnt/etc/fstab
+  runbook 'Install the boot loader'
+}
+
+back_up_server() {
+  head -c 1M /dev/urandom >/srv/data
+  sha256sum /srv/data >/work/sum
+  set_up
+  # The timer would catch up with a run at an unknown moment.
+  ends 0 schedule / --name system --fs-snapshot --exclude /work --no-timer
+  said '/boot (ext4): saved live'
+  ends 0 schedule run system
+  not said incomplete
+  nothing_is_left
+}
+
+rescue_server() {
+  rm -r /work/c
+  runbook 'Read the layout' >~/layout
+  cat ~/layout
+  boot=$(awk '/vda2 +part/ { print $NF }' ~/layout)
+  root=$(awk '/vg-root +lvm/ { print $NF }' ~/layout)
+  for section in 'Prepare the disk' 'Restore the files' 'Install the boot loader'; do runbook "$section"; done
+}
+
+resume_server() {
+  grep BOOT_IMAGE /proc/cmdline
+  mountpoint /boot
+  sha256sum -c /work/sum
+  runbook 'Resume the backups'
+  ends 0 schedule history system --json
+  said '"result":"good"'
+  [ "$(grep -oP '"bytes_added":\K\d+' ~/said | tail -n 1)" -lt 10000000 ]
+  ends 0 cat snapshot latest
+  said '"incremental"'
+}
