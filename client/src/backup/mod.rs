@@ -411,6 +411,7 @@ impl<'a> Run<'a> {
         coverage.end(self).await;
         if let Some(system) = extras.system {
             system.verify(&self.ctx.host).await?;
+            system.live().retain(|path| self.report.note_live(path));
             coverage.add_system(self, system);
         }
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
@@ -430,7 +431,7 @@ impl<'a> Run<'a> {
             _ => false,
         };
         let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
-        if extras.system.is_some_and(|system| system.unfrozen.is_some()) {
+        if extras.system.is_some_and(|system| !system.live().is_empty()) {
             info.tags.extend(BackupResult::Incomplete.tag().map(String::from));
         }
         // The parent cannot stand for a backup with another result.

@@ -113,6 +113,14 @@ impl Report {
         let mut inner = self.lock();
         (inner.left_out_bytes <= LEFT_OUT_BYTES_MAX).then(|| std::mem::take(&mut inner.left_out))
     }
+    /// Records a path that no file system snapshot has covered. False if no file was saved from it.
+    pub(super) fn note_live(&self, path: &[u8]) -> bool {
+        let has_files = self.lock().watched.iter().all(|(watched, [files, _])| watched != path || *files > 0);
+        if let Some(paths) = self.incomplete.as_ref().filter(|_| has_files) {
+            paths.note(path, Some("not from a file system snapshot, only live"));
+        }
+        has_files
+    }
     pub(super) fn note_acls(&self, meta: &Meta) {
         in_acls(meta).for_each(|account| _ = self.lock().acl_accounts.insert(account));
     }

@@ -421,7 +421,7 @@ impl Backup {
             Ok(summary) => count_missing(&options, summary, &*source).await,
             Err(_) => 0,
         };
-        let freeze_error = system.unfrozen.take();
+        let freeze_error = system.describe_live();
         system.release(self.client.host()).await;
         Ok(BackupReport {
             missing_sources,

@@ -54,7 +54,7 @@ impl MountEntry {
 
     pub fn is_local(&self) -> bool {
         self.source.starts_with("/dev") && self.source != Path::new("/dev/fuse")
-            || ["tmpfs", "ramfs", "overlay", "zfs"].contains(&&*self.fs_type)
+            || ["tmpfs", "ramfs", "overlay", "zfs", "ecryptfs"].contains(&&*self.fs_type)
     }
 
     /// Whether a server or a process answers for it.

@@ -17,14 +17,14 @@ use crate::files::RealSource;
 use crate::files::accounts::{AccountNames, Accounts};
 use crate::files::real_source::view::Redirects;
 use crate::progress::{Event, Progress};
-use crate::wording::name_some;
+use crate::wording::{name_some, shell_quoted};
 use farshore_core::host::real::Processors;
 use farshore_core::host::{Host, random, waiting};
 use farshore_core::id::hex;
 use snapshots::{Method, Snapshots};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use survey::{Fate, Survey};
 
 /// What a backup of local files knows of the system. Dropping it removes the snapshots.
@@ -37,8 +37,8 @@ pub(crate) struct System {
     pub layout: BTreeMap<String, String>,
     /// A time before the first snapshot, in Unix milliseconds.
     pub frozen_ms: Option<u64>,
-    /// Names what is read live although the user has not accepted that.
-    pub unfrozen: Option<String>,
+    /// The recorded paths that are read live although the user has not accepted that.
+    live: Mutex<Vec<Vec<u8>>>,
     snapshots: Option<Arc<Snapshots>>,
 }
 
@@ -64,27 +64,30 @@ impl System {
             if frozen_ms.is_some() {
                 let taken = Snapshots::take(&survey, &id, &mut redirects, progress.clone());
                 system.snapshots = Some(Arc::new(taken.map_err(cannot_snapshot)?));
-                let live = |method| {
-                    name_some(
-                        survey
-                            .regions()
-                            .filter(|path| Method::of(&survey, path) == method)
-                            .map(Path::display),
-                    )
-                };
-                if let Some(paths) = live(Method::AcceptedLive) {
+                let survey = &survey;
+                let live = |method| survey.regions().filter(move |path| Method::of(survey, path) == method);
+                if let Some(paths) = name_some(live(Method::AcceptedLive).map(Path::display)) {
                     progress.event(Event::Notice {
                         text: &format!("read live, without a file system snapshot: {paths}"),
                     });
                 }
-                system.unfrozen = live(Method::Live).map(|paths| {
-                    format!("read live, because no file system snapshot is possible: {paths}; give it to --exclude or --accept")
-                });
+                system.live().extend(live(Method::Live).filter_map(|path| survey.recorded(path)));
             }
             source.set_mounts(survey.table, redirects);
             Ok(system)
         };
         waiting(&*host.compute, prepare).await
+    }
+
+    pub fn live(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        self.live.lock().expect("lock poisoned")
+    }
+
+    pub fn describe_live(&self) -> Option<String> {
+        let paths = name_some(self.live().iter().map(|path| String::from_utf8_lossy(path)))?;
+        Some(format!(
+            "read live, because no file system snapshot is possible: {paths}; give it to --exclude or --accept"
+        ))
     }
 
     /// Fails if a snapshot has not lasted, so that what was read from it may be wrong.
@@ -132,7 +135,7 @@ pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
             (Fate::Saved, Some(Method::Btrfs | Method::Lvm)) => "saved from a snapshot",
             (Fate::Saved, Some(Method::AcceptedLive)) => "saved live",
             (Fate::Saved, Some(Method::Live)) => {
-                "saved live, so each run is incomplete; see --exclude and --accept"
+                "saved live, so its files make each run incomplete; see --exclude and --accept"
             }
             (Fate::Excluded, _) => "not saved: excluded",
             (Fate::Kernel, _) => "not saved: a kernel file system",
@@ -140,7 +143,14 @@ pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
         };
         format!("{} ({}): {verdict}", mount.point.display(), mount.fs_type)
     });
-    Ok(lines.collect())
+    let is_btrfs = |path: &&Path| survey.table.holder(path).is_some_and(|mount| mount.fs_type == "btrfs");
+    let nested = survey.regions().filter(|_| survey.sources.one_file_system).find(is_btrfs).map(|path| {
+        format!(
+            "Nested subvolumes are NOT saved unless they are among the paths; see btrfs subvolume list {}",
+            shell_quoted(path)
+        )
+    });
+    Ok(lines.chain(nested).collect())
 }
 
 /// The mount points below the paths that a backup does not enter. It blocks.

@@ -133,7 +133,9 @@ impl Snapshots {
             snapshot.device = snapshot.dir.metadata()?.dev();
             redirects.devices.insert(snapshot.device, snapshot.origin.metadata()?.dev());
         }
-        if let Some(paths) = name_some(this.all.iter().map(|snapshot| snapshot.region.display())) {
+        if let Some(paths) = name_some(
+            this.all.iter().map(|snapshot| &*snapshot.region).filter(|path| path.exists()).map(Path::display),
+        ) {
             let what = if this.all.len() > 1 {
                 "consecutive file system snapshots"
             } else {
@@ -178,6 +180,8 @@ impl Snapshots {
         let read_only = btrfs::subvolumes(runner, &top, true)?;
         let store = top.join(&self.journal.name);
         journal::create_private(&store)?;
+        // Messages name a snapshot by its outermost region.
+        regions.sort_by_cached_key(|(region, mount)| mount.inner_path(region));
         let mut planned = BTreeMap::new();
         for (region, mount) in regions {
             let inner = mount.inner_path(&region);

@@ -1,4 +1,4 @@
-//! Works out from the mount table alone which mounts a backup will read.
+//! Works out which mounts a backup will read, without touching any that may hang.
 
 use crate::files::mounts::{MountEntry, MountTable};
 use crate::files::{RealSource, as_path};
@@ -6,6 +6,7 @@ use crate::history::excludes_below;
 use crate::pattern::{PatternList, names};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// What a backup was asked to read.
@@ -88,9 +89,25 @@ impl Survey {
             Some(Fate::Kernel | Fate::BelowKernel) => Fate::BelowKernel,
             _ if self.table.at(path).is_some_and(|mount| self.table.is_kernel(mount)) => Fate::Kernel,
             Some(Fate::Beyond) => Fate::Beyond,
-            _ if is_boundary && self.sources.one_file_system => Fate::Beyond,
+            _ if self.sources.one_file_system
+                && self.crosses_subvolume(root, path).unwrap_or(is_boundary) =>
+            {
+                Fate::Beyond
+            }
             _ => Fate::Saved,
         })
+    }
+
+    /// The table lacks the subvolumes on the way to a mount of Btrfs. `None` for other paths.
+    fn crosses_subvolume(&self, root: &Path, point: &Path) -> Option<bool> {
+        self.table.at(point).filter(|mount| mount.fs_type == "btrfs")?;
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let own = device(point)?;
+        Some(point.ancestors().take_while(|dir| dir.starts_with(root)).any(|dir| device(dir) != Some(own)))
+    }
+
+    pub fn recorded(&self, path: &Path) -> Option<Vec<u8>> {
+        Some(self.locate(path)?.1)
     }
 
     pub fn is_accepted(&self, path: &Path) -> bool {
@@ -122,7 +139,7 @@ impl Survey {
         let skipped = self
             .notable()
             .filter(|(mount, fate)| matches!(fate, Fate::Beyond | Fate::BelowKernel) && mount.is_local());
-        skipped.filter_map(|(mount, _)| Some(self.locate(&mount.point)?.1)).collect()
+        skipped.filter_map(|(mount, _)| self.recorded(&mount.point)).collect()
     }
 }
 
@@ -134,16 +151,16 @@ mod tests {
     #[test]
     fn one_file_system_skips_other_subvolumes_and_all_below_them() {
         let table = MountTable::parse(
-            b"2 1 0:9 /@ / rw - btrfs /dev/a subvolid=256\n3 2 0:9 /@home /home rw - btrfs /dev/a subvolid=257\n\
+            b"2 1 0:9 /@ / rw - btrfs /dev/a subvolid=256\n3 2 0:9 /@users /users rw - btrfs /dev/a subvolid=257\n\
               4 2 0:9 /@/srv /bound rw - btrfs /dev/a subvolid=256\n5 2 0:5 / /dev rw - devtmpfs udev rw\n\
-              6 5 0:6 / /dev/shm rw - tmpfs shm rw\n7 3 8:1 / /home/usb rw - vfat /dev/b rw\n\
+              6 5 0:6 / /dev/shm rw - tmpfs shm rw\n7 3 8:1 / /users/usb rw - vfat /dev/b rw\n\
               8 2 0:8 / /nas rw - nfs4 nas:/ rw\n9 2 8:2 / /old rw - xfs /dev/c rw\n10 2 8:3 / /var rw - xfs /dev/d rw",
         );
         let roots = BTreeMap::from(["/", "/var"].map(|path| (path.into(), path.into())));
         let excludes = PatternList::new([&Pattern::exactly(b"/old")]);
         let survey =
             Survey::new(table, roots, Sources { excludes, one_file_system: true, ..Sources::default() });
-        assert_eq!(survey.skipped_disks(), [&b"/home"[..], b"/home/usb"]);
+        assert_eq!(survey.skipped_disks(), [&b"/users"[..], b"/users/usb"]);
         assert_eq!(Vec::from_iter(survey.regions()), ["/", "/var", "/bound"].map(Path::new));
     }
 }
