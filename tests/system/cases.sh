@@ -28,14 +28,24 @@ btrfs_volumes() {
   ends 0 restore "latest:$PWD/disk/srv" --target back
   [ "$(cat {back,disk/srv}/{.,home,my\ db}/file | xargs)" = 'old old old new new new' ]
   [ ! -e back/store/shards ]
+  touch disk/{.,srv}/bound
+  mount --bind disk/{.,srv}/bound
   ends 0 backup disk/srv --fs-snapshot -x
+  said 'srv/bound is NOT saved'
   said 'srv/home is NOT saved'
   said 'processed 1 file'
 
   mount --mkdir -t tmpfs other disk/srv/other
+  ends 0 backup disk/srv --fs-snapshot
+  cp source/file disk/srv/other
   ends 3 backup disk/srv --fs-snapshot
   said "possible: $PWD/disk/srv/other"
-  ends 0 backup disk/srv --fs-snapshot --accept other
+  ends 0 schedule disk/srv --fs-snapshot --no-timer
+  ends 0 schedule run
+  said incomplete
+  ends 0 schedule accept
+  ends 0 schedule run
+  not said incomplete
   ends 1 backup disk/srv/other --fs-snapshot
   ends 1 schedule disk/srv/other --fs-snapshot --no-timer
   umount disk/srv/other
@@ -75,8 +85,9 @@ mounts() {
   ends 0 schedule run
   not said source/new
   printf '[job.watch]\nquiet = "1s"\n' >>.config/farshore/agent.toml
-  farshore agent run --config .config/farshore/agent.toml &>agent.log &
-  until grep 'saved snapshot' agent.log; do sleep 1 && kill -0 $!; done
+  echo changed >source/file
+  farshore agent run --config .config/farshore/agent.toml &
+  until [ "$(farshore snapshots | grep -c job-source)" -gt 3 ]; do sleep 1 && kill -0 $!; done
   kill $!
 }
 
@@ -116,7 +127,7 @@ living_system() {
   mount -t tmpfs run new/run
   farshore() { HOME=/tmp chroot new /farshore --store /a --store /b "$@"; }
   ends 0 restore --all --target / --verify --ownership-by-name
-  said 'keeps its own /etc/fstab'
+  said 'has them: /etc/fstab'
   [ "$(cat new/{boot/kernel,etc/{fstab,netplan/*,motd}} | xargs)" = 'new new new old' ]
   [ "$(cat new/{boot.farshore-saved/*,etc/{fstab,crypttab}.farshore-saved} | xargs)" = 'old old old' ]
   [[ ! -e new/etc/crypttab && ! -e new/run/pid ]]

@@ -57,7 +57,7 @@ impl Warnings {
         };
         let kept = list(&self.shared.kept).map(|paths| {
             format!(
-                "this machine keeps its own {paths}; the saved versions go beside them, as NAME{SAVED_SUFFIX}"
+                "left as this machine has them: {paths}; the saved versions go beside them, as NAME{SAVED_SUFFIX}"
             )
         });
         let replaced = list(&self.replaced).map(|paths| {

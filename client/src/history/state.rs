@@ -262,7 +262,8 @@ impl LastState {
             Merge { trees, keys, nodes: Arc::make_mut(&mut self.nodes), replaced_links: Vec::new() };
         let roots = merge.run(&layers).await?;
         for (id, path) in merge.replaced_links {
-            let text = "this symbolic link becomes a directory, because a job's path leads through it";
+            let text = "this symbolic link becomes a directory, because a job's path leads through it; \
+                move its files to the link's target, and make the link again";
             self.remarks.push(Remark::new(RemarkKind::Missing, &path, id, text.into()));
         }
         let parts =

@@ -95,6 +95,16 @@ impl<'a> ExcludeCheck<'a> {
             return (is_typed && !is_generic)
                 .then(|| "has no effect: a path that the backup names is never excluded".into());
         }
+        let renamed = self
+            .sources
+            .iter()
+            .find_map(|(read, recorded)| Some(recorded.join(spelled.strip_prefix(read).ok()?)));
+        if let Some(path) = renamed {
+            return Some(format!(
+                "cannot match, because patterns use the path of --as; write {}",
+                path.display()
+            ));
+        }
         match self
             .sources
             .iter()
