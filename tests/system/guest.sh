@@ -2,6 +2,8 @@
 # The steps that run in the guest. vda is its own disk, and /work has the stores.
 
 export FARSHORE_PASSWORD='a long passphrase'
+# The emulator would translate each program again at each of its addresses.
+echo 0 >/proc/sys/kernel/randomize_va_space
 
 list_snapshots() { lvs && dmsetup ls; }
 
@@ -10,12 +12,20 @@ set_up() {
   sed -i 's/^linger_seconds.*/linger_seconds = 120/' ~/.local/share/farshore/cluster/on-demand.toml
 }
 
+# Hashing a passphrase takes long under emulation.
+use_key_file() {
+  farshore key add --new-key-file ~/key
+  unset FARSHORE_PASSWORD
+  export FARSHORE_KEY_FILE=~/key
+}
+
 lvm_databases() {
   vgcreate vg /dev/vda
   lvcreate -L 400M -n srv vg
   mkfs.ext4 -q /dev/vg/srv
   mount /dev/vg/srv /srv
   set_up
+  use_key_file
   RATE=20 back_up_databases /srv "$1"
   cp ~/{frozen,live} /work
 }
@@ -30,6 +40,7 @@ lvm_faults() {
   mount --mkdir /dev/vg/thin /srv/thin
   echo old | tee /srv/{.,thin}/file
   set_up
+  use_key_file
   # shellcheck disable=SC2016
   intercept lvm 'real && case ${!#} in vg/srv) echo new >/srv/file ;; vg/thin) echo new >/srv/thin/file ;; esac'
   intercepted 0 backup --fs-snapshot /srv
@@ -63,7 +74,7 @@ lvm_faults() {
 runbook() {
   # shellcheck disable=SC2016
   sed -n "/^## $1/,/^## /p" /work/empty-disk.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
-    sed "s#/media/usb#/work/a#; s#/media/nas#/work/b#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
+    sed "s#/media/usb#/work/a#; s#/media/nas#/work/b#; s#NEW_DISK#/dev/vda#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
   # shellcheck source=/dev/null
   . ~/section
 }
@@ -75,11 +86,11 @@ install_server() {
   lvcreate -L 1G -n root vg
   mkfs.ext4 -q /dev/vda2
   mkfs.ext4 -q /dev/vg/root
-  mount /dev/vg/root /mnt
-  mount --mkdir /dev/vda2 /mnt/boot
-  tar -c --one-file-system --exclude=postgresql --exclude='libicu*' --exclude='perl*' -C / . | tar -xC /mnt
-  printf 'UUID=%s %s ext4 defaults 0 0\n' "$(blkid -s UUID -o value /dev/vg/root)" / "$(blkid -s UUID -o value /dev/vda2)" /boot >/mnt/etc/fstab
-  runbook 'Install the boot loader'
+  mount --mkdir /dev/vg/root /target
+  mount --mkdir /dev/vda2 /target/boot
+  tar -c --one-file-system --exclude=postgresql --exclude='libicu*' --exclude='perl*' -C / . | tar -xC /target
+  printf 'UUID=%s %s ext4 defaults 0 0\n' "$(blkid -s UUID -o value /dev/vg/root)" / "$(blkid -s UUID -o value /dev/vda2)" /boot >/target/etc/fstab
+  new=/dev/vda runbook 'Install the boot loader'
 }
 
 back_up_server() {
