@@ -5,6 +5,9 @@ export FARSHORE_PASSWORD='a long passphrase'
 # The emulator would translate each program again at each of its addresses.
 echo 0 >/proc/sys/kernel/randomize_va_space
 
+# No progress bars.
+exec &> >(cat)
+
 list_snapshots() { lvs && dmsetup ls; }
 
 set_up() {
@@ -112,6 +115,7 @@ rescue_server() {
   boot=$(awk '/vda2 +part/ { print $NF }' ~/layout)
   root=$(awk '/vg-root +lvm/ { print $NF }' ~/layout)
   for section in 'Prepare the disk' 'Restore the files' 'Install the boot loader'; do runbook "$section"; done
+  mkdir /target/work
 }
 
 resume_server() {
