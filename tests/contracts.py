@@ -259,6 +259,9 @@ def use(run, home):
     run("cat", "config", "latest")
     run("cat", "snapshot", one)
     run("cat", "tree", f"{one}:{tree}")
+    run("backup", "/", "--exclude", "/*")
+    run("cat", "layout", "latest")
+    run("forget", "latest")
     run("tag", "--add", "c", one)
 
     run("lock", one, "--for", "1h")
