@@ -49,10 +49,7 @@ async fn choose(mut found: BTreeSet<String>) -> Result<String, Exit> {
     if found.len() < 2 {
         return Ok(found.pop_first().unwrap_or(TOP.into()));
     } else if !prompt::is_possible() {
-        return Err(Exit::failure(format!(
-            "several machines share these stores; {}",
-            machines::describe_choice(&found)
-        )));
+        return Err(Exit::failure(machines::describe_folders(&found)));
     }
     let items = found.iter().map(|name| machines::describe(name).into()).collect();
     let chosen = prompt::select("Several machines share these stores. Which one is lost?", items, 0).await?;

@@ -71,10 +71,20 @@ pub fn describe(machine: &str) -> &str {
 }
 
 /// The advice to name one of these machines.
-pub fn describe_choice(machines: &BTreeSet<String>) -> String {
+pub(super) fn describe_choice(machines: &BTreeSet<String>) -> String {
     format!(
         "choose one with --machine: {}",
         Vec::from_iter(machines.iter().map(|name| describe(name))).join(", ")
+    )
+}
+
+/// The advice for addresses with backups in these folders. The parent of several stores looks like one store of
+/// several machines.
+pub fn describe_folders(folders: &BTreeSet<String>) -> String {
+    format!(
+        "the backups are in folders. If those are stores, give the address of each. If they are machines that \
+         share the stores, {}",
+        describe_choice(folders)
     )
 }
 

@@ -85,9 +85,7 @@ impl Stores {
         if sharing.iter().any(|name| name != machines::TOP) {
             let choice = machines::describe_choice(&sharing);
             if loaded.is_err() && !sharing.contains(machines::TOP) {
-                return Err(Error::unavailable(format!(
-                    "these stores have a folder for each machine; {choice}"
-                )));
+                return Err(Error::unavailable(machines::describe_folders(&sharing)));
             }
             warn(&format!("reading the first of the machines that share these stores; {choice}"));
         }
