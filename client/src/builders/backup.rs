@@ -96,8 +96,10 @@ pub struct BackupReport {
     pub unsaved: BTreeMap<String, u64>,
     /// How each disk was read.
     pub disks: Vec<DiskReport>,
-    /// Why the guest's file systems were not frozen or thawed, or what [`Backup::fs_snapshot`] read live.
+    /// Why the guest's file systems were not frozen or thawed.
     pub freeze_error: Option<String>,
+    /// What [`Backup::fs_snapshot`] had to read live.
+    pub fs_snapshot_error: Option<String>,
     /// The first thousand of the paths that make the snapshot incomplete.
     pub incomplete: Vec<IncompletePath>,
     /// The [group](crate::Snapshot::group) of the snapshot; `None` with a put-only key.
@@ -320,7 +322,7 @@ impl Backup {
     /// Like [`Backup::run`], but fails with [`Error::CheckFailed`] if a path was missing, unreadable or changing.
     /// The snapshot of the other paths is saved all the same.
     pub async fn run_strict(self) -> Result<Summary> {
-        let BackupReport { summary, missing_sources, freeze_error, .. } =
+        let BackupReport { summary, missing_sources, freeze_error, fs_snapshot_error, .. } =
             Box::pin(self.run_with_report()).await?;
         let info = &summary.info;
         if missing_sources == 0 && freeze_error.is_none() && info.result() == BackupResult::Good {
@@ -328,7 +330,8 @@ impl Backup {
         }
         let gap =
             info.unreadable.first().map(|gap| format!("{}: {}", String::from_utf8_lossy(&gap.path), gap.why));
-        let cause = gap.or(freeze_error).map(|cause| format!("; {cause}")).unwrap_or_default();
+        let cause =
+            gap.or(freeze_error).or(fs_snapshot_error).map(|cause| format!("; {cause}")).unwrap_or_default();
         Err(Error::CheckFailed(format!(
             "the backup is incomplete, with {} unreadable and {} changing paths{cause}",
             info.stats.unreadable, info.stats.inconsistent
@@ -358,6 +361,7 @@ impl Backup {
             unsaved: BTreeMap::new(),
             disks: Vec::new(),
             freeze_error: None,
+            fs_snapshot_error: None,
             incomplete: std::mem::take(&mut incomplete.found().listed),
         };
         let is_local = self.disks.is_none() && self.source.is_none() && self.stream.is_none();
@@ -421,11 +425,11 @@ impl Backup {
             Ok(summary) => count_missing(&options, summary, &*source).await,
             Err(_) => 0,
         };
-        let freeze_error = system.describe_live();
+        let fs_snapshot_error = system.describe_live();
         system.release(self.client.host()).await;
         Ok(BackupReport {
             missing_sources,
-            freeze_error,
+            fs_snapshot_error,
             unsaved: buckets.unsaved(),
             ..report(&access, summary?)
         })

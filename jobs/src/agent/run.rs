@@ -286,13 +286,7 @@ impl Backup<'_> {
         let job = self.runner.job;
         self.runner.agent.store.update_results(&job.name, |results| {
             results.gaps = results.gaps.after(&summary.incomplete_paths, &job.paths, SystemClock.now_ms());
-            // What --fs-snapshot has read live is among the paths.
-            let is_listed = job.backup().is_some_and(|args| args.fs_snapshot);
-            summary
-                .freeze_error
-                .iter()
-                .filter(|_| !is_listed)
-                .for_each(|why| results.gaps.add("freeze", why.clone()));
+            summary.freeze_error.iter().for_each(|why| results.gaps.add("freeze", why.clone()));
             if summary.incomplete_paths.len() >= LISTED_MAX {
                 // The others have no names here, so each doubling is a new problem.
                 let all = summary.files_unreadable.saturating_add(summary.files_inconsistent).max(1);

@@ -119,6 +119,7 @@ async fn report(
     global: &Global,
 ) -> u8 {
     disks::warn_of_findings(&saved, global);
+    saved.fs_snapshot_error.iter().for_each(|why| terminal::warn(global, why));
     let BackupReport { summary, missing_sources, unsaved, disks, freeze_error, incomplete, group, .. } =
         saved;
     for (what, objects) in unsaved {
@@ -177,7 +178,7 @@ async fn report(
     }
     // Unreadable files take precedence, because repair does not fix them.
     match (summary.info.stats.unreadable, summary.under_target) {
-        _ if freeze_error.is_some() => exit::SOURCE_UNREADABLE,
+        _ if freeze_error.is_some() || saved.fs_snapshot_error.is_some() => exit::SOURCE_UNREADABLE,
         (1.., _) if missing_sources > 0 || summary.info.result() != BackupResult::Good => {
             exit::SOURCE_UNREADABLE
         }

@@ -65,8 +65,7 @@ pub struct Summary {
     collapsed: bool,
     /// The disks of a machine or an NBD export; empty for other sources.
     disks: Vec<DiskJson>,
-    /// Why the guest agent did not freeze or thaw the guest, or what `--fs-snapshot` had to read live;
-    /// otherwise null.
+    /// Why the guest agent did not freeze or thaw the guest; null if it did, or was not asked.
     freeze_error: Option<String>,
     /// The kind of backup.
     #[schemars(extend("enum" = ["full", "incremental", "differential"]))]
