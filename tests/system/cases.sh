@@ -57,6 +57,13 @@ btrfs_volumes() {
   intercept btrfs '[[ $4 != *db ]] && real'
   intercepted 1 backup disk --fs-snapshot
   nothing_is_left
+
+  rm intercepted/btrfs
+  intercept blkid 'mkdir ~/once || exit 4; real'
+  intercepted 0 backup disk/@home --fs-snapshot
+  said 'snapshot is left'
+  ends 0 backup source
+  nothing_is_left
 }
 
 btrfs_kills() {

@@ -15,7 +15,9 @@ said() { grep -qF -- "$1" ~/said; }
 not() { if "$@"; then return 1; fi; }
 
 nothing_is_left() {
-  not grep farshore-snapshot- <<<"$(cat /proc/mounts && ls -A /run /var/lib/farshore-snapshots && list_snapshots)"
+  local found
+  found=$(cat /proc/mounts && ls -A /run /var/lib/farshore-snapshots && list_snapshots)
+  not grep farshore-snapshot- <<<"$found"
 }
 
 # intercept PROGRAM SCRIPT: has SCRIPT run in place of the program, which it can call as `real`.

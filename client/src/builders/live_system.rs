@@ -27,6 +27,8 @@ const MACHINE_PATHS: [&str; 3] = [
      /etc/sysconfig/network /etc/sysconfig/network-scripts /etc/udev/rules.d/70-persistent-net.rules \
      /etc/resolv.conf /etc/hostname /etc/hosts /etc/machine-id /var/lib/dbus/machine-id /etc/cloud /var/lib/cloud",
 ];
+/// Without a mount table, what is mounted on one of these is taken for a kernel file system.
+const RUNTIME_DIRS: [&str; 4] = ["dev", "proc", "run", "sys"];
 /// The modules of the installed kernels must stay those that were built with them.
 const MODULE_DIRS: [&str; 2] = ["/lib/modules", "/usr/lib/modules"];
 /// Owners that are set by name are right only with the accounts that gave the numbers.
@@ -82,7 +84,11 @@ fn is_unchanged(ListedEntry { path, meta, .. }: &ListedEntry) -> bool {
 /// The kernel file systems below `target`, relative to it. Earlier releases have saved them. It blocks.
 pub(super) fn runtime_mounts(target: &Path) -> Vec<Vec<u8>> {
     let Ok(target) = target.canonicalize() else { return Vec::new() };
-    let table = MountTable::read().unwrap_or_default();
+    let Ok(table) = MountTable::read() else {
+        let device = |name: &str| target.join(name).metadata().ok().map(|found| found.dev());
+        let is_mounted = |name: &&str| device(name).is_some_and(|own| Some(own) != device("."));
+        return RUNTIME_DIRS.into_iter().filter(is_mounted).map(Vec::from).collect();
+    };
     let points = table.iter().filter(|mount| mount.is_runtime() && mount.point != target);
     let mut below = Vec::from_iter(points.filter_map(|mount| mount.point.strip_prefix(&target).ok()));
     below.dedup_by(|inner, outer| inner.starts_with(outer));

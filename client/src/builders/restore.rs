@@ -7,6 +7,7 @@ use crate::bucket::{BucketTarget, Environment, ObjectUrl};
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
+use crate::files::accounts::AccountNames;
 use crate::files::real_target::shared::Shared;
 use crate::files::source::join;
 use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, as_path, trusted_dir};
@@ -281,6 +282,23 @@ impl Restore {
         BucketTarget::connect(&ObjectUrl::parse(&self.dir)?, &Environment::of_process()).await
     }
 
+    /// Ownership by name needs them. Root's other restores only check them.
+    async fn acl_names(&self) -> Result<AccountNames> {
+        if !self.how.owners_by_name && !rustix::process::geteuid().is_root() {
+            return Ok(AccountNames::default());
+        }
+        match self.repository.appended_fields(&self.snapshot).await {
+            Ok((_, scope)) => return Ok(scope.system.acl_names),
+            Err(Error::SnapshotMissing(_)) => {}
+            Err(error) if self.how.owners_by_name => return Err(error),
+            Err(error) => {
+                let text = &format!("the users and groups in ACLs are not checked: {error}");
+                self.progress.event(Event::Notice { text });
+            }
+        }
+        Ok(AccountNames::default())
+    }
+
     async fn open_dir(&self, root: &[u8], warnings: &Warnings) -> Result<RealTarget> {
         let (mut host, dir) = (self.repository.host().clone(), self.dir.clone());
         if !self.shares_threads {
@@ -295,13 +313,8 @@ impl Restore {
             false => trusted_dir::create(&dir, owner),
         })
         .await?;
-        // Without the names, ACL entries keep their numbers, and a warning says so.
-        let (_, scope) = match self.how.owners_by_name || rustix::process::geteuid().is_root() {
-            true => Box::pin(self.repository.appended_fields(&self.snapshot)).await.unwrap_or_default(),
-            false => Default::default(),
-        };
         let options = TargetOptions {
-            acl_names: scope.system.acl_names,
+            acl_names: Box::pin(self.acl_names()).await?,
             spec: Some(format!("{}:{}", self.snapshot.id.short(), String::from_utf8_lossy(root)).into()),
             shared: warnings.shared.clone(),
             ..self.target_options.clone()

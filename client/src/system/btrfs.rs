@@ -1,7 +1,7 @@
 //! Snapshots of Btrfs subvolumes. They are made through a mount of the file system's top, from which every
 //! subvolume can be reached, however it is mounted.
 
-use super::program::Runner;
+use super::program::{Runner, exit_code};
 use crate::files::as_path;
 use crate::files::real_source::view::SUBVOLUME_INODE;
 use rustix::mount::{MountFlags, mount};
@@ -10,7 +10,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-pub(super) fn uuid(runner: Runner<'_>, device: &Path) -> io::Result<String> {
+/// The exit code of `blkid` if no device matches.
+const NOT_FOUND: i32 = 2;
+
+pub(super) fn uuid(runner: &Runner, device: &Path) -> io::Result<String> {
     runner.text("blkid -p -s UUID -o value", &[&device])
 }
 
@@ -21,11 +24,7 @@ pub(super) fn mount_top(device: &Path, top: &Path) -> io::Result<()> {
 }
 
 /// The paths of the subvolumes, relative to the top.
-pub(super) fn subvolumes(
-    runner: Runner<'_>,
-    top: &Path,
-    only_read_only: bool,
-) -> io::Result<BTreeSet<PathBuf>> {
+pub(super) fn subvolumes(runner: &Runner, top: &Path, only_read_only: bool) -> io::Result<BTreeSet<PathBuf>> {
     let listed = runner
         .run(if only_read_only { "btrfs subvolume list -r" } else { "btrfs subvolume list" }, &[&top])?;
     // ID 256 gen 7 top level 5 path NAME
@@ -41,13 +40,13 @@ pub(super) fn holder<'a>(top: &Path, path: &'a Path) -> &'a Path {
     path.ancestors().find(is_subvolume).unwrap_or("".as_ref())
 }
 
-pub(super) fn create(runner: Runner<'_>, subvolume: &Path, snapshot: &Path) -> io::Result<()> {
+pub(super) fn create(runner: &Runner, subvolume: &Path, snapshot: &Path) -> io::Result<()> {
     runner.run("btrfs subvolume snapshot -r", &[&subvolume, &snapshot]).map(drop)
 }
 
 /// Mounts the file system at `top`, and removes its directory `name` of snapshots. False if the disk is away.
 pub(super) fn remove(
-    runner: Runner<'_>,
+    runner: &Runner,
     wanted: &str,
     device: &Path,
     top: &Path,
@@ -57,8 +56,10 @@ pub(super) fn remove(
         Ok(found) if found == wanted => Ok(device.into()),
         _ => runner.text("blkid -U", &[&wanted]).map(PathBuf::from),
     };
-    let Ok(device) = device else { return Ok(false) };
-    mount_top(&device, top)?;
+    if device.as_ref().is_err_and(|error| exit_code(error) == Some(NOT_FOUND)) {
+        return Ok(false);
+    }
+    mount_top(&device?, top)?;
     let dir = top.join(name);
     // Others may be able to write to the top, and to put a link there.
     if dir.try_exists()? && !dir.is_symlink() && dir.metadata()?.uid() == 0 {

@@ -32,7 +32,7 @@ pub(super) enum Record {
 }
 
 pub(super) struct Journal {
-    file: File,
+    runner: Runner,
     pub name: String,
 }
 
@@ -45,16 +45,16 @@ impl Journal {
             File::options().read(true).append(true).create_new(true).open(Path::new(JOURNALS).join(&name))?;
         file.lock()?;
         dir.sync_all()?;
-        Ok(Journal { file, name })
+        Ok(Journal { runner: Runner::new(file), name })
     }
 
-    pub fn runner(&self) -> Runner<'_> {
-        Runner(&self.file)
+    pub fn runner(&self) -> &Runner {
+        &self.runner
     }
 
     pub fn append(&self, record: &Record) -> io::Result<()> {
-        (&self.file).write_all((serde_json::to_string(record)? + "\n").as_bytes())?;
-        self.file.sync_all()
+        (&self.runner.journal).write_all((serde_json::to_string(record)? + "\n").as_bytes())?;
+        self.runner.journal.sync_all()
     }
 
     /// Creates a mount point that only root can reach.
@@ -74,7 +74,7 @@ impl Journal {
 
     fn try_undo(&self) -> io::Result<()> {
         self.unmount_all()?;
-        let lines = contents(&self.file)?;
+        let lines = contents(&self.runner.journal)?;
         // Nothing was done for a torn line.
         let records = lines.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
         let outcomes = Vec::from_iter(records.map(|record| match record {
@@ -112,7 +112,8 @@ pub(super) fn sweep(progress: &dyn Progress) {
     let abandoned = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok().filter(|name| is_snapshot_name(name.as_bytes()))?;
         let file = File::open(entry.path()).ok()?;
-        (file.try_lock().is_ok() && entry.path().exists()).then_some(Journal { file, name })
+        (file.try_lock().is_ok() && entry.path().exists())
+            .then_some(Journal { runner: Runner::new(file), name })
     };
     let journals =
         Vec::from_iter(fs::read_dir(JOURNALS).into_iter().flatten().flatten().filter_map(abandoned));

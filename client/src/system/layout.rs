@@ -34,7 +34,10 @@ pub(super) async fn record(progress: &dyn Progress) -> BTreeMap<String, String> 
     let mut commands =
         Vec::from_iter(disks.map(|(disk, _)| (disk.to_owned(), "sfdisk --dump", Some(Path::new(disk)))));
     commands.extend(devices.contains("LVM2_member").then(|| ("lvm".into(), VOLUMES, None)));
-    let table = MountTable::read().unwrap_or_default();
+    let (mounted, table) = match MountTable::read() {
+        Ok(table) => (mounts(&table), table),
+        Err(error) => (lacks("the mounts", error), MountTable::default()),
+    };
     let btrfs = table.iter().filter(|mount| mount.fs_type == "btrfs" && mount.point.is_dir());
     for (device, point) in BTreeMap::from_iter(btrfs.map(|mount| (&mount.source, &*mount.point))) {
         commands.push((
@@ -44,7 +47,7 @@ pub(super) async fn record(progress: &dyn Progress) -> BTreeMap<String, String> 
         ));
     }
     let firmware = if Path::new("/sys/firmware/efi").exists() { "UEFI\n" } else { "BIOS or other\n" };
-    let mut sections = vec![("firmware", firmware.into()), ("devices", devices), ("mounts", mounts(&table))];
+    let mut sections = vec![("firmware", firmware.into()), ("devices", devices), ("mounts", mounted)];
     for (name, line, operand) in &commands {
         let text = output(line, *operand).await.unwrap_or_else(|error| lacks(name, error));
         // The generation of a subvolume changes with every write, so only its path is kept.

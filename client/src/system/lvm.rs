@@ -39,14 +39,14 @@ pub(super) fn supports(mount: &MountEntry) -> bool {
     FS_TYPES.contains(&&*mount.fs_type) && uuid().is_ok_and(|uuid| uuid.starts_with(b"LVM-"))
 }
 
-pub(super) fn volumes(runner: Runner<'_>) -> io::Result<Vec<Volume>> {
+pub(super) fn volumes(runner: &Runner) -> io::Result<Vec<Volume>> {
     let report: Value = serde_json::from_slice(&runner.run(REPORT, &[])?)?;
     Ok(Vec::deserialize(&report["report"][0]["lv"])?)
 }
 
 /// Half of the group's free space is divided among `shares` snapshots, and the rest stays for other work. LVM
 /// reduces a size that is more than the volume can need.
-pub(super) fn create(runner: Runner<'_>, origin: &Volume, name: &str, shares: usize) -> io::Result<()> {
+pub(super) fn create(runner: &Runner, origin: &Volume, name: &str, shares: usize) -> io::Result<()> {
     let group = &origin.vg_name;
     let size = match origin.vg_free_count.parse::<usize>().map_err(io::Error::other)? / 2 / shares.max(1) {
         _ if origin.is_thin() => "--setactivationskip=n".into(),
@@ -80,7 +80,7 @@ pub(super) fn is_valid(volumes: &[Volume], name: &str) -> bool {
 }
 
 /// False if the group is away.
-pub(super) fn remove(runner: Runner<'_>, group: &str, name: &str) -> io::Result<bool> {
+pub(super) fn remove(runner: &Runner, group: &str, name: &str) -> io::Result<bool> {
     let all = volumes(runner)?;
     match all.iter().find(|volume| volume.lv_name == name) {
         Some(found) => runner

@@ -73,6 +73,10 @@ impl System {
                 }
                 system.live().extend(live(Method::Live).filter_map(|path| survey.recorded(path)));
             }
+            if let Some(why) = &survey.table_error {
+                let text = &format!("{why}; kernel file systems and skipped disks go unnoticed");
+                progress.event(Event::Notice { text });
+            }
             source.set_mounts(survey.table, redirects);
             Ok(system)
         };
@@ -150,7 +154,7 @@ pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
             shell_quoted(path)
         )
     });
-    Ok(lines.chain(nested).collect())
+    Ok(lines.chain(nested).chain(survey.table_error.clone()).collect())
 }
 
 /// The mount points below the paths that a backup does not enter. It blocks.

@@ -57,6 +57,9 @@ impl Method {
 
 /// Fails if this process can take no snapshot of the sources.
 pub(super) fn check(survey: &Survey) -> io::Result<()> {
+    if let Some(why) = &survey.table_error {
+        return Err(io::Error::other(why.clone()));
+    }
     let Some(program) = survey.regions().find_map(|region| Method::of(survey, region).program()) else {
         if let Some(missing) = survey.roots.keys().find(|root| matches!(root.try_exists(), Ok(false))) {
             return Err(io::Error::other(format!("{} does not exist", missing.display())));

@@ -39,7 +39,9 @@ pub(super) enum Fate {
 
 /// Its paths are live ones, without links.
 pub(super) struct Survey {
+    /// Empty if it cannot be read, as in a chroot without `/proc`.
     pub table: MountTable,
+    pub table_error: Option<String>,
     pub sources: Sources,
     /// Each source, and its path in the backup.
     pub roots: BTreeMap<PathBuf, Vec<u8>>,
@@ -57,12 +59,14 @@ impl Survey {
         for root in roots.keys().filter(|root| sources.uses_snapshots && !root.is_symlink()) {
             drop(root.join(".").metadata());
         }
-        // A chroot may have no /proc.
-        Self::new(MountTable::read().unwrap_or_default(), roots, sources)
+        let table = MountTable::read();
+        let table_error =
+            table.as_ref().err().map(|why| format!("cannot read the mount table in /proc: {why}"));
+        Survey { table_error, ..Self::new(table.unwrap_or_default(), roots, sources) }
     }
 
     fn new(table: MountTable, roots: BTreeMap<PathBuf, Vec<u8>>, sources: Sources) -> Self {
-        let mut survey = Survey { table, sources, roots, fates: BTreeMap::new() };
+        let mut survey = Survey { table, table_error: None, sources, roots, fates: BTreeMap::new() };
         for mount in survey.table.iter() {
             let fate = survey.fate(&mount.point, survey.table.is_boundary(mount));
             survey.fates.extend(fate.map(|fate| (mount.point.clone(), fate)));
