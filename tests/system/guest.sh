@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps that run in the guest. vda is its own disk, and /work has the stores.
+# The steps that run in the guest. vda is its own disk, and /vault has the stores.
 
 export FARSHORE_PASSWORD='a long passphrase'
 # The emulator would translate each program again at each of its addresses.
@@ -11,7 +11,7 @@ exec &> >(cat)
 list_snapshots() { lvs && dmsetup ls; }
 
 set_up() {
-  farshore setup a/x=/work/a b/x=/work/b c/x=/work/c
+  farshore setup a/x=/vault/a b/x=/vault/b c/x=/vault/c
   sed -i 's/^linger_seconds.*/linger_seconds = 120/' ~/.local/share/farshore/cluster/on-demand.toml
 }
 
@@ -30,7 +30,7 @@ lvm_databases() {
   set_up
   use_key_file
   RATE=20 back_up_databases /srv "$1"
-  cp ~/{frozen,live} /work
+  cp ~/{frozen,live} /vault
 }
 
 lvm_faults() {
@@ -76,8 +76,8 @@ lvm_faults() {
 # runbook HEADING: runs the commands of that section, with this machine's stores and UUIDs.
 runbook() {
   # shellcheck disable=SC2016
-  sed -n "/^## $1/,/^## /p" /work/empty-disk.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
-    sed "s#/media/usb#/work/a#; s#/media/nas#/work/b#; s#NEW_DISK#/dev/vda#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
+  sed -n "/^## $1/,/^## /p" /vault/empty-disk.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
+    sed "s#/media/usb#/vault/a#; s#/media/nas#/vault/b#; s#NEW_DISK#/dev/vda#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
   # shellcheck source=/dev/null
   . ~/section
 }
@@ -98,10 +98,10 @@ install_server() {
 
 back_up_server() {
   head -c 1M /dev/urandom >/srv/data
-  sha256sum /srv/data >/work/sum
+  sha256sum /srv/data >/vault/sum
   set_up
   # The timer would catch up with a run at an unknown moment.
-  ends 0 schedule / --name system --fs-snapshot --exclude /work --no-timer
+  ends 0 schedule / --name system --fs-snapshot --exclude /vault --no-timer
   said '/boot (ext4): saved live'
   ends 0 schedule run system
   not said incomplete
@@ -109,19 +109,19 @@ back_up_server() {
 }
 
 rescue_server() {
-  rm -r /work/c
+  rm -r /vault/c
   runbook 'Read the layout' >~/layout
   cat ~/layout
   boot=$(awk '/vda2 +part/ { print $NF }' ~/layout)
   root=$(awk '/vg-root +lvm/ { print $NF }' ~/layout)
   for section in 'Prepare the disk' 'Restore the files' 'Install the boot loader'; do runbook "$section"; done
-  mkdir /target/work
+  mkdir /target/vault
 }
 
 resume_server() {
   grep BOOT_IMAGE /proc/cmdline
   mountpoint /boot
-  sha256sum -c /work/sum
+  sha256sum -c /vault/sum
   runbook 'Resume the backups'
   ends 0 schedule history system --json
   said '"result":"good"'
