@@ -51,6 +51,9 @@ def expect_refusals(laptop, a):
     ]:
         assert cause in laptop.operate(f"farshore setup {NODES} '{machine}'", codes=(1,))
     assert "add node a to aws/eu" in laptop.operate(f"farshore setup --dry-run {NODES} {NAS}")
+    on_terminal = shlex.quote(f"farshore setup {NODES} {NAS}")
+    asked = laptop.operate(f"printf 'what\\nn\\n' | TERM=dumb script -qec {on_terminal} /dev/null", codes=(130,))
+    assert all(text in asked for text in ["Go on?", "Answer y or n", "nothing was changed"])
     wait_for("the copy is deleted", lambda: a.run("ls /usr/local/bin /srv | grep -c farshore || true").strip() == "0")
 
 
