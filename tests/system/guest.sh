@@ -29,7 +29,11 @@ lvm_databases() {
   mount /dev/vg/srv /srv
   set_up
   use_key_file
-  RATE=20 back_up_databases /srv "$1"
+  # The writers must leave the nodes enough of the emulated processor for their heartbeats.
+  echo 0 >/proc/sys/kernel/sched_autogroup_enabled
+  trap 'tail -n 20 ~/.local/share/farshore/cluster/nodes/*/log' EXIT
+  RATE=4 back_up_databases /srv "$1"
+  trap - EXIT
   cp ~/{frozen,live} /vault
 }
 
