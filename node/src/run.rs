@@ -130,6 +130,8 @@ pub type SumIoWrapper<'a> = &'a (dyn Fn(Arc<dyn SumIo>) -> Arc<dyn SumIo> + Send
 /// cleanly.
 pub struct Node {
     shared: Arc<Shared>,
+    /// Holds the Raft log and the catalogue.
+    state: Arc<dyn Kv>,
     addr: String,
     workers: Workers,
     listening: Listening,
@@ -239,7 +241,7 @@ impl Node {
             &host,
             id,
             catalogue,
-            state,
+            state.clone(),
             peers.clone(),
             peer_identity,
             (raft, forgets_leader),
@@ -292,7 +294,7 @@ impl Node {
         tracing::info!("workers started");
         let attaching = (!shared.store.is_attached())
             .then(|| Owned::spawn(attach::attach_later(shared.context(), shared.reports.clone())));
-        Ok(Node { shared, addr, workers, listening, tls, _bootstrap: bootstrap, attaching })
+        Ok(Node { shared, state, addr, workers, listening, tls, _bootstrap: bootstrap, attaching })
     }
 
     /// Returns once the node has its store, which may have been away at the start. Cancel-safe.
@@ -323,6 +325,9 @@ impl Node {
         }
         self.shared.consensus.shutdown().await;
         tracing::info!("consensus stopped");
+        if let Err(error) = self.state.prepare_for_reopen().await {
+            tracing::warn!(%error, "cannot checkpoint the catalogue; the next start replays its journal");
+        }
     }
 
     /// The node's TLS state. Its certificates can be renewed while it runs.

@@ -151,4 +151,9 @@ pub trait Kv: KvRead {
     /// A frozen view that later writes do not change, for streaming a large state while serving.
     /// The index engine has none and answers [`KvError::Unsupported`].
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError>;
+    /// Prepares the store to be opened quickly. Reads go on, but later writes may fail. It is no
+    /// durability barrier, and nothing is lost if it fails or is left out.
+    async fn prepare_for_reopen(&self) -> Result<(), KvError> {
+        Ok(())
+    }
 }

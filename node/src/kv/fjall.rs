@@ -4,13 +4,16 @@
 //! order. The simulator uses its own store instead.
 #![expect(clippy::disallowed_methods, reason = "this file wraps the engine and its files")]
 
+mod checkpoint;
+
 mod views;
 
 mod pinned;
 
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
-use super::{io_error, journal};
+use super::{blocking, io_error, journal};
 use async_trait::async_trait;
+use checkpoint::Checkpoint;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use farshore_core::limits::KV_KEY_BYTES_MAX;
 use fjall::config::PartitioningPolicy;
@@ -51,8 +54,9 @@ pub struct FjallStore {
     creating: Mutex<()>,
     sync: GroupSync,
     /// Held to commit a batch, and shared to open a snapshot. Without it a flush or compaction in
-    /// the background makes a batch visible while it is half inserted.
-    commit: RwLock<()>,
+    /// the background makes a batch visible while it is half inserted. It is true once a checkpoint has
+    /// begun, after which a batch would go into a journal that is about to be replaced.
+    commit: RwLock<bool>,
     /// Number of journals after the last batch.
     journals: AtomicUsize,
     views: Mutex<views::Views>,
@@ -127,18 +131,26 @@ impl FjallStore {
     }
 
     fn commit(&self, batch: fjall::OwnedWriteBatch) -> Result<(), KvError> {
-        let _no_snapshots = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+        let is_closed = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+        if *is_closed {
+            return Err(KvError::Unsupported("be written after its node has stopped"));
+        }
         batch.commit().map_err(engine)
     }
 
     /// Waits until the worker has caught up with these tables.
     fn wait_for_flushes(&self, tables: &BTreeMap<Table, Keyspace>) -> Result<(), KvError> {
-        while tables.values().any(|table| table.tree.sealed_memtable_count() >= SEALED_MEMTABLES_MAX) {
-            // This fails once the worker has.
-            self.db.persist(PersistMode::Buffer).map_err(engine)?;
-            std::thread::sleep(FLUSH_POLL);
-        }
-        Ok(())
+        wait_for_worker(&self.db, || {
+            tables.values().all(|table| table.tree.sealed_memtable_count() < SEALED_MEMTABLES_MAX)
+        })
+    }
+
+    /// Ends all writes, unless a checkpoint has done so before.
+    fn begin_checkpoint(&self) -> Option<Checkpoint> {
+        let was_closed =
+            std::mem::replace(&mut *self.commit.write().unwrap_or_else(PoisonError::into_inner), true);
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+        (!was_closed).then(|| Checkpoint { db: self.db.clone(), path: self.path.clone(), tables })
     }
 
     /// Lets the engine remove old journals when they pile up. It keeps a journal until each table
@@ -150,9 +162,7 @@ impl FjallStore {
             return Ok(());
         }
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut anchors = self.db.batch();
-        tables.values().for_each(|table| anchors.insert(table, &ANCHOR[..], ""));
-        self.commit(anchors)?;
+        self.commit(anchors(&self.db, tables.values()))?;
         tables.values().try_for_each(|table| table.rotate_memtable().map(drop)).map_err(engine)
     }
 
@@ -174,6 +184,21 @@ impl FjallStore {
         self.tables.write().unwrap_or_else(PoisonError::into_inner).insert(table, keyspace.clone());
         Ok(keyspace)
     }
+}
+
+fn anchors<'a>(db: &Database, tables: impl IntoIterator<Item = &'a Keyspace>) -> fjall::OwnedWriteBatch {
+    let mut batch = db.batch();
+    tables.into_iter().for_each(|table| batch.insert(table, &ANCHOR[..], ""));
+    batch
+}
+
+fn wait_for_worker(db: &Database, is_done: impl Fn() -> bool) -> Result<(), KvError> {
+    while !is_done() {
+        // This fails once the worker has.
+        db.persist(PersistMode::Buffer).map_err(engine)?;
+        std::thread::sleep(FLUSH_POLL);
+    }
+    Ok(())
 }
 
 /// Each batch into a full memtable asks the worker to rotate it. Those requests would fill the queue
@@ -315,6 +340,13 @@ impl Kv for FjallStore {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
         let frozen = Frozen { snapshot: self.snapshot(), tables, db: self.db.clone() };
         Ok(self.views().open(frozen))
+    }
+    async fn prepare_for_reopen(&self) -> Result<(), KvError> {
+        if journal::total_len(&self.path)? <= checkpoint::REPLAYED_BYTES_MAX {
+            return Ok(());
+        }
+        let Some(checkpoint) = self.begin_checkpoint() else { return Ok(()) };
+        blocking(move || checkpoint::STEPS.iter().try_for_each(|step| step(&checkpoint))).await
     }
 }
 

@@ -70,6 +70,9 @@ impl Kv for Watched {
     async fn flush(&self) -> Result<(), KvError> {
         self.store.flush().await.map_err(|e| explain(e, &self.root))
     }
+    async fn prepare_for_reopen(&self) -> Result<(), KvError> {
+        self.store.prepare_for_reopen().await.map_err(|e| explain(e, &self.root))
+    }
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {
         self.store.freeze().map_err(|e| explain(e, &self.root))
     }

@@ -1,4 +1,4 @@
-//! Validates fjall's journals before the engine opens them (docs/decisions/0003).
+//! Validates fjall's journals before the engine opens them, and shortens them (docs/decisions/0003).
 //!
 //! The engine refuses to open after some torn writes that a power loss leaves, and silently
 //! truncates some real corruption. This module truncates a torn tail, saves the removed bytes, and
@@ -24,11 +24,14 @@ use farshore_core::host::kv::KvError;
 use farshore_core::limits::KV_JOURNAL_TAILS_KEPT;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
 const VERSION_FILE: &str = "version";
 const LOCK_FILE: &str = "lock";
+/// The end of a journal while it is being copied.
+pub(super) const PART_FILE: &str = "journal-tail.part";
 const MAGIC: [u8; 4] = *b"FJL\x03";
 
 const START: u8 = 1;
@@ -47,6 +50,8 @@ static ZEROS: [u8; STEP] = [0; STEP];
 /// The result of scanning one journal.
 struct JournalScan {
     path: PathBuf,
+    /// Where the last valid batch begins.
+    last_at: u64,
     /// Length of the prefix of valid batches.
     good: u64,
     /// Sequence number of the last valid batch.
@@ -82,6 +87,31 @@ pub(super) fn truncate_torn_tails(dir: &Path) -> Result<Option<u64>, KvError> {
         truncate(dir, journal).map_err(|e| failed(&journal.path, e))?;
     }
     Ok(last)
+}
+
+/// The length of all journals. One that the engine has just removed counts as empty.
+pub(super) fn total_len(dir: &Path) -> Result<u64, KvError> {
+    Ok(list_journals(dir)?.iter().filter_map(|path| path.metadata().ok()).map(|file| file.len()).sum())
+}
+
+/// Atomically replaces the only journal with its last batch. The tables must hold all earlier ones, and the
+/// engine must write no more.
+pub(super) fn keep_last_batch(dir: &Path) -> Result<(), KvError> {
+    let [JournalScan { path, last_at, good, torn: false, .. }] = &scan_journals(dir)?[..] else {
+        return Err(KvError::Io(format!("{} has no single, intact journal", dir.display())));
+    };
+    let replace = || {
+        // An older journal that came back would be replayed without the deletions in this one.
+        sync_dir(dir)?;
+        let mut from = File::open(path)?;
+        from.seek(SeekFrom::Start(*last_at))?;
+        let mut to = File::create(dir.join(PART_FILE))?;
+        io::copy(&mut from.take(good - last_at), &mut to)?;
+        to.sync_all()?;
+        fs::rename(dir.join(PART_FILE), path)?;
+        sync_dir(dir)
+    };
+    replace().map_err(super::io_error)
 }
 
 const OTHER_FORMAT: KvError = KvError::Unsupported("read a database of any format but fjall 3's");
@@ -172,8 +202,8 @@ fn has_tables(dir: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Scans all journals, oldest first. Unrecognized file names are left for the engine to reject.
-fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
+/// All journals, oldest first. Unrecognized file names are left for the engine to reject.
+fn list_journals(dir: &Path) -> Result<Vec<PathBuf>, KvError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir).map_err(|e| failed(dir, e))? {
         let name = entry.map_err(|e| failed(dir, e))?.file_name();
@@ -181,9 +211,12 @@ fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
         numbers.extend(number.and_then(|number| number.parse::<u64>().ok()));
     }
     numbers.sort_unstable();
+    Ok(numbers.iter().map(|number| dir.join(format!("{number}.jnl"))).collect())
+}
+
+fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
     let (mut journals, mut last) = (Vec::new(), None);
-    for number in numbers {
-        let path = dir.join(format!("{number}.jnl"));
+    for path in list_journals(dir)? {
         let journal = scan_journal(path.clone(), last).map_err(|flaw| match flaw {
             Flaw::Io(e) => failed(&path, e),
             // No checksum covers the version byte of a batch.
@@ -202,23 +235,31 @@ fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
 fn scan_journal(path: PathBuf, before: Option<u64>) -> Result<JournalScan, Flaw> {
     let mut file = File::open(&path)?;
     let len = file.metadata()?.len();
-    let (good, last) = whole_batches(BufReader::with_capacity(STEP, &file), len, before)?;
+    let (Range { start: last_at, end: good }, last) =
+        last_batch(BufReader::with_capacity(STEP, &file), len, before)?;
     file.seek(SeekFrom::Start(good))?;
     let torn = !for_each_piece(&mut file, len - good, |_, bytes| Ok(is_zero(bytes)))?;
-    Ok(JournalScan { path, good, last, len, torn })
+    Ok(JournalScan { path, last_at, good, last, len, torn })
 }
 
 /// Returns the length of the prefix of valid batches in a journal of `len` bytes, and the sequence
 /// number of the last one.
 pub fn whole_batches(file: impl BufRead, len: u64, before: Option<u64>) -> Result<(u64, Option<u64>), Flaw> {
+    last_batch(file, len, before).map(|(bytes, last)| (bytes.end, last))
+}
+
+/// The bytes and the sequence number of the last batch in that prefix.
+fn last_batch(file: impl BufRead, len: u64, before: Option<u64>) -> Result<(Range<u64>, Option<u64>), Flaw> {
     let mut reader = Reader { file, left: len };
-    let (mut good, mut last) = (0, None);
+    let mut bytes = 0..0;
+    let mut last = None;
     loop {
         match reader.batch() {
             Ok(sequence) if last.or(before).is_none_or(|last| sequence > last) => {
-                (good, last) = (len - reader.left, Some(sequence));
+                bytes = bytes.end..len - reader.left;
+                last = Some(sequence);
             }
-            Ok(_) | Err(Flaw::Broken) => return Ok((good, last)),
+            Ok(_) | Err(Flaw::Broken) => return Ok((bytes, last)),
             Err(other) => return Err(other),
         }
     }
@@ -374,7 +415,7 @@ fn save_tail(dir: &Path, journal: &JournalScan) -> io::Result<PathBuf> {
     let number = tails.last().map_or(1, |(number, _)| number.saturating_add(1));
     let mut name = journal.path.clone().into_os_string();
     name.push(format!(".damaged-{number}"));
-    let (part, name) = (dir.join("journal-tail.part"), PathBuf::from(name));
+    let (part, name) = (dir.join(PART_FILE), PathBuf::from(name));
     let mut from = File::open(&journal.path)?;
     from.seek(SeekFrom::Start(journal.good))?;
     let mut to = File::create(&part)?;

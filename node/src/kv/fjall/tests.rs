@@ -322,3 +322,78 @@ fn many_batches_beside_a_busy_worker_do_not_deadlock_it() {
     });
     wait_for("the full memtable is flushed", &|| full.table_count() > 0);
 }
+
+fn all_rows(store: &dyn Kv) -> Vec<Vec<KvPair>> {
+    (1..=3).map(|table| store.scan(table, &[], &[0xff; KV_KEY_BYTES_MAX + 1], usize::MAX).unwrap()).collect()
+}
+
+fn noise(seed: u64, bytes: u64) -> Vec<u8> {
+    (0..bytes / 8).flat_map(|i| splitmix(seed, i).to_le_bytes()).collect()
+}
+
+/// Table 1 is written and purged like the Raft log, table 2 grows, and table 3 is overwritten.
+fn write_run(store: &FjallStore, run: u8) {
+    for n in 0..20 {
+        let key = vec![run, n];
+        let entry = KvOp::Put(1, key.clone(), noise(n.into(), 64 << 10));
+        store.write(vec![entry, KvOp::Put(2, key.clone(), vec![n]), KvOp::Put(3, vec![0], key)]).unwrap();
+    }
+    store.table(1).unwrap().rotate_memtable_and_wait().unwrap();
+    store.write((0..20).map(|n| KvOp::Delete(1, vec![run, n])).collect()).unwrap();
+}
+
+#[tokio::test]
+async fn a_clean_stop_leaves_nothing_to_replay_and_no_purged_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let mut store = FjallStore::open_own(&path, 1 << 20).unwrap();
+    for run in 0..3 {
+        write_run(&store, run);
+        // The checkpoint's own flush seals a journal of this size.
+        let large = KvOp::Put(3, vec![1], noise(1, 1 << 20));
+        (0..if run == 1 { 61 } else { 0 }).for_each(|_| store.write(vec![large.clone()]).unwrap());
+        let rows = all_rows(&store);
+        store.prepare_for_reopen().await.unwrap();
+        assert!(journal::total_len(&path).unwrap() < 1 << 10, "run {run}");
+        assert!(store.write(vec![KvOp::Put(3, vec![0], vec![])]).is_err(), "it would be lost");
+        drop(store);
+        store = FjallStore::open_own(&path, 1 << 20).unwrap();
+        assert!(all_rows(&store) == rows, "run {run}");
+        assert_eq!((rows[1].len(), &rows[2][0].1), (20 * usize::from(run + 1), &vec![run, 19]));
+        assert!(store.table(1).unwrap().disk_space() < 64 << 10, "run {run}");
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_step_of_a_checkpoint_loses_nothing() {
+    for (steps, is_renamed) in (0..=checkpoint::STEPS.len()).flat_map(|steps| [(steps, true), (steps, false)])
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let store = FjallStore::open_own(&path, 1 << 20).unwrap();
+        write_run(&store, 0);
+        store.db.persist(PersistMode::SyncData).unwrap();
+        let synced = std::fs::read(journal(&path)).unwrap();
+        let mut rows = all_rows(&store);
+        let begun = store.begin_checkpoint().unwrap();
+        checkpoint::STEPS[..steps].iter().for_each(|step| step(&begun).unwrap());
+        drop((begun, store));
+        if !is_renamed {
+            std::fs::write(journal(&path), [synced, noise(2, 200)].concat()).unwrap();
+            std::fs::write(path.join(journal::PART_FILE), noise(3, 200)).unwrap();
+        }
+        // The next run writes a row, and loses power in its next batch.
+        let store = FjallStore::open(&path, 1 << 20).unwrap();
+        assert_eq!(all_rows(&*store), rows, "{steps} steps, {is_renamed}");
+        store.write(vec![KvOp::Put(3, vec![0], vec![7])]).unwrap();
+        rows[2][0].1 = vec![7];
+        drop(store);
+        std::fs::write(journal(&path), [std::fs::read(journal(&path)).unwrap(), noise(4, 200)].concat())
+            .unwrap();
+        assert_eq!(
+            all_rows(&*FjallStore::open(&path, 1 << 20).unwrap()),
+            rows,
+            "{steps} steps, {is_renamed}"
+        );
+    }
+}
