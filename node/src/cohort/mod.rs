@@ -230,6 +230,16 @@ impl Members {
             && self.nodes().all(|node| node.consensus.status().applied == last)
     }
 
+    /// Lets the replicas purge, when they stop, what all of them have applied and an export holds. One that is
+    /// elsewhere or has failed may need more to catch up.
+    fn release_log(&self) {
+        let exported = |node: &Shared| Some(node.view().ok()?.exports().ok()?.last()?.to);
+        // A replica that knows an export has applied all that is in it.
+        if let Some(index) = self.nodes().map(exported).min().flatten().filter(|_| self.is_complete()) {
+            self.nodes().for_each(|node| node.consensus.release_log(index));
+        }
+    }
+
     /// Has the voter with the longest log stand for election, if there is no leader.
     fn elect(&self) {
         let voters = self.nodes().filter(|node| node.consensus.status().voters.contains(&node.own.id));

@@ -253,6 +253,7 @@ impl<L: Launcher> Supervisor<L> {
 
     /// Shuts all nodes down gracefully.
     pub async fn stop(&self) {
+        self.cohort().members().release_log();
         self.stop_where(|_| true).await;
     }
 

@@ -329,21 +329,7 @@ impl LogStore {
             return Ok(());
         }
         self.wait_applied(upto.index).await?;
-        let last = bounds.last.filter(|last| last.index > upto.index).or(Some(upto));
-        // Move the bounds first, so that readers stop asking for these entries. Likewise, the first
-        // batch holds the purge point.
-        self.reader.set_bounds(Bounds { purged: Some(upto), first: upto.index + 1, last });
-        let mut batch = vec![put(META, PURGED, VERSION, &encode(&upto))];
-        let end = bounds.last.map_or(bounds.first, |last| last.index.min(upto.index) + 1);
-        for index in bounds.first..end {
-            batch.push(delete(LOG, key(index)));
-            if batch.len() >= PAGE {
-                self.reader.records.write(std::mem::take(&mut batch))?;
-            }
-        }
-        self.reader.records.write(batch)?;
-        // The engine keeps batches in order, so the applied state is durable whenever the purge is.
-        self.reader.records.flush().await?;
+        self.reader.purge(upto).await?;
         // A snapshot may reach beyond the last acknowledged entry. The mark must then cover it.
         match self.mark.promise().log {
             Some(promised) if promised.index >= upto.index => Ok(()),
@@ -358,6 +344,31 @@ impl LogReader {
     }
     fn set_bounds(&self, bounds: Bounds) {
         *self.bounds.lock().expect("lock poisoned") = bounds;
+    }
+
+    async fn purge(&self, upto: LogId) -> Result<(), RaftStoreError> {
+        let bounds = self.bounds();
+        let last = bounds.last.filter(|last| last.index > upto.index).or(Some(upto));
+        // Move the bounds first, so that readers stop asking for these entries. Likewise, the first
+        // batch holds the purge point.
+        self.set_bounds(Bounds { purged: Some(upto), first: upto.index + 1, last });
+        let mut batch = vec![put(META, PURGED, VERSION, &encode(&upto))];
+        let end = bounds.last.map_or(bounds.first, |last| last.index.min(upto.index) + 1);
+        for index in bounds.first..end {
+            batch.push(delete(LOG, key(index)));
+            if batch.len() >= PAGE {
+                self.records.write(std::mem::take(&mut batch))?;
+            }
+        }
+        self.records.write(batch)?;
+        // The engine keeps batches in order, so the applied state is durable whenever the purge is.
+        Ok(self.records.flush().await?)
+    }
+
+    /// Purges the log up to an applied entry, if it still has that. openraft must have stopped.
+    pub(super) async fn purge_stopped(&self, index: u64) -> Result<(), RaftStoreError> {
+        let Some(upto) = self.read(index, index + 1)?.pop() else { return Ok(()) };
+        self.purge(upto.log_id).await
     }
 
     /// The first corrupt record that was read, if any.

@@ -557,10 +557,19 @@ impl Consensus {
         self.inner.catalogue.damage().or_else(|| self.inner.log.damage())
     }
 
+    /// Lets [`Self::shutdown`] purge the log up to an entry that all replicas have applied.
+    pub(crate) fn release_log(&self, index: u64) {
+        self.inner.retention.release(index);
+    }
+
     /// Stops the replica. Everything it has acknowledged is already durable.
     pub async fn shutdown(&self) {
         if let Err(e) = self.inner.replica.shutdown().await {
             tracing::error!(error = %e, "shut down Raft");
+        } else if let Some(index) = self.inner.retention.purge_at_stop()
+            && let Err(error) = self.inner.log.purge_stopped(index).await
+        {
+            tracing::warn!(%error, "cannot purge the Raft log");
         }
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! openraft purges the log up to a snapshot once that is built. Delaying the end of the build keeps
 //! every entry for at least [`RAFT_LOG_KEEP_MS`], unless the log grows by its byte budget first.
+//!
+//! Short runs never get that far. They purge when they stop, because each start reads the whole log.
 
 use crate::catalogue::Counts;
 use farshore_core::limits::{
@@ -15,6 +17,9 @@ use tokio::time::Instant;
 /// A log that is this large after a restart is compacted without delay. Otherwise a node that keeps
 /// restarting would never compact it.
 const RESTARTED_LOG_BYTES_MAX: u64 = 3 * RAFT_LOG_BYTES_MAX;
+
+/// A log up to this size is not worth a purge at a stop.
+const STOPPED_LOG_BYTES_MAX: u64 = 64 << 10;
 
 /// The bytes of recent entries that the log keeps. Replaying more than half of the catalogue's size
 /// takes longer than a resync.
@@ -34,6 +39,8 @@ struct State {
     /// The log's count of written bytes. Unset during startup, which waits for a snapshot build.
     written: OnceLock<Weak<AtomicU64>>,
     has_compacted: AtomicBool,
+    /// No replica and no export needs the entries up to this one.
+    released: OnceLock<u64>,
     /// Tests raise this to treat a small catalogue as large.
     budget_min: AtomicU64,
 }
@@ -52,6 +59,16 @@ impl Retention {
     #[cfg(test)]
     pub fn raise_budget(&self, bytes: u64) {
         self.0.budget_min.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn release(&self, index: u64) {
+        self.0.released.get_or_init(|| index);
+    }
+
+    /// The last entry to purge when the replica has stopped.
+    pub fn purge_at_stop(&self) -> Option<u64> {
+        let bytes = self.0.written.get()?.upgrade()?.load(Ordering::Relaxed);
+        self.0.released.get().copied().filter(|_| bytes > STOPPED_LOG_BYTES_MAX)
     }
 
     /// The delay of a compaction that begins now, if it has one.

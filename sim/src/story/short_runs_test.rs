@@ -1,6 +1,7 @@
 //! Cold starts and short runs on one machine, with the timing that users get.
 
 use super::*;
+use farshore_core::host::KvRole;
 use std::ops::RangeInclusive;
 use tokio::time::Instant;
 
@@ -84,6 +85,17 @@ async fn the_cluster_lingers_and_stops_within_a_minute_of_a_killed_backup() {
     assert!(since.as_secs() < 20, "its session has ended: {since:?}");
 }
 
+/// The largest Raft log among the replicas.
+fn log_bytes(home: &Home) -> usize {
+    const LOG_TABLE: u8 = 16;
+    let cluster = home.cluster.borrow();
+    let replicas = cluster.machines.iter().map(|machine| machine.stores.scan_all(KvRole::Catalogue));
+    replicas
+        .map(|rows| rows.iter().filter(|row| row.0 == LOG_TABLE).map(|row| row.2.len()).sum())
+        .max()
+        .unwrap()
+}
+
 #[tokio::test(start_paused = true)]
 async fn five_weeks_of_nightly_cold_starts() {
     back_up_nightly(35, 7..=10).await;
@@ -99,10 +111,18 @@ async fn back_up_nightly(nights: u32, expected_snapshots: RangeInclusive<usize>)
     let (home, _) = with_data(Home::with_directories(3).await).await;
     let keep = Some("daily=7 monthly=12".into());
     home.command(async |agent| agent.repository(0).set_retention(keep).await.unwrap()).await;
+    let mut purges = 0;
     for night in 1..nights {
+        let before = log_bytes(&home);
         home.write("diary", 1_000);
         assert_eq!(home.nights(1).await.degraded_packs, 0, "night {night}");
+        assert!(log_bytes(&home) < 80 << 10, "each start reads the log; night {night}");
+        if log_bytes(&home) < before {
+            purges += 1;
+            home.cluster.borrow().machines.iter().for_each(|machine| machine.stores.crash());
+        }
     }
+    assert!(purges > 0);
     let last = home.nights(1).await;
     let kept = home.command(async |agent| agent.begin_list(0).await.unwrap().len()).await;
     assert!(expected_snapshots.contains(&kept), "{kept} snapshots");
