@@ -20,6 +20,7 @@ from . import (
     options,
     slow_source,
     small,
+    terabyte,
     vm,
     year,
 )
@@ -41,6 +42,7 @@ SECTIONS = {
     "neighbour": small.neighbour,
     "catalogue": catalogue.report,
     "slow-source": slow_source.report,
+    "terabyte": terabyte.report,
     "year": year.report,
     "vm": vm.report,
 }

@@ -9,7 +9,8 @@ RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.
-LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "year", "vm", "slow-source"]
+LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "terabyte"]
+LARGE_SECTIONS += ["year", "vm", "slow-source"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
@@ -23,6 +24,7 @@ class Options(argparse.Namespace):
     wansw: Path
     floor: Path
     stores: Path
+    small_packs: Path
     tree: Path | None
     sections: list[str]
     sets: list[str]
@@ -66,6 +68,7 @@ def add_programs(parser: argparse.ArgumentParser) -> None:
         ("wansw", RELEASE / "wansw", "the network emulator"),
         ("floor", RELEASE / "examples/floor", "times the kernels alone; left out if missing"),
         ("stores", RELEASE / "examples/stores", "fills the stores of the disaster section"),
+        ("small-packs", RELEASE / "examples/small_packs", "creates the repository of the terabyte section"),
         *[(name, shutil.which(name), "default: from PATH; left out if missing") for name in PEERS],
     ]
     for name, default, text in programs:
