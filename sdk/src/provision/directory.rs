@@ -4,7 +4,6 @@
 use crate::error::Error;
 use crate::files;
 use crate::provision::setup::node_dir;
-pub use farshore_client::__private::shell_quoted;
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
@@ -98,6 +97,12 @@ pub fn free_port() -> Result<TcpListener, Error> {
 pub fn reserve_port(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("farshore-port-{port}"));
     name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).is_ok()
+}
+
+/// Quotes a path for a shell.
+pub fn shell_quoted(path: &Path) -> String {
+    // The semver check follows no re-export across crates.
+    farshore_client::__private::shell_quoted(path)
 }
 
 /// Writes `env`, which sets the profile and further `variables`.
