@@ -180,6 +180,12 @@ pub(crate) fn newest_chain(exports: &[ExportRecord]) -> &[ExportRecord] {
     &exports[exports.iter().rposition(|export| export.base).unwrap_or(exports.len())..]
 }
 
+/// Whether the newest chain has a shard for each of so many nodes.
+pub(crate) fn is_coded_for(exports: &[ExportRecord], nodes: usize) -> bool {
+    let mut parts = newest_chain(exports).iter().flat_map(|export| &export.parts);
+    parts.all(|part| part.scheme.n() >= nodes.min(STRIPE_SHARDS_MAX))
+}
+
 /// Whether a part is held by fewer than three quarters of the eligible nodes, or would not survive
 /// the loss that [`export_layout`] provides for.
 fn is_weak(export: &ExportRecord, nodes: &[NodeRecord]) -> bool {

@@ -9,7 +9,7 @@ use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
 use crate::maintain::export::{targets, write_export, write_unrecorded};
 use crate::plan::export::{
-    Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, plan_export,
+    Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, is_coded_for, plan_export,
     plan_large_export,
 };
 use crate::raft::types::{Entry, EntryPayload};
@@ -236,8 +236,11 @@ impl Exporter {
         let nodes = targets(&self.ctx, view)?;
         let writable: Vec<NodeId> = nodes.iter().filter(|n| n.takes_shards()).map(|n| n.id).collect();
         let is_cut = exported < self.awaited && self.ctx.consensus.entries(exported + 1)?.is_none();
-        let is_strong =
-            is_chain_durable(exports, &nodes) && chain_keeps(&view.distinct_policies()?, exports, &nodes);
+        // A new cluster writes its first bases while its nodes are still being admitted.
+        let is_new = self.exports.clients_wait && view.counts().packs == 0;
+        let is_strong = is_chain_durable(exports, &nodes)
+            && chain_keeps(&view.distinct_policies()?, exports, &nodes)
+            && (!is_new || is_coded_for(exports, writable.len()));
         // Just after a start, the leader has yet to hear which stores refuse writes.
         let is_early = exported > 0 && self.awaited == 0 && Instant::now() < self.scheduled_from;
         if self.base.is_some() || is_early || writable.is_empty() || (!is_cut && is_strong) {
