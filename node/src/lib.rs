@@ -10,6 +10,8 @@ pub mod cohort;
 
 pub mod run;
 
+mod guest;
+
 pub mod replica_reset;
 
 pub mod listen;
@@ -62,5 +64,6 @@ pub use aliases::consensus::root::*;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
+    pub use crate::cohort::sharing::start_in_cohort;
     pub use crate::offline::discover::shard_dirs;
 }

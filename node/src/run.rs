@@ -6,8 +6,9 @@ use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::catalogue_rebuild;
 use crate::config::{Config, Options};
+use crate::guest::{self, Neighbours};
 use crate::history::HistoryChecker;
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{Claim, Identity, IdentityError};
 use crate::listen::{Listening, listen};
 use crate::maintain::Shared;
 use crate::maintain::export::flush_before_stop;
@@ -154,7 +155,7 @@ impl Node {
         options: Options,
         credentials: Credentials,
     ) -> Result<Self, StartError> {
-        Self::start_boxed(host, config, options, credentials, &|sums| sums).await
+        Self::start_boxed(host, config, options, credentials, &|sums| sums, None).await
     }
 
     /// Like [`Node::start`], but receives partial sums through `wrap`, so that tests can corrupt
@@ -165,25 +166,35 @@ impl Node {
         credentials: Credentials,
         wrap: SumIoWrapper<'_>,
     ) -> Result<Self, StartError> {
-        Self::start_boxed(host, config, Options::default(), credentials, wrap).await
+        Self::start_boxed(host, config, Options::default(), credentials, wrap, None).await
     }
 
     /// The body of an `async fn` is compiled in each crate that awaits it. Boxing it here compiles
     /// the node and its Raft once, and not again in the command, the simulator and every test
     /// program.
-    fn start_boxed(
+    pub(crate) fn start_boxed<'a>(
         host: Host,
         config: Config,
         options: Options,
         credentials: Credentials,
-        wrap: SumIoWrapper<'_>,
-    ) -> BoxFuture<'_, Result<Self, StartError>> {
+        wrap: SumIoWrapper<'a>,
+        neighbours: Option<&'a dyn Neighbours>,
+    ) -> BoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
-            match Self::start_once(host.clone(), config.clone(), options, credentials.clone(), wrap).await {
+            match Self::start_once(
+                host.clone(),
+                config.clone(),
+                options,
+                credentials.clone(),
+                wrap,
+                neighbours,
+            )
+            .await
+            {
                 Err(damaged) if damaged.is_damage() => {
                     let noted = damage::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
                     noted.map_err(ResetError::Io)?;
-                    Self::start_once(host, config, options, credentials, wrap).await
+                    Self::start_once(host, config, options, credentials, wrap, neighbours).await
                 }
                 started => started,
             }
@@ -196,6 +207,7 @@ impl Node {
         options: Options,
         credentials: Credentials,
         wrap: SumIoWrapper<'_>,
+        neighbours: Option<&dyn Neighbours>,
     ) -> Result<Self, StartError> {
         let tls = Arc::new(Tls::new(&credentials, host.clock.clone())?);
         let id = own_id(&tls, &config)?;
@@ -211,20 +223,34 @@ impl Node {
         if damage::is_damaged(host.disk.as_ref()).await.map_err(ResetError::Io)? {
             claim = replica_reset::reset_replica(&host, &config, &tls, claim).await?;
         }
-        let state = open_state(&host).await?;
-        let catalogue = Catalogue::open_at(state.clone(), config.feature_level_max)?;
-        check_cluster(&catalogue, &config)?;
-        tracing::info!(applied = catalogue.applied(), "catalogue open");
-        if catalogue_rebuild::is_retired(&catalogue.view()?, id)? {
-            return Err(StartError::Retired);
-        }
+        let (mut state, mut catalogue) = open_replica(&host, &config).await?;
+        refuse_if_retired(&catalogue, id)?;
+        let mut was_guest = neighbours.is_some() && guest::was_guest(host.disk.as_ref(), &catalogue).await?;
+        let (store, audit) = attach::open_store(&host, &config, catalogue.applied() > 0 || was_guest).await?;
+        refuse_without_replica(&host, &state, &catalogue, audit.shards).await?;
 
-        let (store, audit) = attach::open_store(&host, &config, catalogue.applied() > 0).await?;
+        let mut replica_owner = None;
+        if let Some(neighbours) = neighbours.filter(|_| config.bootstrap.is_none()) {
+            if neighbours.release(id, &catalogue).await {
+                drop((state, catalogue));
+                claim = guest::discard_replica(&host, claim).await?;
+                (state, catalogue) = open_replica(&host, &config).await?;
+                was_guest = true;
+            }
+            if was_guest {
+                replica_owner = neighbours.find_host(id, &config.region).await;
+            }
+        }
+        if let Some(owner) = &replica_owner {
+            host.kv.delete_put_away().await?;
+            catalogue = owner.catalogue().clone();
+            claim = Claim { formation: owner.peer_identity().bootstrap_id(), ..claim };
+            refuse_if_retired(&catalogue, id)?;
+        }
         let reports = Arc::new(Reports::default());
         if store.is_attached() {
             attach::report_findings(&store, &catalogue.view()?, id, &audit, &reports)?;
         }
-        refuse_without_replica(&host, &state, &catalogue, audit.shards).await?;
 
         let listener = host.net.listen(&config.listen).await;
         let listener = listener.map_err(|e| StartError::Listen(config.listen.clone(), e))?;
@@ -236,17 +262,14 @@ impl Node {
         seed_addresses(&peers, &config, &catalogue.view()?, &own)?;
         let peer_identity = PeerIdentity::new(claim, host.disk.clone());
         peer_identity.learn(&catalogue.view()?)?;
-        let (raft, forgets_leader) = (config.raft.clone(), options.starts_with_peers);
-        let consensus = Consensus::start_with(
-            &host,
-            id,
-            catalogue,
-            state.clone(),
-            peers.clone(),
-            peer_identity,
-            (raft, forgets_leader),
-        )
-        .await?;
+        let consensus = if let Some(owner) = replica_owner {
+            owner.for_guest(&host, id, peers.clone(), peer_identity)
+        } else {
+            let roster = neighbours.map(|all| all.roster().clone()).unwrap_or_default();
+            let settings = (config.raft.clone(), options.starts_with_peers, roster);
+            Consensus::start_with(&host, id, catalogue, state.clone(), peers.clone(), peer_identity, settings)
+                .await?
+        };
         tracing::info!(known = peers.known().len(), "consensus started");
 
         let orders = Arc::new(GrpcShards::new(peers.clone()));
@@ -352,13 +375,15 @@ impl Node {
     ///
     /// A damaged replica is marked on disk first, so that the next start discards it.
     pub async fn failed(&self) -> String {
+        // A guest is restarted when its host ends.
+        let has_replica = !self.shared.consensus.is_guest();
         let why = tokio::select! {
             biased;
             why = self.shared.consensus.peer_identity().excluded() => why,
-            why = self.shared.consensus.stopped() => format!("the catalogue replica stopped: {why}"),
+            why = self.shared.consensus.stopped(), if has_replica => format!("the catalogue replica stopped: {why}"),
             why = self.shared.store.failed() => why,
         };
-        if let Some(damage) = self.shared.consensus.damage()
+        if let Some(damage) = self.shared.consensus.damage().filter(|_| has_replica)
             && let Err(error) = damage::note_damage(self.shared.host.disk.as_ref(), &damage).await
         {
             tracing::error!(%error, "note that the replica is damaged");
@@ -402,6 +427,18 @@ pub fn owner(
 ) -> Result<Identity, StartError> {
     let node = own_id(&Tls::new(credentials, clock)?, config)?;
     Ok(Identity { cluster: config.cluster, node })
+}
+
+async fn open_replica(host: &Host, config: &Config) -> Result<(Arc<dyn Kv>, Catalogue), StartError> {
+    let state = open_state(host).await?;
+    let catalogue = Catalogue::open_at(state.clone(), config.feature_level_max)?;
+    check_cluster(&catalogue, config)?;
+    tracing::info!(applied = catalogue.applied(), "catalogue open");
+    Ok((state, catalogue))
+}
+
+fn refuse_if_retired(catalogue: &Catalogue, id: NodeId) -> Result<(), StartError> {
+    if catalogue_rebuild::is_retired(&catalogue.view()?, id)? { Err(StartError::Retired) } else { Ok(()) }
 }
 
 /// Opens the replica's store, waiting for a previous process that is still shutting down.

@@ -108,6 +108,11 @@ pub trait KvFactory: Send + Sync {
     /// Moves the damaged Raft log and catalogue store aside, so that an empty one opens in its
     /// place. Deletes the store that was moved aside earlier.
     async fn put_away(&self) -> Result<(), KvError>;
+    /// Deletes the store that was moved aside, if there is one.
+    #[doc(hidden)]
+    async fn delete_put_away(&self) -> Result<(), KvError> {
+        Ok(())
+    }
 }
 
 /// Read access. Calls may block on a short disk read, but never wait for another task.

@@ -8,6 +8,7 @@ pub(crate) mod catch_up;
 mod defaults;
 mod downtime;
 mod idle;
+pub(crate) mod sharing;
 mod supervisor;
 
 pub use catch_up::Maintenance;
@@ -21,6 +22,7 @@ pub use {
 use crate::maintain::Shared;
 use crate::maintain::membership::heartbeat;
 use crate::raft::ReplicaStatus;
+use crate::raft::roster::{Role, Roster};
 use crate::run::Node;
 use crate::store::attachment::Attachment;
 use crate::store::standing::Standing;
@@ -49,6 +51,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub struct Cohort {
     members: Mutex<Members>,
+    roster: Roster,
+    expelling: tokio::sync::Mutex<()>,
     changed: Notify,
     last_run: Mutex<downtime::LastRun>,
     expected_absences: BTreeMap<NodeId, Duration>,
@@ -70,8 +74,12 @@ impl Cohort {
     /// Adds a node that has started.
     pub fn join(&self, node: &Node) -> Membership<'_> {
         node.shared().health.expect_absences(&self.expected_absences);
-        self.last_run.lock().expect("lock poisoned").observe(node.shared());
+        let role = if node.consensus().is_guest() { Role::Guest } else { Role::Replica };
+        if role == Role::Replica {
+            self.last_run.lock().expect("lock poisoned").observe(node.shared());
+        }
         self.members().0.insert(node.id(), Member { node: node.shared().clone(), pacer: node.pacer() });
+        self.roster.set(node.id(), role);
         self.changed.notify_one();
         Membership(self, node.id())
     }
@@ -155,7 +163,9 @@ impl Cohort {
     }
 
     async fn hasten_start(&self) {
-        while !self.members().is_complete() && self.members().leader().is_none() {
+        // A learner may be waiting for a leader, to give up its replica.
+        let is_leaving = |node| self.roster.role(node) == Some(Role::Guest);
+        while !self.members().is_complete_but(is_leaving) && self.members().leader().is_none() {
             sleep(START_STEP).await;
         }
         self.members().elect();
@@ -212,8 +222,12 @@ impl Members {
 
     /// Whether all replicas of an existing cluster run in this process, as far as each knows.
     fn is_complete(&self) -> bool {
+        self.is_complete_but(|_| false)
+    }
+
+    fn is_complete_but(&self, is_excused: impl Fn(NodeId) -> bool) -> bool {
         let are_here = |ReplicaStatus { voters, learners, applied, .. }| {
-            applied > 0 && voters.union(&learners).all(|id| self.0.contains_key(id))
+            applied > 0 && voters.union(&learners).all(|id| self.0.contains_key(id) || is_excused(*id))
         };
         !self.0.is_empty() && self.nodes().all(|node| are_here(node.consensus.status()))
     }

@@ -1,6 +1,7 @@
 //! Runs the nodes of a cohort, restarts those that fail, and decides when the cluster is ready.
 
 use super::Cohort;
+use crate::raft::roster::{Role, Roster};
 use crate::store::attachment::Attachment;
 use async_trait::async_trait;
 use farshore_core::host::task::{self, Scope};
@@ -86,7 +87,8 @@ impl<L: Launcher> Supervisor<L> {
     pub fn start(launchers: Vec<L>, entropy: Arc<dyn Entropy>) -> Self {
         let expected_absences =
             launchers.iter().filter_map(|node| Some((node.id(), node.expected_absence()?))).collect();
-        let cohort = Arc::new(Cohort { expected_absences, ..Cohort::default() });
+        let roster = Roster::of(launchers.iter().map(Launcher::id));
+        let cohort = Arc::new(Cohort { expected_absences, roster, ..Cohort::default() });
         let shared = Arc::new(Shared { cohort, entropy, changed: Notify::new() });
         let nodes = launchers.into_iter().map(|launcher| {
             let node = Arc::new(Supervised {
@@ -321,7 +323,7 @@ impl<L: Launcher> Supervised<L> {
         loop {
             let began = Instant::now();
             self.set_running(true);
-            let error = self.run_once().await.err().map(|why| why.replace('\n', " "));
+            let error = self.run_through_restarts().await.err().map(|why| why.replace('\n', " "));
             self.last_error.send_replace(error.clone());
             self.set_running(false);
             let Some(why) = error.filter(|_| self.launcher.outdated().is_none() && !*self.stop.borrow())
@@ -336,22 +338,43 @@ impl<L: Launcher> Supervised<L> {
 
     fn set_running(&self, is_running: bool) {
         self.is_running.store(is_running, Relaxed);
+        self.shared
+            .cohort
+            .roster
+            .set(self.launcher.id(), if is_running { Role::Starting } else { Role::Ended });
         self.shared.changed.notify_one();
     }
 
+    /// The restart of a guest is no failure.
+    async fn run_through_restarts(self: &Arc<Self>) -> Result<(), String> {
+        loop {
+            let node = self.clone();
+            let restarts = async move {
+                tokio::select! {
+                    biased;
+                    () = node.stopping() => false,
+                    () = node.shared.cohort.must_restart(node.launcher.id()) => true,
+                }
+            };
+            let restarts = restarts.boxed().shared();
+            self.run_once(restarts.clone()).await?;
+            if restarts.peek() != Some(&true) || *self.stop.borrow() {
+                return Ok(());
+            }
+        }
+    }
+
     /// Runs the node in a task scope, which ends all its tasks as the exit of a process would.
-    async fn run_once(self: &Arc<Self>) -> Result<(), String> {
+    async fn run_once(self: &Arc<Self>, stop: impl Future + Clone + Send + 'static) -> Result<(), String> {
+        let stopping = stop.clone().map(drop).boxed();
         let (scope, node) = (Scope::named(self.launcher.name().as_str()), self.clone());
         let running = scope.spawn(u64::from_le_bytes(random(&*self.shared.entropy)), async move {
-            node.launcher
-                .run(&node.shared.cohort, node.stopping().boxed())
-                .await
-                .inspect_err(|why| tracing::error!("{why}"))
+            node.launcher.run(&node.shared.cohort, stopping).await.inspect_err(|why| tracing::error!("{why}"))
         });
         let ended = tokio::select! {
             biased;
             ended = running => ended.unwrap_or_else(|panic| Err(panic.to_string())),
-            () = self.stopping().then(|()| sleep(STOP_WAIT)) => {
+            () = stop.then(|_| sleep(STOP_WAIT)) => {
                 tracing::warn!(node = %self.launcher.name(), "the node did not stop in time, and is aborted");
                 Ok(())
             }

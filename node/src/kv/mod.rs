@@ -34,6 +34,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+const PUT_AWAY_DIR: &str = "catalogue.damaged";
+
 /// Sizes of the engines' read caches in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KvCache {
@@ -120,8 +122,14 @@ impl KvFactory for RealKv {
     async fn put_away(&self) -> Result<(), KvError> {
         self.refuse_if_open(KvRole::Catalogue)?;
         let (root, path) = (self.root.clone(), self.path(KvRole::Catalogue));
-        let away = self.root.join("catalogue.damaged");
+        let away = self.root.join(PUT_AWAY_DIR);
         blocking(move || put_away(&root, &path, &away).map_err(io_error)).await
+    }
+
+    async fn delete_put_away(&self) -> Result<(), KvError> {
+        let root = self.root.clone();
+        let away = root.join(PUT_AWAY_DIR);
+        blocking(move || if away.exists() { remove(&root, &away).map_err(io_error) } else { Ok(()) }).await
     }
 }
 

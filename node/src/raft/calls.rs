@@ -269,8 +269,14 @@ impl Consensus {
         Ok(self.append(payload, deadline).await?.1)
     }
 
+    /// A guest must not act as the leader because its host is.
+    fn check_own_replica(&self) -> Result<(), Attempt> {
+        if self.is_guest() { Err(Attempt::Retry("this node does not lead".into())) } else { Ok(()) }
+    }
+
     /// Commits and applies an entry on the leader. Returns its index and its reply.
     pub(super) async fn append(&self, payload: Payload, deadline: Instant) -> Result<(u64, Reply), Attempt> {
+        self.check_own_replica()?;
         let written = tokio::time::timeout_at(deadline, self.inner.replica.client_write(payload)).await;
         match written.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
             Ok(written) => Ok((written.log_id.index, written.data)),
@@ -300,6 +306,7 @@ impl Consensus {
         if mutant(Mutant::StaleRead) {
             return Ok(self.catalogue().applied());
         }
+        self.check_own_replica()?;
         let asked = Instant::now();
         let confirmed = tokio::time::timeout_at(deadline, self.inner.replica.get_read_log_id()).await;
         match confirmed.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {

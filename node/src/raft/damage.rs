@@ -35,6 +35,11 @@ pub async fn note_damage(disk: &dyn Disk, why: &str) -> io::Result<()> {
         "this node's replica of the catalogue is damaged; it will be discarded and resynced from \
          the other nodes"
     );
+    note_unusable(disk).await
+}
+
+/// Makes each start discard the replica, until [`reset_mark`].
+pub(crate) async fn note_unusable(disk: &dyn Disk) -> io::Result<()> {
     disk.write_slot(DAMAGED_FILE, 0, DAMAGED).await
 }
 

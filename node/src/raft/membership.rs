@@ -1,8 +1,9 @@
 //! Raft membership changes. The leader makes them one step at a time, each through the log.
 //!
-//! Every node in the catalogue is at least a learner. `voters.rs` decides which ones vote.
+//! Every node in the catalogue is at least a learner, except for guests. `voters.rs` decides which ones vote.
 
 use super::Consensus;
+use super::roster::Role;
 use super::types::Metrics;
 use super::voters::next_voters_for;
 use farshore_core::id::NodeId;
@@ -131,7 +132,8 @@ impl Consensus {
             self.inner.peers.set(node.id, &node.addr);
         }
         let metrics = self.inner.replica.metrics();
-        let members = members_of(&metrics.borrow(), self.inner.tuning.keep_logs);
+        let mut members = members_of(&metrics.borrow(), self.inner.tuning.keep_logs);
+        let nodes = &self.allow_for_guests(&mut members, nodes.to_vec());
         let policies = self.catalogue().view().and_then(|view| view.distinct_policies());
         let policies = policies.map_err(|error| MembershipError::Stopped(error.to_string()))?;
         let Some(step) = plan_for(&policies, &members, nodes) else { return Ok(false) };
@@ -141,6 +143,22 @@ impl Consensus {
         }
         tracing::info!(?step, "change membership");
         self.enact(step).await.map(|()| true)
+    }
+
+    /// Keeps the plan from adding nodes of this process that run no replica. Since they cannot take a vote, it
+    /// also stays with a node that has only lost its store.
+    fn allow_for_guests(&self, members: &mut Members, mut nodes: Vec<NodeRecord>) -> Vec<NodeRecord> {
+        let roster = &self.inner.roster;
+        for node in nodes.iter_mut().filter(|node| node.state != NodeState::Retired) {
+            let Some(role) = roster.role(node.id) else { continue };
+            if role != Role::Replica {
+                members.nodes.entry(node.id).or_insert_with(|| node.addr.clone());
+            }
+            if role != Role::Ended && node.state == NodeState::Lost && roster.has(Role::Guest) {
+                node.state = NodeState::Down;
+            }
+        }
+        nodes
     }
 
     /// Removes a node from the membership, so that its votes and acknowledgements no longer count.

@@ -1,5 +1,6 @@
 //! Raft consensus for the catalogue: commits commands and serves linearizable reads. Every node has
-//! a replica. Any replica accepts a command and forwards it to the leader.
+//! a replica, or reads that of another node in its process. Any node accepts a command and forwards
+//! it to the leader.
 //!
 //! The flow: propose → the leader stamps the time → the log and its high-water mark are synced → a
 //! quorum acknowledges → `machine` applies → reply.
@@ -9,6 +10,10 @@
 pub mod force_new_cluster;
 
 pub mod membership;
+
+mod guest;
+
+pub(crate) mod roster;
 
 pub mod voters;
 
@@ -69,6 +74,7 @@ use crate::raft::network::Network;
 use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::reachability::{LastContact, Reachability};
 use crate::raft::retention::Retention;
+use crate::raft::roster::Roster;
 use crate::raft::snapshot::{CatalogueSnapshot, SnapshotStream, Transfers, staging_error};
 use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, SnapshotMeta, Vote};
 use farshore_core::host::task::Owned;
@@ -178,6 +184,9 @@ struct Inner {
     own: NodeId,
     host: Host,
     replica: Replica,
+    /// The node that runs `replica`, if this one is its guest.
+    replica_owner: Option<Consensus>,
+    roster: Roster,
     catalogue: Catalogue,
     peers: Arc<Peers>,
     identity: PeerIdentity,
@@ -215,7 +224,7 @@ impl Consensus {
         identity: PeerIdentity,
         tuning: RaftTuning,
     ) -> Result<Self, RaftStoreError> {
-        Self::start_with(host, own, catalogue, kv, peers, identity, (tuning, false)).await
+        Self::start_with(host, own, catalogue, kv, peers, identity, (tuning, false, Roster::default())).await
     }
 
     /// Like [`Consensus::start`]. A replica that forgets its leader votes at once, where others wait
@@ -227,7 +236,7 @@ impl Consensus {
         kv: Arc<dyn Kv>,
         peers: Arc<Peers>,
         identity: PeerIdentity,
-        (tuning, forgets_leader): (RaftTuning, bool),
+        (tuning, forgets_leader, roster): (RaftTuning, bool, Roster),
     ) -> Result<Self, RaftStoreError> {
         ScopedRuntime::seed(host.entropy.as_ref());
         let log = LogStore::open(kv, host.disk.clone())
@@ -285,6 +294,8 @@ impl Consensus {
             own,
             host: host.clone(),
             replica,
+            replica_owner: None,
+            roster,
             catalogue,
             peers,
             identity,
@@ -346,6 +357,9 @@ impl Consensus {
     /// timeouts count as zero, because voters without a leader are in contact only during
     /// elections.
     pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
+        if let Some(owner) = self.inner.replica_owner.as_ref().filter(|_| node != self.inner.own) {
+            return owner.time_since_contact(node);
+        }
         let timeout = Duration::from_millis(3 * self.inner.tuning.election_max_ms);
         let is_asleep = self.inner.is_asleep.load(Ordering::Relaxed);
         if node == self.inner.own || is_asleep || self.inner.last_contact.within(node, timeout) {
@@ -444,7 +458,7 @@ impl Consensus {
     }
     /// Whether a snapshot is being received. Until it is installed, the local catalogue is stale.
     pub fn is_receiving_snapshot(&self) -> bool {
-        self.inner.receiving.available_permits() == 0
+        self.inner.replica_owner.as_ref().unwrap_or(self).inner.receiving.available_permits() == 0
     }
     /// The era of this replica's log, or `None` if it has neither a vote nor an entry.
     pub fn era(&self) -> Option<u32> {
@@ -484,7 +498,7 @@ impl Consensus {
     /// Triggers log compaction if the log has grown by more than `bytes`. openraft itself counts
     /// entries and ignores their size. The last [`RaftTuning::keep_logs`] entries stay.
     pub async fn compact_log_beyond(&self, bytes: u64) {
-        if self.inner.log.has_grown(bytes) {
+        if !self.is_guest() && self.inner.log.has_grown(bytes) {
             // This fails only if the replica has stopped, which `stopped` reports.
             let _ = self.inner.replica.trigger().snapshot().await;
         }
@@ -564,6 +578,9 @@ impl Consensus {
 
     /// Stops the replica. Everything it has acknowledged is already durable.
     pub async fn shutdown(&self) {
+        if self.is_guest() {
+            return;
+        }
         if let Err(e) = self.inner.replica.shutdown().await {
             tracing::error!(error = %e, "shut down Raft");
         } else if let Some(index) = self.inner.retention.purge_at_stop()

@@ -16,6 +16,9 @@ impl Consensus {
 
     /// Stops heartbeats and election timeouts. All nodes count as in contact meanwhile.
     pub(crate) fn sleep(&self) {
+        if self.is_guest() {
+            return;
+        }
         self.inner.is_asleep.store(true, Ordering::Relaxed);
         self.inner.replica.runtime_config().tick(false);
     }

@@ -56,6 +56,10 @@ impl RaftService {
     /// The calling node, after checking its bootstrap id and incarnation.
     async fn node<T>(&self, request: &Request<T>, purpose: Purpose) -> Result<NodeId, ApiError> {
         let node = self.caller(request).await?;
+        // Otherwise its host's replica would count twice.
+        if purpose == Purpose::Lead && self.consensus.is_guest() {
+            return Err(ApiError::TooBusy("this node has no replica yet".into()));
+        }
         self.consensus.peer_identity().check(node, request.metadata(), purpose).await?;
         Ok(node)
     }

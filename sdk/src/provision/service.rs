@@ -9,6 +9,7 @@ use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Disk, Net};
+use farshore_node::__private::start_in_cohort;
 use farshore_node::cohort::Cohort;
 use farshore_node::config::Config;
 use farshore_node::disk::RealDisk;
@@ -152,11 +153,15 @@ async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Opti
         prepared.mount(Arc::new(LazyDisk::new(false, move || Box::pin(bucket.clone().connect()))));
     }
     let Prepared { mut host, config, credentials, bootstrap_file } = prepared;
-    let (mut options, http) = (read_options(path)?, config.http.clone());
-    if let Hosting::Shared { net, cohort, .. } = hosting {
-        (host.net, options.starts_with_peers) = (net.clone(), !cohort.knows_leader());
-    }
-    let node = match Node::start_with_options(host, config, options, credentials.clone()).await {
+    let options = read_options(path)?;
+    let http = config.http.clone();
+    let started = if let Hosting::Shared { net, cohort, .. } = hosting {
+        host.net = net.clone();
+        start_in_cohort(cohort, host, config, options, credentials.clone()).await
+    } else {
+        Node::start_with_options(host, config, options, credentials.clone()).await
+    };
+    let node = match started {
         Err(StartError::Retired) => return Ok(None),
         started => started.map_err(Error::failure)?,
     };

@@ -8,6 +8,7 @@ use farshore_core::host::Host;
 use farshore_core::id::NodeId;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_core::transfer::Queue;
+use farshore_node::__private::start_in_cohort;
 use farshore_node::cohort::{Cohort, Launcher, ShortRun, Supervisor, wait_until_idle};
 use farshore_node::config::{Config, Options};
 use farshore_node::disk::bucket::BucketDisk;
@@ -72,7 +73,7 @@ impl SimNode {
 
     /// Returns `None` if the node is retired.
     async fn start(&self, cohort: &Cohort) -> anyhow::Result<Option<Node>> {
-        let (mut host, mut options) = (self.host.clone(), self.options);
+        let mut host = self.host.clone();
         if let Some((bucket, queue)) = self.bucket.clone() {
             let owner = self.id;
             let bucket = LazyDisk::new(false, move || {
@@ -82,8 +83,8 @@ impl SimNode {
             });
             host.disk = Arc::new(Mount::new(host.disk, Arc::new(bucket), SHARDS_DIR, TEMP_DIR));
         }
-        options.starts_with_peers = !cohort.knows_leader();
-        match Node::start_with_options(host, self.config.clone(), options, self.credentials.clone()).await {
+        match start_in_cohort(cohort, host, self.config.clone(), self.options, self.credentials.clone()).await
+        {
             Err(StartError::Retired) => Ok(None),
             started => Ok(Some(started?)),
         }

@@ -341,6 +341,9 @@ fn update_addresses(ctx: &NodeContext, view: &View, doubted: &Doubted) -> Result
         let seed = ctx.seeds.iter().find(|seed| is_doubted && seed.id == node.id);
         ctx.peers.set(node.id, seed.map_or(&node.addr, |seed| &seed.addr));
     }
+    if ctx.consensus.is_guest() {
+        ctx.consensus.peer_identity().learn(view)?;
+    }
     ctx.consensus.peer_identity().leave_if_retired();
     Ok(())
 }
