@@ -29,6 +29,17 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
 /// BLAKE3 over length-prefixed parts, so that moving bytes between parts changes the hash. Callers
 /// pass a label as the first part, for domain separation.
 pub fn hash_parts(parts: &[&[u8]]) -> [u8; 32] {
+    // Most inputs are rows of the catalogue, for which the calls of a hasher cost more than the hashing.
+    let mut joined = [0; 512];
+    if parts.iter().map(|part| 8 + part.len()).sum::<usize>() <= joined.len() {
+        let mut len = 0;
+        for part in parts {
+            joined[len..][..8].copy_from_slice(&(part.len() as u64).to_le_bytes());
+            joined[len + 8..][..part.len()].copy_from_slice(part);
+            len += 8 + part.len();
+        }
+        return *blake3::hash(&joined[..len]).as_bytes();
+    }
     let mut hasher = blake3::Hasher::new();
     for part in parts {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);

@@ -5,8 +5,8 @@ use crate::config::Config;
 use crate::history;
 use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::suspects::Reports;
-use crate::store::attachment::Attachment;
-use crate::store::{ReconcileReport, ShardStore, StoreError, StoreOptions, is_ahead};
+use crate::store::attachment::{Attachment, Audit};
+use crate::store::{ShardStore, StoreError, StoreOptions, is_ahead};
 use farshore_core::host::Host;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{ATTACH_PAUSE_MAX_MS, ATTACH_PAUSE_MIN_MS, DISK_RESERVE_BYTES};
@@ -20,7 +20,7 @@ pub(crate) async fn open_store(
     host: &Host,
     config: &Config,
     has_replica: bool,
-) -> Result<(Arc<ShardStore>, ReconcileReport), StoreError> {
+) -> Result<(Arc<ShardStore>, Audit), StoreError> {
     let disk = host.disk.as_ref();
     disk.remove(history::OUTDATED_FILE).await?;
     let space = StoreOptions { capacity: config.capacity, reserve: DISK_RESERVE_BYTES };
@@ -37,17 +37,17 @@ async fn note_ahead(host: &Host, node: &str) {
 }
 
 /// Acts on what a store's listing has found, before the store serves.
-pub(crate) fn report_findings(
+pub(crate) async fn report_findings(
     store: &ShardStore,
     view: &View,
     own: NodeId,
-    audit: &ReconcileReport,
+    audit: Audit,
     reports: &Reports,
 ) -> Result<(), StoreError> {
-    history::check_at_start(store, view, own).map_err(|why| io::Error::other(why.0))?;
-    audit.missing.iter().chain(&audit.bad).for_each(|shard| reports.suspect(*shard));
-    tracing::info!(?audit, "shards audited");
-    Ok(())
+    audit.report.missing.iter().chain(&audit.report.bad).for_each(|shard| reports.suspect(*shard));
+    tracing::info!(audit = ?audit.report, "shards audited");
+    let exports = store.begin_run(audit).await?;
+    Ok(history::check_at_start(store, view, own, &exports).map_err(|why| io::Error::other(why.0))?)
 }
 
 /// Looks for a detached store until it is there. Stops the node if it finds another node's.
@@ -71,7 +71,7 @@ pub(crate) async fn attach_later(ctx: Arc<NodeContext>, reports: Arc<Reports>) {
 
 async fn attach(ctx: &NodeContext, reports: &Reports) -> Result<(), StoreError> {
     let audit = ctx.store.reconcile_late(&ctx.host).await?;
-    report_findings(&ctx.store, &ctx.view().map_err(io::Error::other)?, ctx.own.id, &audit, reports)
+    report_findings(&ctx.store, &ctx.view().map_err(io::Error::other)?, ctx.own.id, audit, reports).await
 }
 
 async fn stop(ctx: &NodeContext, error: StoreError) {

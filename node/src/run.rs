@@ -139,6 +139,7 @@ pub struct Node {
     tls: Arc<Tls>,
     _bootstrap: Option<Owned>,
     attaching: Option<Owned>,
+    is_in_cohort: bool,
 }
 
 impl Node {
@@ -227,7 +228,7 @@ impl Node {
         refuse_if_retired(&catalogue, id)?;
         let mut was_guest = neighbours.is_some() && guest::was_guest(host.disk.as_ref(), &catalogue).await?;
         let (store, audit) = attach::open_store(&host, &config, catalogue.applied() > 0 || was_guest).await?;
-        refuse_without_replica(&host, &state, &catalogue, audit.shards).await?;
+        refuse_without_replica(&host, &state, &catalogue, audit.report.shards).await?;
 
         let mut replica_owner = None;
         if let Some(neighbours) = neighbours.filter(|_| config.bootstrap.is_none()) {
@@ -249,7 +250,7 @@ impl Node {
         }
         let reports = Arc::new(Reports::default());
         if store.is_attached() {
-            attach::report_findings(&store, &catalogue.view()?, id, &audit, &reports)?;
+            attach::report_findings(&store, &catalogue.view()?, id, audit, &reports).await?;
         }
 
         let listener = host.net.listen(&config.listen).await;
@@ -258,10 +259,11 @@ impl Node {
         let own = own_record(id, &config, &addr);
         tracing::info!(%addr, advertise = %own.addr, "listening");
 
+        let at_start = catalogue.view()?;
         let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
-        seed_addresses(&peers, &config, &catalogue.view()?, &own)?;
+        seed_addresses(&peers, &config, &at_start, &own)?;
         let peer_identity = PeerIdentity::new(claim, host.disk.clone());
-        peer_identity.learn(&catalogue.view()?)?;
+        peer_identity.learn(&at_start)?;
         let consensus = if let Some(owner) = replica_owner {
             owner.for_guest(&host, id, peers.clone(), peer_identity)
         } else {
@@ -306,6 +308,10 @@ impl Node {
             exports: Exports::new(options.wait_for_export),
             host,
         });
+        if options.starts_with_peers {
+            shared.surveyed.restore(&shared.store, &at_start);
+        }
+        drop(at_start);
         let listening = listen(listener, tls.clone(), rpc::routes_with_side_channels(&shared));
         tracing::info!("answering");
 
@@ -317,7 +323,17 @@ impl Node {
         tracing::info!("workers started");
         let attaching = (!shared.store.is_attached())
             .then(|| Owned::spawn(attach::attach_later(shared.context(), shared.reports.clone())));
-        Ok(Node { shared, state, addr, workers, listening, tls, _bootstrap: bootstrap, attaching })
+        Ok(Node {
+            shared,
+            state,
+            addr,
+            workers,
+            listening,
+            tls,
+            _bootstrap: bootstrap,
+            attaching,
+            is_in_cohort: neighbours.is_some(),
+        })
     }
 
     /// Returns once the node has its store, which may have been away at the start. Cancel-safe.
@@ -350,6 +366,11 @@ impl Node {
         tracing::info!("consensus stopped");
         if let Err(error) = self.state.prepare_for_reopen().await {
             tracing::warn!(%error, "cannot checkpoint the catalogue; the next start replays its journal");
+        }
+        if self.is_in_cohort
+            && let Err(error) = RedundancyCache::save(&self.shared.context()).await
+        {
+            tracing::warn!(%error, "cannot save the redundancy statistics; the next start scans the catalogue");
         }
     }
 

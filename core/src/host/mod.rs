@@ -86,6 +86,12 @@ pub trait Disk: Send + Sync {
     async fn filled(&self, _dir: &str) -> io::Result<Option<BTreeSet<String>>> {
         Ok(None)
     }
+    /// A number that changes when a subdirectory of `dir` gains or loses a file, as far as that can be told
+    /// without listing them.
+    #[doc(hidden)]
+    async fn change_stamp(&self, _dir: &str) -> io::Result<u64> {
+        Ok(0)
+    }
     /// Like [`Disk::list`], with each file's length if the listing provides it.
     async fn list_sized(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
         Ok(self.list(dir).await?.into_iter().map(|name| (name, None)).collect())

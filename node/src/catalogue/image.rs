@@ -17,6 +17,9 @@ use farshore_core::id::StripeId;
 use farshore_core::limits::{RAFT_SNAPSHOT_BATCH_ROWS, RAFT_SNAPSHOT_PAGE_BYTES};
 use farshore_core::mutant::{Mutant, mutant};
 
+/// Each read of an old view first skips the rows that were written since, so there should be few reads.
+const ROWS_PER_READ: usize = 16 * RAFT_SNAPSHOT_BATCH_ROWS;
+
 /// One row of an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ImageRow {
@@ -96,7 +99,7 @@ impl ImageWriter {
                 return Ok(Some(self.count(page)));
             }
             // A row can be megabytes long, so each read is also bounded in bytes.
-            let rows = self.stored().raw_scan_some(*table, &self.span, RAFT_SNAPSHOT_BATCH_ROWS, budget)?;
+            let rows = self.stored().raw_scan_some(*table, &self.span, ROWS_PER_READ, budget)?;
             if rows.is_empty() {
                 self.table += 1;
                 self.span = Span::all();

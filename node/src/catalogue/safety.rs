@@ -7,10 +7,11 @@ use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::policy::{Policy, widest_default};
 use farshore_core::topology::{NodeRecord, Region};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of a scan of all packs.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Safety {
     /// Packs scanned.
     pub packs: u64,

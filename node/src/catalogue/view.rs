@@ -3,6 +3,8 @@
 
 use super::error::CatalogueError;
 use super::grants;
+use super::live::LiveSet;
+use super::migrate::decode;
 use super::migrate::decode_key;
 use super::read::{Payload, Read, Stored, audit_head, clock_of};
 use super::tables::*;
@@ -326,6 +328,34 @@ impl View {
         }
         let next = rows.last().filter(|_| rows.len() >= limit).map(|pack| PackNo(pack.no.0 + 1));
         Ok(Page { rows, next })
+    }
+    /// Skips packs from `from` on that hold no `live` chunk, without reading them. `None` if none is left.
+    pub(crate) fn skip_unneeded(
+        &self,
+        repo: RepoId,
+        live: &LiveSet,
+        from: PackNo,
+    ) -> Result<Option<PackNo>, CatalogueError> {
+        let ordinal = live.from_on(self.ordinal_from(repo, from)?, 1).pop();
+        let in_place = ordinal.map(|ordinal| self.pack_before(repo, ordinal)).transpose()?;
+        let in_place = in_place.map(|no| no.map_or(from, |no| no.max(from)));
+        // Only the packs in this table hold other ordinals than those of their own range.
+        let mut next = from;
+        while in_place.is_none_or(|no| next < no)
+            && let rows @ [.., (last, _)] = &self.scan::<PackOrdinals>(&Span::from(&next), PAGE_ROWS_MAX)?[..]
+        {
+            if let Some((moved, _)) = rows.iter().find(|(_, ordinals)| live.needs_any(ordinals)) {
+                return Ok(Some(in_place.map_or(*moved, |no| no.min(*moved))));
+            }
+            next = PackNo(last.0 + 1);
+        }
+        Ok(in_place)
+    }
+    /// The last pack of a repository whose range begins at or before this ordinal.
+    fn pack_before(&self, repo: RepoId, ordinal: Ordinal) -> Result<Option<PackNo>, CatalogueError> {
+        let key = |ordinal| stored_key(self.generation, &key_bytes(&(repo, Ordinal(ordinal))));
+        let row = self.records.last(OrdinalPacks::TABLE, &key(0), &key(ordinal.0.saturating_add(1)))?;
+        row.map(|row| decode::<OrdinalPacks>(row.version, &row.payload)).transpose()
     }
     /// The ordinal that separates a repository's packs numbered below `from` from the rest. Pack
     /// numbers and ordinals ascend together, so binary search finds it even if pack `from` was

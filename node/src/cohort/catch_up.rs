@@ -66,6 +66,9 @@ impl Cohort {
     /// the errors that remain. Cancel-safe.
     pub fn catch_up(&self) -> BoxFuture<'_, BTreeSet<String>> {
         Box::pin(async move {
+            for member in self.members().0.values().filter(|member| member.node.has_long_scans()) {
+                member.pacer.hurry(scrub::catalogue::NAME);
+            }
             // The long passes run beside the rounds, so that each gets a share of a short run.
             let scrubbed = async {
                 // The first pass continues from the stored cursor.

@@ -69,6 +69,9 @@ impl Disk for LazyDisk {
     async fn filled(&self, dir: &str) -> io::Result<Option<BTreeSet<String>>> {
         self.disk().await?.filled(dir).await
     }
+    async fn change_stamp(&self, dir: &str) -> io::Result<u64> {
+        self.disk().await?.change_stamp(dir).await
+    }
     async fn list_sized(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
         self.disk().await?.list_sized(dir).await
     }

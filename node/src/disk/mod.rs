@@ -29,6 +29,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use device::Devices;
 use farshore_core::host::{Disk, DiskFile, DiskFull, Space, dir_of, real};
+use farshore_core::id::sum_parts;
 use farshore_core::limits::{DISK_RESERVE_BYTES, DISK_THREADS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -418,12 +419,32 @@ impl Disk for RealDisk {
         let path = self.root().dir(dir)?;
         self.root().blocking(move || list(&path, true)).await
     }
+    async fn change_stamp(&self, dir: &str) -> io::Result<u64> {
+        let path = self.root().dir(dir)?;
+        self.root().blocking(move || change_stamp(&path)).await
+    }
     fn stride(&self, _name: &str) -> usize {
         READ_BYTES
     }
     async fn space(&self) -> io::Result<Space> {
         self.blocking(Root::space).await
     }
+}
+
+/// Sums up the names and times of the subdirectories. A copy keeps `mtime`, and some file systems have no `ctime`.
+fn change_stamp(path: &Path) -> io::Result<u64> {
+    let mut stamp = 0;
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            let stat = entry.metadata()?;
+            let times =
+                [stat.mtime(), stat.mtime_nsec(), stat.ctime(), stat.ctime_nsec()].map(i64::to_le_bytes);
+            stamp ^=
+                u64::from_le_bytes(sum_parts(&[entry.file_name().as_encoded_bytes(), times.as_flattened()]));
+        }
+    }
+    Ok(stamp)
 }
 
 fn space_at(path: &Path) -> io::Result<Space> {

@@ -16,10 +16,9 @@ use crate::store::orphans::Origin;
 use crate::store::standing::Standing;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
-use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::Disk;
 use farshore_core::id::{NodeId, ShardId};
-use farshore_core::limits::{HISTORY_PEERS_WAIT_MS, HISTORY_RETRY_MAX_MS, PAGE_ROWS_MAX};
+use farshore_core::limits::{HISTORY_PEERS_WAIT_MS, HISTORY_RETRY_MAX_MS};
 use farshore_core::mutant::{Defect, defect};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,17 +37,21 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const IDLE_POLL: Duration = Duration::from_secs(60);
 
 /// Closes the store if it has exports that the replica cannot explain. Runs before the node serves.
-pub(crate) fn check_at_start(store: &ShardStore, view: &View, own: NodeId) -> Result<(), WorkFailed> {
+pub(crate) fn check_at_start(
+    store: &ShardStore,
+    view: &View,
+    own: NodeId,
+    exports: &[ShardId],
+) -> Result<(), WorkFailed> {
     if defect(Defect::TrustReplica) {
         return Ok(());
     }
-    let (classifier, mut after) = (Classifier::new(store, view, own), None);
-    while let [page @ .., last] = &store.list(after, PAGE_ROWS_MAX)?[..] {
-        after = Some(last.0);
-        for (shard, entry) in page.iter().chain([last]).filter(|(_, entry)| entry.repo == EXPORT_REPO) {
-            if classifier.origin(*shard, entry)? == Some(Origin::Unknown) {
-                store.history.report_unknown(*shard);
-            }
+    let classifier = Classifier::new(store, view, own);
+    for shard in exports {
+        if let Some(entry) = store.entry(*shard)?
+            && classifier.origin(*shard, &entry)? == Some(Origin::Unknown)
+        {
+            store.history.report_unknown(*shard);
         }
     }
     if !store.history.unknown.borrow().is_empty() {

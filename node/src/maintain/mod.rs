@@ -62,6 +62,11 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::aliases::maintain::modules::*;
 
+const SHORT_SCAN_PACKS_MAX: u64 = 1_000;
+const SHORT_SCAN_CHUNKS_MAX: u64 = 50_000;
+/// Longer scans wait until the command that has started the nodes ends, or for this long.
+const LONG_SCANS_DELAY: Duration = Duration::from_secs(600);
+
 /// All components of a running node. Only the wiring uses this struct: `run.rs` builds it, and
 /// [`Shared::start_workers`] and `rpc::routes` hand out its parts.
 pub struct Shared {
@@ -126,23 +131,36 @@ impl Shared {
         let head_start =
             options.store_poll.unwrap_or_default().min(Duration::from_millis(COMMAND_HEAD_START_MS));
         let delay = if self.store.is_in_bucket() { head_start } else { Duration::ZERO };
+        let is_deferred = options.starts_with_peers && self.has_long_scans();
+        let delay = if is_deferred { Duration::from_millis(COMMAND_HEAD_START_MS) } else { delay };
+        let scan_delay = if is_deferred { LONG_SCANS_DELAY } else { Duration::ZERO };
         workers.start(self.heartbeat_worker().with_store_poll(options.store_poll));
         workers.start(LeaseWorker::from_parts(ctx.clone(), self.leases.clone()));
         workers.start(self.repair_scheduler());
         workers.start(MoveVerifier::from_parts(ctx.clone()));
         workers.start(self.gc_worker());
-        workers.start_after(delay, OrphanScanner::from_parts(ctx.clone()));
+        workers.start_after(delay.max(scan_delay), OrphanScanner::from_parts(ctx.clone()));
         workers.start(SuspectReporter::from_parts(ctx.clone(), self.reports.clone()));
-        workers.start_after(delay, ShardScrubber::from_parts(ctx.clone(), self.reports.clone()));
+        workers
+            .start_after(delay.max(scan_delay), ShardScrubber::from_parts(ctx.clone(), self.reports.clone()));
         workers.start(RedundancyScanner::from_parts(ctx.clone(), self.health.clone(), self.surveyed.clone()));
         workers.start(Sweeper::from_parts(ctx.clone()).with_store_poll(options.store_poll));
         workers.start(
             Exporter::from_parts(ctx.clone(), self.peer_health(), self.exports.clone())
-                .with_head_start(head_start),
+                .with_head_start(head_start.max(delay)),
         );
         workers.start_after(delay, StoreLister::new(ctx.clone(), self.reports.clone()));
         workers.start_after(delay, ExportWatcher::new(ctx.clone()));
-        workers.start(CatalogueScrubber::from_parts(ctx));
+        if !self.consensus.is_guest() {
+            workers.start_after(scan_delay, CatalogueScrubber::from_parts(ctx));
+        }
+    }
+
+    /// Whether a command would notice the scans of the index and the catalogue.
+    pub(crate) fn has_long_scans(&self) -> bool {
+        self.view().is_ok_and(|view| {
+            view.counts().packs > SHORT_SCAN_PACKS_MAX || view.counts().chunks > SHORT_SCAN_CHUNKS_MAX
+        })
     }
 
     /// A view of what this replica has applied, which may be stale.

@@ -3,7 +3,7 @@
 
 use farshore_core::id::ShardId;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The results of listings and scrubs.
@@ -11,6 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub(crate) struct Findings {
     /// When the node started.
     pub opened_ms: u64,
+    /// Whether the start has relied on the index, and no listing has finished since.
+    pub(super) is_unlisted: AtomicBool,
     read_ms: AtomicU64,
     /// Bounded by the shards that are recorded on this node.
     unreported: Mutex<BTreeSet<ShardId>>,
@@ -30,8 +32,8 @@ impl Findings {
         Some(self.read_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
     }
 
-    pub fn set_read_ms(&self, ms: Option<u64>) {
-        self.read_ms.store(ms.unwrap_or(0), Ordering::Relaxed);
+    pub fn set_read_ms(&self, ms: u64) {
+        self.read_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Missing and corrupt shards that the catalogue still counts as good.

@@ -19,7 +19,7 @@ const SCRUB_CURSOR: &[u8] = b"scrub";
 /// Format version of [`Entry`] and of the marker.
 const VERSION: u8 = 1;
 
-/// What the index notes of a remote store. Earlier releases ignore these keys.
+/// What the index notes of the store. Earlier releases ignore these keys.
 #[derive(Clone, Copy)]
 pub(super) enum Note {
     /// The checksum of the ownership marker at the last clean stop.
@@ -80,6 +80,10 @@ impl Entry {
     /// Whether the file has this hash in its header, and the length that the header announces.
     pub(crate) fn is_complete(&self, hash: ShardHash) -> bool {
         self.hash == hash && self.file_len == farshore_core::shard::file_len(self.payload_len)
+    }
+    /// When it was last verified. A time in the future comes from a wrong clock and counts as never.
+    pub(crate) fn verified_ms(&self, now_ms: u64) -> u64 {
+        if self.last_verified_ms > now_ms { 0 } else { self.last_verified_ms }
     }
     /// The entry for a file whose header is unreadable.
     pub(crate) fn unreadable(file_len: u64) -> Self {

@@ -32,14 +32,18 @@ impl ShardStore {
     }
 
     pub(crate) fn set_listed_ms(&self, ms: u64) -> Result<(), StoreError> {
+        self.findings.is_unlisted.store(false, Ordering::Relaxed);
         Ok(self.index.set_note(Note::ListedMs, ms)?)
     }
 
-    /// Whether a listing was due when the node started, and has not finished since. It is due a little
-    /// early, or a nightly run would miss it every other night.
+    /// Whether a listing was due when the node started, and has not finished since. A directory is listed
+    /// in every run. A bucket is due a little early, or a nightly run would miss it every other night.
     pub(crate) fn awaits_listing(&self) -> Result<bool, StoreError> {
+        if !self.is_in_bucket() {
+            return Ok(self.findings.is_unlisted.load(Ordering::Relaxed));
+        }
         let age_ms = self.findings.opened_ms.min(self.host.clock.now_ms()).saturating_sub(self.listed_ms()?);
-        Ok(self.is_in_bucket() && age_ms >= STORE_LISTING_MS / 6 * 5)
+        Ok(age_ms >= STORE_LISTING_MS / 6 * 5)
     }
 
     /// Lists the names and lengths of all shard files, and corrects the index. Callers that wait

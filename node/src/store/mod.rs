@@ -42,6 +42,8 @@ pub(crate) mod attachment;
 
 mod reconcile;
 
+mod summary;
+
 mod ownership;
 
 pub mod index;
@@ -69,7 +71,7 @@ pub use reconcile::ReconcileReport;
 pub use space::Stats;
 
 use crate::kv::record::Records;
-use attachment::Attachment;
+use attachment::{Attachment, Audit};
 use farshore_core::host::{DiskFull, Host, KvError, KvRole, dir_of, task};
 use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX, SMALL_TRANSFER_BYTES};
@@ -78,6 +80,8 @@ use index::Index;
 use latency::DiskLatency;
 use ownership::{HERE, HERE_FILE, Lease, check_not_vanished};
 use refusals::{Operation, Refusals};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use space::Account;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -223,7 +227,7 @@ impl ShardStore {
         cluster: ClusterId,
         options: StoreOptions,
     ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
-        Self::open_with(host, cluster, options, false).await
+        Self::open_with(host, cluster, options, false).await.map(|(store, audit)| (store, audit.report))
     }
 
     /// Like [`ShardStore::open`]. A store that `may_be_away` is left detached if it is.
@@ -232,13 +236,14 @@ impl ShardStore {
         cluster: ClusterId,
         options: StoreOptions,
         may_be_away: bool,
-    ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
-        let (index, refusals, attachment, report) = match open_index(host, cluster, may_be_away).await {
+    ) -> Result<(Arc<Self>, Audit), StoreError> {
+        let (index, refusals, attachment, audit) = match open_index(host, cluster, may_be_away).await {
             Err(StoreError::Index(why)) if !matches!(why, KvError::InUse | KvError::Full(_)) => {
                 tracing::warn!(%why, "shard index is unreadable and is rebuilt from the shard files");
                 host.kv.discard(KvRole::Index).await?;
-                let (index, refusals, attachment, report) = open_index(host, cluster, may_be_away).await?;
-                (index, refusals, attachment, ReconcileReport { rebuilt: true, ..report })
+                let (index, refusals, attachment, mut audit) = open_index(host, cluster, may_be_away).await?;
+                audit.report.rebuilt = true;
+                (index, refusals, attachment, audit)
             }
             other => other?,
         };
@@ -255,7 +260,7 @@ impl ShardStore {
             index,
             write_failed: AtomicBool::default(),
             history: standing::HistoryState::default(),
-            account: Account::new(report.shards, report.used),
+            account: Account::new(audit.report.shards, audit.report.used),
             lease: Lease::default(),
             trackers: trackers::Trackers::default(),
             locks: Mutex::default(),
@@ -265,7 +270,7 @@ impl ShardStore {
             reads: Semaphore::new(READS_IN_FLIGHT_MAX),
             findings: findings::Findings::new(host.clock.now_ms()),
         };
-        Ok((Arc::new(store), report))
+        Ok((Arc::new(store), audit))
     }
 
     /// Fails if the shard directory is absent. An unmounted disk makes every shard look missing
@@ -342,6 +347,16 @@ impl ShardStore {
             why = self.index.failed() => format!("the shard index failed: {why}"),
             why = self.history.stopped() => why,
         }
+    }
+
+    /// Keeps a note of the node's in the index, which may lose it at any time.
+    pub(crate) async fn save_note(&self, key: &[u8], note: &impl Serialize) -> Result<(), StoreError> {
+        self.index.save(key, note)?;
+        Ok(self.index.flush().await?)
+    }
+
+    pub(crate) fn load_note<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>, StoreError> {
+        Ok(self.index.load(key)?)
     }
 
     /// The index entry of a shard.
@@ -488,15 +503,17 @@ async fn open_index(
     host: &Host,
     cluster: ClusterId,
     may_be_away: bool,
-) -> Result<(Index, Refusals, Attachment, ReconcileReport), StoreError> {
+) -> Result<(Index, Refusals, Attachment, Audit), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
     let refusals = Refusals::load(&index)?;
-    let (attachment, report) = if may_be_away {
+    let (attachment, audit) = if may_be_away {
         attachment::attach_if_present(host, cluster, &index).await?
     } else {
+        // A recovery does not rely on the index of a directory.
+        summary::Summary::take(&index).await?;
         (Attachment::Attached, attachment::claim_and_reconcile(host, cluster, &index, || {}).await?)
     };
-    Ok((index, refusals, attachment, report))
+    Ok((index, refusals, attachment, audit))
 }
 
 /// Runs `steps` to completion even if the caller is cancelled. The steps are short and finite, so

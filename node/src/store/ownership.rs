@@ -4,7 +4,7 @@
 //! unmounted disk, another node's disk, and a store that a clone of this machine has used. That
 //! check comes before any shard is treated as lost or as garbage.
 
-use super::index::{Index, Note};
+use super::index::Index;
 use super::{StoreError, file_name, is_damage};
 use farshore_core::host::{Disk, DiskFull, Entropy, Host, random};
 use farshore_core::id::sum_parts;
@@ -193,19 +193,16 @@ pub(crate) async fn is_ahead(disk: &dyn Disk) -> io::Result<bool> {
     Ok(Markers::read(disk).await?.lead() > 1)
 }
 
-/// Notes that the index is complete for as long as the marker stays as it is.
-pub(super) async fn note_closed(disk: &dyn Disk, index: &Index) -> Result<(), StoreError> {
-    if let Some(marker) = read(disk, PLACE_FILE).await? {
-        index.set_note(Note::ClosedAt, marker.fingerprint())?;
-    }
-    Ok(index.flush().await?)
+/// The checksum of the data directory's marker.
+pub(super) async fn fingerprint(disk: &dyn Disk) -> io::Result<Option<u64>> {
+    Ok(read(disk, PLACE_FILE).await?.map(Marker::fingerprint))
 }
 
-/// Whether no node has changed the store since [`note_closed`]. Each advances the marker before it does.
-pub(super) async fn is_unchanged(disk: &dyn Disk, index: &Index) -> Result<bool, StoreError> {
-    let Some(closed_at) = index.note(Note::ClosedAt)? else { return Ok(false) };
+/// Whether no node has changed the store since its marker had this [`fingerprint`]. Each advances the marker
+/// before it does.
+pub(super) async fn is_unchanged(disk: &dyn Disk, since: u64) -> io::Result<bool> {
     let Markers { here, own } = Markers::read(disk).await?;
-    Ok(here == own && own.map(Marker::fingerprint) == Some(closed_at))
+    Ok(here == own && own.map(Marker::fingerprint) == Some(since))
 }
 
 /// Replaces the marker, which fences off the node that has used these shards so far. Returns once
@@ -255,11 +252,15 @@ impl Lease {
 
     /// Like [`Self::check`], before a shard is added or deleted. See [`is_unchanged`].
     pub(super) async fn begin_change(&self, host: &Host) -> Result<(), StoreError> {
-        if host.disk.can_be_unmounted(HERE_FILE) {
-            return self.check(host).await;
-        }
+        let is_directory = host.disk.can_be_unmounted(HERE_FILE);
         let mut has_advanced = self.has_advanced.lock().await;
-        if *has_advanced {
+        if is_directory && !*has_advanced {
+            // The change itself shows whether the disk works. A directory also has its times, and a listing in
+            // each run.
+            let markers = Markers::read(host.disk.as_ref()).await?;
+            *has_advanced = matches!(advance(host, markers).await, Ok(true));
+        }
+        if is_directory || *has_advanced {
             drop(has_advanced);
             return self.check(host).await;
         }

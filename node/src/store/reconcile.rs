@@ -3,6 +3,7 @@
 //! shard.
 
 use super::index::{self, Entry, Index, Note};
+use super::summary::Summary;
 use super::{
     SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, is_damage, run_to_completion, shard_dir,
 };
@@ -95,15 +96,10 @@ pub(super) async fn reconcile(
 }
 
 /// Starts from an index that is known to be complete.
-pub(super) async fn resume(host: &Host, index: &Index) -> Result<ReconcileReport, StoreError> {
-    let mut report = ReconcileReport::default();
+pub(super) async fn resume(host: &Host, summary: &Summary) -> Result<ReconcileReport, StoreError> {
+    let Summary { shards, used, bad, .. } = summary.clone();
+    let mut report = ReconcileReport { shards, used, bad, ..ReconcileReport::default() };
     remove_temps(host, &mut report).await?;
-    let mut page = index.list(None, PAGE_ROWS_MAX)?;
-    while let Some(&(last, _)) = page.last() {
-        page.iter().for_each(|(id, entry)| report.count(*id, entry));
-        tokio::task::yield_now().await;
-        page = index.list(Some(last), PAGE_ROWS_MAX)?;
-    }
     Ok(report)
 }
 

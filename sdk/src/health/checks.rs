@@ -328,7 +328,11 @@ fn check_fatal_domains(status: &ClusterStatus) -> Option<Finding> {
         Some(fatal) => fatal.join(", "),
         // The status says nothing of the policies, so fall back to the loss of any one region.
         None if status.packs == 0 || status.survives_region => String::new(),
-        None if status.fatal_regions.is_empty() => "unknown".into(),
+        None if status.fatal_regions.is_empty() => {
+            let text = "which losses the data survives is not known until the catalogue has been scanned";
+            let next = "run farshore status again in a minute";
+            return (status.unreadable == 0).then(|| Finding::new(Code::RegionFatal, text.to_owned(), next));
+        }
         None => status.fatal_regions.join(", "),
     };
     let text = format!("losing any of these would make data unreadable, contrary to its policy: {fatal}");

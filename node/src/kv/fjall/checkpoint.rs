@@ -3,17 +3,19 @@
 //! The engine replays its whole journal at each start, and begins a new one only after 64 MB. It has no call that
 //! does so sooner.
 
-use super::{anchors, engine, wait_for_worker};
+use super::{FLUSH_POLL, anchors, engine, wait_for_worker};
 use crate::kv::journal;
 use farshore_core::host::kv::KvError;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// A journal up to this size is kept. Each checkpoint adds small files, which a compaction must later merge into
 /// the large ones.
 pub(super) const REPLAYED_BYTES_MAX: u64 = 1 << 20;
 /// A larger table is left to the engine's own compactions, so that the stop stays short.
 const COMPACTED_BYTES_MAX: u64 = 1 << 30;
+const COMPACTION_WAIT: Duration = Duration::from_secs(4);
 
 /// A database that takes no other writes.
 pub(super) struct Checkpoint {
@@ -25,12 +27,13 @@ pub(super) struct Checkpoint {
 type Step = fn(&Checkpoint) -> Result<(), KvError>;
 
 /// The files hold the same rows after each of these.
-pub(super) const STEPS: [Step; 5] = [
+pub(super) const STEPS: [Step; 6] = [
     Checkpoint::flush_tables,
     Checkpoint::remove_sealed_journals,
     Checkpoint::write_last_batch,
     |checkpoint| journal::keep_last_batch(&checkpoint.path),
     Checkpoint::drop_deleted_rows,
+    Checkpoint::await_compactions,
 ];
 
 impl Checkpoint {
@@ -53,6 +56,19 @@ impl Checkpoint {
     fn write_last_batch(&self) -> Result<(), KvError> {
         anchors(&self.db, self.tables.first()).commit().map_err(engine)?;
         self.db.persist(PersistMode::SyncAll).map_err(engine)
+    }
+
+    /// The flushes cause compactions. One that the stop cuts off is repeated while the next command runs.
+    fn await_compactions(&self) -> Result<(), KvError> {
+        let mut was_idle = false;
+        for _ in 0..COMPACTION_WAIT.as_millis() / FLUSH_POLL.as_millis() {
+            let is_idle = self.db.active_compactions() == 0;
+            if std::mem::replace(&mut was_idle, is_idle) && is_idle {
+                break;
+            }
+            std::thread::sleep(FLUSH_POLL);
+        }
+        Ok(())
     }
 
     /// A scan reads past deleted rows until they are compacted away, and each start scans the purged Raft log.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// core.
 const READ_PAUSE_FACTOR: u32 = 10;
 
-/// The worker that scrubs the replica. The first pass begins when the node starts.
+/// The worker that scrubs the replica. Each start of the node begins a new pass.
 pub struct CatalogueScrubber {
     ctx: Arc<NodeContext>,
     pass: Option<ImageWriter>,
@@ -45,10 +45,13 @@ impl CatalogueScrubber {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "proof";
+
 #[async_trait]
 impl Worker for CatalogueScrubber {
     fn name(&self) -> &'static str {
-        "proof"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

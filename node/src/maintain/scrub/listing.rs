@@ -82,7 +82,9 @@ impl Worker for StoreLister {
             return Ok(Pace::Throttled(ctx.timing.heartbeat));
         }
         if !self.compared {
-            update_last_full_read(ctx).await?;
+            if !ctx.store.is_attached() {
+                update_last_full_read(ctx).await?;
+            }
             // A machine that was rolled back has a stale replica.
             ctx.consensus.read_index().await?;
             find_missing(ctx, &self.reports, |_| {}).await?;

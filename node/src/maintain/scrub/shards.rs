@@ -3,7 +3,7 @@
 //! suspects.
 
 use crate::maintain::context::NodeContext;
-use crate::maintain::scrub::status::{update_last_full_read, verified_ms};
+use crate::maintain::scrub::status::update_last_full_read;
 use crate::maintain::scrub::suspects::Reports;
 use crate::store::{Entry, StoreError};
 use crate::worker::{Pace, WorkFailed, Worker};
@@ -180,7 +180,7 @@ type NextDue = (Option<(ShardId, Entry)>, Option<ShardId>);
 
 fn next_due(page: Vec<(ShardId, Entry)>, since_ms: u64, now_ms: u64) -> NextDue {
     let last = page.last().map(|(shard, _)| *shard);
-    let due = page.into_iter().find(|(_, entry)| verified_ms(entry, now_ms) < since_ms.max(1));
+    let due = page.into_iter().find(|(_, entry)| entry.verified_ms(now_ms) < since_ms.max(1));
     let last = due.as_ref().map(|(shard, _)| *shard).or(last);
     (due, last)
 }

@@ -31,7 +31,7 @@ impl ScrubStatus {
         self.shards += 1;
         self.bytes += entry.file_len;
         self.bad += u64::from(entry.bad && entry.repo != EXPORT_REPO);
-        let verified_ms = verified_ms(entry, now_ms);
+        let verified_ms = entry.verified_ms(now_ms);
         match verified_ms {
             0 => self.never += 1,
             at => self.oldest_ms = Some(self.oldest_ms.map_or(at, |oldest| oldest.min(at))),
@@ -41,12 +41,6 @@ impl ScrubStatus {
             self.verified_bytes += entry.file_len;
         }
     }
-}
-
-/// When a shard was last verified. A time in the future comes from a wrong clock and counts as
-/// never.
-pub(super) fn verified_ms(entry: &Entry, now_ms: u64) -> u64 {
-    if entry.last_verified_ms > now_ms { 0 } else { entry.last_verified_ms }
 }
 
 /// Computes the status from the index without reading shards. It therefore survives restarts.
@@ -66,16 +60,7 @@ pub(crate) async fn scrub_status(ctx: &NodeContext) -> Result<ScrubStatus, WorkF
 
 /// Recomputes the time since which every shard has been written or read in full.
 pub(super) async fn update_last_full_read(ctx: &NodeContext) -> Result<(), WorkFailed> {
-    let (mut oldest_ms, mut after) = (ctx.host.clock.now_ms(), None);
-    loop {
-        let (page, now_ms) = (ctx.store.list(after, PAGE_ROWS_MAX)?, ctx.host.clock.now_ms());
-        let good = page.iter().filter(|(_, entry)| !entry.bad);
-        oldest_ms = good.map(|(_, entry)| verified_ms(entry, now_ms)).fold(oldest_ms, u64::min);
-        let Some((last, _)) = page.last() else { break };
-        after = Some(*last);
-        tokio::task::yield_now().await;
-    }
-    ctx.store.findings().set_read_ms((oldest_ms > 0).then_some(oldest_ms));
+    ctx.store.findings().set_read_ms(ctx.store.summarize().await?.read_ms);
     Ok(())
 }
 

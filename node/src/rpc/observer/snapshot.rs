@@ -80,6 +80,7 @@ fn needed_packs(
     live: &LiveSet,
     from: PackNo,
 ) -> Result<(Vec<Needed>, Option<PackNo>), CatalogueError> {
+    let Some(from) = view.skip_unneeded(repo, live, from)? else { return Ok((Vec::new(), None)) };
     let (page, mut needed) = (view.packs(repo, from, PAGE_ROWS_MAX)?, Vec::new());
     let answering = view.node_ids(|node| node.state.answers())?;
     for pack in page.rows {
