@@ -66,4 +66,5 @@ pub mod __private {
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
     pub use crate::cohort::sharing::start_in_cohort;
     pub use crate::offline::discover::shard_dirs;
+    pub use crate::offline::loader::Loader;
 }

@@ -83,6 +83,8 @@ pub mod text;
 
 pub mod process;
 
+mod activity;
+
 mod error;
 
 pub use connector::Connector;
@@ -99,6 +101,7 @@ pub use stores::Stores;
 /// What the command's crates use. It is not offered to users, and may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::activity::on_activity;
     pub use crate::health::refusals::describe_refusal;
     pub use crate::local_cluster::keys::{expiring_keys, still_refusing};
     pub use crate::provision::node_config::NodeConfig;

@@ -3,6 +3,7 @@
 
 use crate::input::offline::as_of_ms;
 use crate::operator::{bench, cluster, demo, dev, node, plan};
+use crate::output::progress::show_activity;
 mod agent;
 mod backup;
 mod cache;
@@ -59,6 +60,9 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let mut global = cli.global;
     let warned = global.clone();
     farshore_sdk::process::on_warning(move |text| warn(&warned, text));
+    show_activity(&global);
+    // A check must show that the stores alone can supply the catalogue.
+    global.no_cache |= !global.stores.is_empty() && matches!(cli.command, Command::Check(_));
     cli.unused.iter().for_each(|warning| warn(&global, warning));
     if let Some(file) = global.repository_file.take() {
         global.repo = Some(profile::repo_name_in(&file)?);

@@ -303,6 +303,11 @@ impl View {
     ) -> Result<Vec<PackNo>, CatalogueError> {
         Ok(values(self.scan::<PackIds>(&Span::from(&(repo, first)).up_to(&(repo, last)), limit)?))
     }
+    /// Whether each table that should have rows has some. The engine takes a deleted table for an empty one.
+    pub(crate) fn has_all_tables(&self) -> Result<bool, CatalogueError> {
+        let mut filled = TABLES.into_iter().filter(|table| self.state.rows_of(*table) > 0);
+        filled.try_fold(true, |all, table| Ok(all && !self.raw_scan(table, &Span::all(), 1)?.is_empty()))
+    }
     /// Whether a pack is condemned.
     pub fn is_condemned_pack(&self, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
         self.has::<CondemnedPacks>(&(repo, no))

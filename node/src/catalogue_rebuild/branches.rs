@@ -186,7 +186,7 @@ impl Found<'_> {
         Ok(forks.iter().position(|fork| fork.exports.iter().any(is_wanted)))
     }
 
-    fn bytes_of(self, chain: &Chain) -> u64 {
+    pub fn bytes_of(self, chain: &Chain) -> u64 {
         let parts = chain.members().flat_map(|at| &self.exports[at].parts);
         parts.filter_map(|stripe| self.stripes.get(stripe)).map(|found| found.info.pack_len).sum()
     }

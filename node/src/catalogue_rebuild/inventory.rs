@@ -75,11 +75,18 @@ pub(crate) struct Source<'a> {
     pub cluster: ClusterId,
     pub io: &'a dyn ShardIo,
     pub health: &'a NodeHealth,
+    /// Gets a line on the progress of a long load.
+    pub report: &'a (dyn Fn(String) + Sync),
 }
 
 impl<'a> From<&'a RecoveryContext> for Source<'a> {
     fn from(context: &'a RecoveryContext) -> Self {
-        Source { cluster: context.cluster, io: context.shards.as_ref(), health: &context.reached }
+        Source {
+            cluster: context.cluster,
+            io: context.shards.as_ref(),
+            health: &context.reached,
+            report: &drop,
+        }
     }
 }
 

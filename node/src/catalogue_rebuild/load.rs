@@ -6,13 +6,16 @@ use super::chain::{Chain, Export};
 use super::inventory::{Source, fetch_from};
 use super::retry::with_retries;
 use super::{FoundStripes, RecoveryContext};
-use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
+use crate::catalogue::{Catalogue, CatalogueError, ImageReader, ImageRow, Part};
 use crate::raft::machine::Machine;
 use crate::raft::types::open_entry;
 use farshore_core::host::KvError;
 use farshore_core::id::{ExportId, StripeId};
-use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::limits::{EXPORT_PART_BYTES, PAGE_ROWS_MAX};
+use farshore_core::units::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::join;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An export that cannot be used, and the reason.
 pub type Unusable = (ExportId, String);
@@ -37,20 +40,31 @@ pub(crate) async fn load_from(
     stripes: &FoundStripes,
     chain: &Chain,
 ) -> Result<Result<(), Unusable>, CatalogueError> {
-    let parts = Parts { source, stripes };
-    let base = &exports[chain.base];
-    if let Err(why) = stage(&parts, catalogue, base).await? {
-        return Ok(Err((base.id, why)));
-    }
-    while catalogue.drop_old_generation(PAGE_ROWS_MAX)? > 0 {}
-    for at in &chain.increments {
-        let increment = &exports[*at];
-        if let Err(why) = replay(&parts, catalogue, increment).await {
+    load_members(source, catalogue, stripes, &Vec::from_iter(chain.members().map(|at| &exports[at]))).await
+}
+
+/// Loads a chain, or the rest of one whose beginning the catalogue has.
+pub(crate) async fn load_members(
+    source: Source<'_>,
+    catalogue: &Catalogue,
+    stripes: &FoundStripes,
+    members: &[&Export],
+) -> Result<Result<(), Unusable>, CatalogueError> {
+    let found = members.iter().flat_map(|export| &export.parts).filter_map(|stripe| stripes.get(stripe));
+    let total = found.map(|found| found.info.pack_len).sum();
+    let parts = Parts { source, stripes, total, read: AtomicU64::new(0) };
+    for export in members {
+        if export.base {
+            if let Err(why) = stage(&parts, catalogue, export).await? {
+                return Ok(Err((export.id, why)));
+            }
+            while catalogue.drop_old_generation(PAGE_ROWS_MAX)? > 0 {}
+        } else if let Err(why) = replay(&parts, catalogue, export).await {
             // A full disk must not pass for an unusable export, or an older one would be loaded.
             if let Some(why) = catalogue.failed().now_or_never() {
                 return Err(KvError::Io(why).into());
             }
-            return Ok(Err((increment.id, why)));
+            return Ok(Err((export.id, why)));
         }
     }
     Ok(Ok(()))
@@ -60,11 +74,18 @@ pub(crate) async fn load_from(
 struct Parts<'a> {
     source: Source<'a>,
     stripes: &'a FoundStripes,
+    /// Bytes to read, and those read so far.
+    total: u64,
+    read: AtomicU64,
 }
 
 impl Parts<'_> {
     async fn read(&self, export: &Export, stripe: &StripeId) -> Result<Part, String> {
         let seen = self.stripes.get(stripe).ok_or("a part is missing")?;
+        let read = self.read.fetch_add(seen.info.pack_len, Ordering::Relaxed);
+        if self.total > EXPORT_PART_BYTES as u64 {
+            (self.source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(self.total)));
+        }
         // `fetch` verifies the pack's id, so a decoding error below is permanent.
         let bytes = with_retries(|| fetch_from(self.source, seen)).await?;
         let part = Part::decode(bytes).map_err(|why| why.to_string())?;
@@ -83,24 +104,20 @@ async fn stage(
 ) -> Result<Result<(), String>, CatalogueError> {
     let mut reader = ImageReader::begin(catalogue)?;
     let mut count = 0;
-    for stripe in &base.parts {
-        let rows = match parts.read(base, stripe).await {
-            Ok(part) => part.rows().map_err(|why| why.to_string()),
-            Err(why) => Err(why),
-        };
-        let rows = match rows {
-            Ok(rows) => rows,
-            Err(why) => return Ok(Err(why)),
+    let mut rows = Vec::new();
+    for next in base.parts.iter().map(Some).chain([None]) {
+        // The next part arrives while this one is written.
+        let read = async {
+            let Some(stripe) = next else { return Ok(Vec::new()) };
+            parts.read(base, stripe).await?.rows().map_err(|why| why.to_string())
         };
         count += rows.len() as u64;
-        for page in rows.chunks(PAGE_ROWS_MAX) {
-            match reader.add_page(page) {
-                Err(CatalogueError::Kv(failed)) => return Err(failed.into()),
-                Err(bad) => return Ok(Err(bad.to_string())),
-                Ok(()) => {}
-            }
-            tokio::task::yield_now().await;
-        }
+        rows = match join(read, add_rows(&mut reader, rows)).await {
+            (_, Err(CatalogueError::Kv(failed))) => return Err(failed.into()),
+            (_, Err(bad)) => return Ok(Err(bad.to_string())),
+            (Err(why), _) => return Ok(Err(why)),
+            (Ok(rows), _) => rows,
+        };
     }
     match reader.finish(count, base.state_hash) {
         Err(CatalogueError::Kv(failed)) => Err(failed.into()),
@@ -108,6 +125,14 @@ async fn stage(
         Ok(()) if catalogue.applied() != base.to => Ok(Err("it ends at another log entry".into())),
         Ok(()) => Ok(Ok(())),
     }
+}
+
+async fn add_rows(reader: &mut ImageReader, rows: Vec<ImageRow>) -> Result<(), CatalogueError> {
+    for page in rows.chunks(PAGE_ROWS_MAX) {
+        reader.add_page(page)?;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
 }
 
 /// Applies the log entries of an increment that are not applied yet.

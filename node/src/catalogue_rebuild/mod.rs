@@ -267,8 +267,9 @@ pub(crate) async fn rebuild_history(
     refuse_if_occupied(left(), choose(&exports, &unusable).map(|chain| chain.last(&exports).end()))?;
     let store = replica.0.clone().filter(|_| context.remains.free);
     let store = store.ok_or_else(|| RecoverError::Occupied(context.remains.words.clone()))?;
-    let (found, into) =
-        (Found { source: context.into(), exports: &exports, stripes: &stripes }, Some(&store.catalogue));
+    let source = inventory::Source { report: &report, ..context.into() };
+    let found = Found { source, exports: &exports, stripes: &stripes };
+    let into = Some(&store.catalogue);
     let announce =
         |chain: &Chain| report(format!("loading the catalogue up to log entry {}", chain.last(&exports).to));
     let newest = if options.confirm { found.load_newest(into, &mut unusable, announce).await? } else { None };

@@ -23,7 +23,8 @@ pub(super) async fn compare(
     let listing = RunningNodes(ctx);
     let (answering, silent) = listing.roll_call().await?;
     let inventory = exports_in(&listing, ctx.cluster, &answering).await;
-    let source = Source { cluster: ctx.cluster, io: ctx.shards.as_ref(), health: &NodeHealth::new() };
+    let source =
+        Source { cluster: ctx.cluster, io: ctx.shards.as_ref(), health: &NodeHealth::new(), report: &drop };
     let assembled = assemble_from(source, &inventory.sightings, 0).await;
     // Taken after the listing, so that no export of our own history is ahead of it.
     let ours = ctx.confirmed_view().await?;

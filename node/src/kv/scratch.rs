@@ -1,4 +1,4 @@
-//! A [`Kv`] for a catalogue that is needed only while this process runs.
+//! A [`Kv`] for a catalogue that is loaded from exports, and can be loaded again.
 
 use super::fjall::FjallStore;
 use super::io_error;
@@ -31,7 +31,21 @@ pub(crate) fn open(bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
         return Ok(Arc::new(MemoryKv::new()));
     };
     let store = FjallStore::open(&dir.temp.path().join("catalogue"), KV_CATALOGUE_CACHE_BYTES)?;
-    Ok(Arc::new(InDir(store, Arc::new(dir))))
+    Ok(within(store, Arc::new(dir)))
+}
+
+/// The directory of a store, which lives as long as the store or a view of it.
+pub(crate) trait Place: Send + Sync + 'static {
+    fn explain_read(&self, error: KvError) -> KvError {
+        error
+    }
+    fn explain_write(&self, error: KvError) -> KvError {
+        error
+    }
+}
+
+pub(crate) fn within(store: Arc<dyn Kv>, place: Arc<dyn Place>) -> Arc<dyn Kv> {
+    Arc::new(InDir(store, place))
 }
 
 struct Dir {
@@ -51,6 +65,16 @@ impl Dir {
     }
 }
 
+impl Place for Dir {
+    fn explain_write(&self, why: KvError) -> KvError {
+        let dir = self.temp.path().display();
+        let why = if let KvError::Full(_) = why { "it is full".into() } else { why.to_string() };
+        KvError::Io(format!(
+            "cannot unpack the catalogue in {dir}: {why}; set TMPDIR to a disk with more free space"
+        ))
+    }
+}
+
 impl Drop for Dir {
     fn drop(&mut self) {
         // Waiting closes its standard input.
@@ -59,14 +83,14 @@ impl Drop for Dir {
 }
 
 /// A store or a view of it, which keeps its directory from being removed.
-struct InDir<T: ?Sized>(Arc<T>, Arc<Dir>);
+struct InDir<T: ?Sized>(Arc<T>, Arc<dyn Place>);
 
 impl<T: KvRead + ?Sized> KvRead for InDir<T> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.0.get(table, key)
+        self.0.get(table, key).map_err(|why| self.1.explain_read(why))
     }
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
-        self.0.scan(table, from, to, limit)
+        self.0.scan(table, from, to, limit).map_err(|why| self.1.explain_read(why))
     }
     fn scan_some(
         &self,
@@ -76,25 +100,17 @@ impl<T: KvRead + ?Sized> KvRead for InDir<T> {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<KvPair>, KvError> {
-        self.0.scan_some(table, from, to, limit, bytes_max)
+        self.0.scan_some(table, from, to, limit, bytes_max).map_err(|why| self.1.explain_read(why))
     }
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
-        self.0.last(table, from, to)
+        self.0.last(table, from, to).map_err(|why| self.1.explain_read(why))
     }
 }
 
 #[async_trait]
 impl Kv for InDir<dyn Kv> {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        self.0.write(batch).map_err(|why| {
-            let (dir, why) = (
-                self.1.temp.path().display(),
-                if let KvError::Full(_) = why { "it is full".into() } else { why.to_string() },
-            );
-            KvError::Io(format!(
-                "cannot unpack the catalogue in {dir}: {why}; set TMPDIR to a disk with more free space"
-            ))
-        })
+        self.0.write(batch).map_err(|why| self.1.explain_write(why))
     }
     async fn flush(&self) -> Result<(), KvError> {
         Ok(())

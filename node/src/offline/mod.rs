@@ -1,4 +1,4 @@
-//! Reads a cluster's stores while no node runs. It needs no key and writes nothing.
+//! Reads a cluster's stores while no node runs. It needs no key and writes nothing to them.
 //!
 //! [`open`] lists the shards, finds the catalogue's exports among them, and loads the newest.
 
@@ -7,6 +7,10 @@ pub mod as_of;
 mod shortfall;
 
 mod search;
+
+pub(crate) mod loader;
+
+mod cache;
 
 mod shards;
 
@@ -23,7 +27,8 @@ use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::newest::{self, Others};
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use farshore_core::id::{ClusterId, StripeId};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
+use loader::Loader;
 use search::Search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,7 +106,7 @@ pub fn open_history(
     nodes: Vec<NodeDir>,
     history: Option<String>,
 ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
-    Box::pin(open_among(nodes, history, Box::new(|_| None)))
+    Loader::default().open(nodes, history)
 }
 
 /// Drops the stripes of exports that must not be loaded, and may return a warning.
@@ -111,8 +116,9 @@ async fn open_among(
     nodes: Vec<NodeDir>,
     history: Option<String>,
     select: Select,
+    loader: Loader,
 ) -> Result<(Offline, Forks), OfflineError> {
-    let (mut search, mut doubts) = Search::begin(nodes).await;
+    let (mut search, mut doubts) = Search::begin(nodes, loader).await;
     search.inspect_likely().await;
     let mut loaded = loop {
         let loaded = match load(&search, &select).await {
@@ -156,7 +162,11 @@ async fn load(search: &Search, select: &Select) -> Result<Loaded, OfflineError> 
     let Assembled { exports, unread, gone } = search.assemble(cluster, &stripes).await;
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
     let mut unusable = BTreeMap::new();
-    let Some(newest) = found.load_newest(None, &mut unusable, |_| ()).await? else {
+    let cached =
+        OptionFuture::from(search.loader.cache.as_ref().map(|cache| cache.load(found))).await.flatten();
+    let newest =
+        if cached.is_some() { cached } else { found.load_newest(None, &mut unusable, |_| ()).await? };
+    let Some(newest) = newest else {
         let lacking =
             stripes.values().map(|stripe| stripe.info.scheme.k().saturating_sub(stripe.shards.len()));
         return Err(OfflineError::TooFew { cluster, more: lacking.min().unwrap_or(0).max(1) });

@@ -4,6 +4,7 @@
 //! the listing choose the first headers to read, and the catalogue found there names the packs.
 //! A wrong guess costs requests and nothing else: [`Search::inspect_unexplained`] reads the rest.
 
+use super::loader::Loader;
 use super::shards::{REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
 use crate::catalogue::{CatalogueError, Part, PartHeader, View};
 use crate::catalogue_rebuild::inventory::{
@@ -26,6 +27,7 @@ const ROW_BYTES_USUAL: u64 = 4 << 10;
 
 /// The state of a search.
 pub(super) struct Search {
+    pub loader: Loader,
     pub shards: StoredShards,
     /// The stripes of exports that were found so far.
     pub found: FoundStripes,
@@ -40,14 +42,14 @@ pub(super) struct Search {
 
 impl Search {
     /// Lists the shards. Also returns a description of each node directory that failed.
-    pub async fn begin(nodes: Vec<super::NodeDir>) -> (Self, Vec<String>) {
-        let (shards, left, failures) = StoredShards::list(nodes).await;
+    pub async fn begin(nodes: Vec<super::NodeDir>, loader: Loader) -> (Self, Vec<String>) {
+        let (shards, left, failures) = StoredShards::list(nodes, loader.report).await;
         let (found, peeked, health) = (FoundStripes::new(), BTreeMap::new(), NodeHealth::new());
-        (Search { shards, found, unread: 0, peeked, left, health }, failures)
+        (Search { loader, shards, found, unread: 0, peeked, left, health }, failures)
     }
 
     pub fn source(&self, cluster: ClusterId) -> Source<'_> {
-        Source { cluster, io: &self.shards, health: &self.health }
+        Source { cluster, io: &self.shards, health: &self.health, report: &self.loader.report }
     }
 
     /// Inspects the stripes that may well be exports.
@@ -57,7 +59,13 @@ impl Search {
         }
         let full_pack = full_pack_lens(self.left.values().copied().collect());
         self.inspect(|_, len| is_full_part(len)).await;
-        let packs = self.packs_in_newest_base().await;
+        if let Some(found) = self.found.values().next() {
+            self.peek_at_the_rest(found.info.cluster).await;
+        }
+        let packs = match self.cached_packs() {
+            Some(packs) => packs,
+            None => self.packs_in_newest_base().await,
+        };
         self.inspect(|stripe, len| !packs.contains(&stripe) && !full_pack.contains(&len)).await;
     }
 
@@ -76,7 +84,12 @@ impl Search {
     async fn inspect(&mut self, is_chosen: impl Fn(StripeId, u64) -> bool) {
         let chosen: Vec<_> = self.left.extract_if(.., |stripe, len| is_chosen(*stripe, *len)).collect();
         let shards = &self.shards;
-        let heads = stream::iter(chosen).map(|(stripe, len)| shards.export_heads(stripe, len));
+        let total = chosen.len();
+        let report = self.loader.report;
+        let heads = stream::iter(chosen).enumerate().map(|(done, (stripe, len))| {
+            report(format!("looking for the catalogue: {done} of {total} files"));
+            shards.export_heads(stripe, len)
+        });
         for heads in heads.buffer_unordered(REQUESTS_IN_FLIGHT).collect::<Vec<_>>().await {
             self.unread += usize::from(heads.is_none());
             let Some((heads, untried)) = heads.filter(|(heads, _)| !heads.is_empty()) else { continue };
@@ -91,11 +104,20 @@ impl Search {
         }
     }
 
+    /// The stripes that the cached catalogue names as packs, unless it knows too few of them.
+    fn cached_packs(&self) -> Option<BTreeSet<StripeId>> {
+        let view = self.loader.cache.as_ref()?.peek(self.found.values().next()?.info.cluster)?;
+        let mut packs = BTreeSet::new();
+        for stripe in self.left.keys() {
+            packs.extend(view.has_pack_in(*stripe).ok()?.then_some(*stripe));
+        }
+        (packs.len() * 2 > self.left.len()).then_some(packs)
+    }
+
     /// The stripes that the first parts of the newest base name as packs, as far as they can be read.
     async fn packs_in_newest_base(&mut self) -> BTreeSet<StripeId> {
         let mut packs = BTreeSet::new();
         let Some(cluster) = self.found.values().next().map(|found| found.info.cluster) else { return packs };
-        self.peek_at_the_rest(cluster).await;
         let exports = chain::assemble(self.peeked.iter().map(|(stripe, part)| (*part, *stripe)));
         let newest =
             exports.iter().filter(|export| export.base).max_by_key(|base| (base.parts.len(), base.end()));

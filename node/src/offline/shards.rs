@@ -55,11 +55,17 @@ impl StoredShards {
 
     /// Lists the shards. Also returns the file length of each stripe, and a description of each node
     /// directory that failed.
-    pub(super) async fn list(nodes: Vec<NodeDir>) -> (Self, BTreeMap<StripeId, u64>, Vec<String>) {
+    pub(super) async fn list(
+        nodes: Vec<NodeDir>,
+        report: fn(String),
+    ) -> (Self, BTreeMap<StripeId, u64>, Vec<String>) {
         let (mut copies, mut lens, mut failures) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
         let listings = stream::iter(nodes.clone()).map(|node| async move { list_node(&node).await });
         let mut listings = listings.buffered(NODES_LISTED_AT_ONCE).enumerate();
+        let report = |done| report(format!("listing the stores: {done} of {} folders", nodes.len()));
+        report(0);
         while let Some((at, (shards, result))) = listings.next().await {
+            report(at + 1);
             copies.extend(shards.iter().map(|(id, _)| (*id, at)));
             lens.extend(shards.iter().map(|(id, len)| (id.stripe, *len)));
             failures.extend(

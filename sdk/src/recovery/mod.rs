@@ -9,6 +9,7 @@ mod settings;
 pub use node::serve_node;
 pub use plan::{Plan, is_taken_over, plan};
 
+use crate::activity;
 use crate::error::{Error, Result};
 use crate::process::warn;
 use crate::provision::directory::POLL;
@@ -57,7 +58,7 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
     let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);
     let work = async { rebuild(&recovery, &wait_for_all(&recovery).await, order).await };
-    let result = with_nodes(dir, state, work).await?;
+    let result = activity::during(with_nodes(dir, state, work)).await?;
     result.passed_over.iter().for_each(|skipped| warn(skipped));
     let age = ago(real::SystemClock.now_ms().saturating_sub(result.catalogue_ms));
     (request.inform)(&format!(
@@ -122,7 +123,7 @@ async fn take_over(dir: &Path, member: Option<&Member>, node: &Node) -> Result<(
 /// Rebuilds the catalogue on the first of the nodes, and ends their recovery mode.
 pub async fn rebuild(recovery: &Recovery, found: &[Found], order: Order) -> Result<RebuildResult> {
     let first = found.first().ok_or_else(|| Error::unavailable("no node is in recovery mode"))?;
-    let result = recovery.rebuild(first, found, order, |doing| tracing::info!("{doing}")).await?;
+    let result = recovery.rebuild(first, found, order, |doing| activity::report(doing.into())).await?;
     for node in found.iter().rev() {
         recovery.finish(node).await?;
     }
@@ -132,9 +133,13 @@ pub async fn rebuild(recovery: &Recovery, found: &[Found], order: Order) -> Resu
 /// Waits until every node has indexed its shards, which takes a request for each.
 async fn wait_for_all(recovery: &Recovery) -> Vec<Found> {
     loop {
-        if let Ok(found) = recovery.probe().await.into_iter().map(|(_, answer)| answer).collect() {
+        let answers = recovery.probe().await;
+        let total = answers.len();
+        let found = Vec::from_iter(answers.into_iter().filter_map(|(_, answer)| answer.ok()));
+        if found.len() == total {
             return found;
         }
+        activity::report(format!("indexing the stores: {} of {total} folders", found.len()));
         tokio::time::sleep(5 * POLL).await;
     }
 }

@@ -2,6 +2,7 @@
 
 use super::as_of;
 use super::catalogue::ExportedCatalogue;
+use crate::activity;
 use crate::error::{Error, ErrorKind};
 use crate::process::warn;
 use crate::text::count;
@@ -10,8 +11,9 @@ use farshore_core::host::Host;
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeRecord, Region};
+use farshore_node::__private::Loader;
 use farshore_node::offline::as_of::PastStore;
-use farshore_node::offline::{self, Forks, NodeDir, Offline, OfflineError, Shortfall};
+use farshore_node::offline::{Forks, NodeDir, Offline, OfflineError, Shortfall};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -37,14 +39,30 @@ pub struct StoredCluster {
 impl StoredCluster {
     /// Loads the catalogue, and warns of anything that could not be read.
     pub async fn open(nodes: Vec<NodeDir>, history: Option<String>) -> Result<Self, Error> {
+        Self::load(Loader::new(activity::report), nodes, history).await
+    }
+
+    pub(super) async fn load(
+        loader: Loader,
+        nodes: Vec<NodeDir>,
+        history: Option<String>,
+    ) -> Result<Self, Error> {
         let by_region = nodes.iter().any(|node| !node.prefix.is_empty());
-        Self::of(offline::open_history(nodes, history).await, by_region)
+        Self::of(activity::during(loader.open(nodes, history)).await, by_region)
     }
 
     /// Like [`StoredCluster::open`], for stores as of some time.
     pub async fn open_as_of(stores: &[PastStore], history: Option<String>) -> Result<Self, Error> {
+        Self::load_as_of(Loader::new(activity::report), stores, history).await
+    }
+
+    pub(super) async fn load_as_of(
+        loader: Loader,
+        stores: &[PastStore],
+        history: Option<String>,
+    ) -> Result<Self, Error> {
         let by_region = stores.iter().flat_map(|store| &store.nodes).any(|node| !node.prefix.is_empty());
-        match offline::as_of::open(stores, history).await {
+        match activity::during(loader.open_as_of(stores, history)).await {
             Err(OfflineError::NoExport) => Err(as_of::too_early()),
             Err(few @ OfflineError::TooFew { .. }) => {
                 Err(Error::unavailable(format!("{few}; or its versions of that time have expired")))
@@ -180,8 +198,8 @@ impl StoredCluster {
 fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTreeMap<NodeId, u64>, Error> {
     let (mut by_node, mut next) = (BTreeMap::new(), Some(PackNo(0)));
     while let Some(from) = next {
-        let page = offline.view.packs(repo, from, PAGE_ROWS_MAX).map_err(Error::failure)?;
-        for stripe in page.rows.iter().map(|pack| &pack.stripe) {
+        let page = offline.view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
+        for stripe in page.rows.iter().filter(|pack| pack.repo == repo).map(|pack| &pack.stripe) {
             let price =
                 |index| prices.get(offline.shards.source_of(ShardId { stripe: stripe.id, index })?).copied();
             by_node.extend(

@@ -11,12 +11,15 @@ mod survey;
 pub use cluster::{Need, StoredCluster};
 pub use survey::nodes_of;
 
+use crate::activity;
 use crate::error::{Error, Result};
 use crate::process::warn;
 use crate::store::{self, Store};
+use farshore_client::cache::Cache;
 use farshore_client::{Client, Repository, Secret};
 use farshore_core::host::real;
 use farshore_core::transfer::Scheduler;
+use farshore_node::__private::Loader;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
@@ -43,6 +46,7 @@ pub struct Stores {
     history: Option<String>,
     /// The stores as they were given, if a machine is chosen.
     shared: Option<Vec<Store>>,
+    loader: Loader,
 }
 
 impl Stores {
@@ -107,10 +111,17 @@ impl Stores {
         Ok((client, name))
     }
 
+    /// Keeps the catalogue in `cache`, which lists and removes it like a repository with the cluster's id.
+    #[doc(hidden)]
+    pub fn with_cache(self, cache: &Cache, max_bytes: u64) -> Self {
+        let [dir, _] = cache.own_dirs();
+        Stores { loader: self.loader.with_cache(dir, max_bytes), ..self }
+    }
+
     /// Takes stores that are parsed already.
     #[doc(hidden)]
     pub fn of(stores: Vec<Store>) -> Self {
-        Stores { stores, as_of_ms: None, history: None, shared: None }
+        Stores { stores, as_of_ms: None, history: None, shared: None, loader: Loader::new(activity::report) }
     }
 
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
@@ -138,11 +149,11 @@ impl Stores {
         let (stores, history) = (&self.stores, self.history.clone());
         if self.as_of_ms.is_none() {
             let (nodes, sources) = survey::reachable_nodes(stores).await?.into_iter().unzip();
-            return Ok((StoredCluster::open(nodes, history).await?, sources));
+            return Ok((StoredCluster::load(self.loader.clone(), nodes, history).await?, sources));
         }
         let (positions, past) = as_of::open_reachable(stores, self.as_of_ms).await?;
         let sources =
             positions.iter().zip(&past).flat_map(|(at, past)| vec![*at; past.nodes.len()]).collect();
-        Ok((StoredCluster::open_as_of(&past, history).await?, sources))
+        Ok((StoredCluster::load_as_of(self.loader.clone(), &past, history).await?, sources))
     }
 }

@@ -11,9 +11,12 @@ use farshore_core::units::DAY_MS;
 
 /// The cache to use. `None` with `--no-cache`, or if the environment names no directory.
 pub fn selected(global: &Global) -> Result<Option<Cache>, Exit> {
-    let max_bytes = global.cache_size.map_or(LOCAL_CACHE_BYTES_DEFAULT, |size| size.0);
     let dir = cache_dir(global.cache_dir.as_deref())?.filter(|_| !global.no_cache);
-    Ok(dir.map(|dir| Cache::new(dir).with_max_bytes(max_bytes)))
+    Ok(dir.map(|dir| Cache::new(dir).with_max_bytes(max_bytes(global))))
+}
+
+pub(crate) fn max_bytes(global: &Global) -> u64 {
+    global.cache_size.map_or(LOCAL_CACHE_BYTES_DEFAULT, |size| size.0)
 }
 
 /// Whether a cache that was last used at this time is old.

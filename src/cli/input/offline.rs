@@ -2,6 +2,7 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::input::cache;
 use crate::output::zone;
 use farshore_sdk::Stores;
 
@@ -15,5 +16,9 @@ pub fn as_of_ms(global: &Global) -> Result<Option<u64>, Exit> {
 pub fn stores(global: &Global) -> Result<Stores, Exit> {
     let stores = as_of_ms(global)?.into_iter().fold(Stores::new(&global.stores)?, Stores::as_of);
     let stores = global.machine.iter().fold(stores, Stores::machine);
+    let stores = match cache::selected(global)? {
+        Some(cache) => stores.with_cache(&cache, cache::max_bytes(global)),
+        None => stores,
+    };
     Ok(global.history.iter().fold(stores, Stores::history))
 }

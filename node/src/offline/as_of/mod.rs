@@ -12,6 +12,7 @@ mod disk;
 pub use rollback::{ROLLED_BACK_DIR, Rollback};
 pub use timeline::{Event, EventKind, timeline};
 
+use super::loader::Loader;
 use super::{Forks, NodeDir, Offline, OfflineError, find_nodes, open_among};
 use crate::catalogue_rebuild::FoundStripes;
 use crate::store::object_locks::is_tombstone;
@@ -109,12 +110,20 @@ pub fn open(
     stores: &[PastStore],
     history: Option<String>,
 ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
-    let written = written_stripes(stores);
-    Box::pin(open_among(
-        all_nodes(stores),
-        history,
-        Box::new(move |stripes| keep_last_cluster(stripes, &written)),
-    ))
+    Loader::default().open_as_of(stores, history)
+}
+
+impl Loader {
+    /// See [`open`].
+    pub fn open_as_of(
+        self,
+        stores: &[PastStore],
+        history: Option<String>,
+    ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
+        let written = written_stripes(stores);
+        let select = Box::new(move |stripes: &mut FoundStripes| keep_last_cluster(stripes, &written));
+        Box::pin(open_among(all_nodes(stores), history, select, self))
+    }
 }
 
 fn all_nodes(stores: &[PastStore]) -> Vec<NodeDir> {

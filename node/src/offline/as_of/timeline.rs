@@ -52,7 +52,7 @@ type Written = BTreeMap<StripeId, u64>;
 /// why some may be missing.
 pub fn timeline(stores: &[PastStore]) -> BoxFuture<'_, Result<Timeline, OfflineError>> {
     Box::pin(async move {
-        let (mut search, mut doubts) = Search::begin(all_nodes(stores)).await;
+        let (mut search, mut doubts) = Search::begin(all_nodes(stores), Default::default()).await;
         // No catalogue is trusted to say which stripes are packs: it may be the attacker's.
         search.inspect_unexplained(None).await?;
         let (written, deleted) = (written_stripes(stores), deleted_shards(stores));

@@ -1,10 +1,12 @@
 //! Progress of long work: a live line on a terminal, status lines with `--json`, nothing in a pipe.
 
+mod activity;
 mod bar;
 pub mod lines;
 mod meter;
 mod status;
 
+pub use activity::show_activity;
 pub use meter::{Meter, Work};
 
 use crate::args::Global;

@@ -1,0 +1,139 @@
+//! Keeps a loaded catalogue on the local disk, so that later commands download only newer increments.
+//!
+//! The stores alone decide which chain of exports is current. The cached catalogue is used only if it has the log
+//! index and the state hash of an export in that chain.
+#![expect(clippy::disallowed_methods, reason = "this file wraps the cache directory")]
+
+use crate::catalogue::{Catalogue, View};
+use crate::catalogue_rebuild::branches::Found;
+use crate::catalogue_rebuild::chain::{Export, choose};
+use crate::catalogue_rebuild::load::load_members;
+use crate::catalogue_rebuild::newest::Loaded;
+use crate::kv::fjall::FjallStore;
+use crate::kv::scratch::{Place, within};
+use crate::worker::WorkFailed;
+use farshore_core::host::{Kv, KvError};
+use farshore_core::id::ClusterId;
+use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
+use std::collections::BTreeMap;
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// A smaller catalogue loads in less time than a database takes to create.
+const CACHED_BYTES_MIN: u64 = 1 << 20;
+/// The space for the engine's journals, and what is left to other programs.
+const SPARE_BYTES: u64 = 512 << 20;
+
+/// A directory with a subdirectory for each cluster.
+#[derive(Clone)]
+pub(super) struct Cache {
+    pub dir: PathBuf,
+    pub max_bytes: u64,
+}
+
+impl Cache {
+    /// The cached catalogue, which may be of any age or history.
+    pub fn peek(&self, cluster: ClusterId) -> Option<View> {
+        let slot = Slot::lock(self.dir.join(cluster.to_string())).ok().filter(|slot| slot.path().exists())?;
+        slot.open().ok()?.1.view().ok()
+    }
+
+    /// Loads the newest chain. `None` if the caller must do that without the cache.
+    pub async fn load(&self, found: Found<'_>) -> Option<Loaded> {
+        let chain = choose(found.exports, &BTreeMap::new())?;
+        let bytes = Some(found.bytes_of(&chain))
+            .filter(|bytes| (CACHED_BYTES_MIN..=self.max_bytes).contains(bytes))?;
+        let dir = self.dir.join(found.source.cluster.to_string());
+        let slot = DirBuilder::new().recursive(true).mode(0o700).create(&dir).and_then(|()| Slot::lock(dir));
+        let slot =
+            slot.inspect_err(|why| tracing::info!(%why, "the catalogue's cache is unavailable")).ok()?;
+        let members = Vec::from_iter(chain.members().map(|at| &found.exports[at]));
+        let loaded = slot.update(found, &members, bytes).await.inspect_err(|why| {
+            tracing::info!(%why, "cannot load the catalogue into the cache");
+            slot.clear();
+        });
+        Some(Loaded { view: loaded.ok()?, chain })
+    }
+}
+
+type Opened = (Arc<dyn Kv>, Catalogue);
+
+/// The subdirectory of one cluster, which one process can use at a time.
+struct Slot {
+    dir: PathBuf,
+    lock: File,
+}
+
+impl Slot {
+    fn lock(dir: PathBuf) -> io::Result<Arc<Self>> {
+        let lock = File::open(&dir)?;
+        lock.try_lock()?;
+        // `farshore cache` takes this for the last use.
+        lock.set_modified(SystemTime::now())?;
+        Ok(Arc::new(Slot { dir, lock }))
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.join("catalogue")
+    }
+
+    /// What remains after a failure does not pass [`Self::resume`], or is intact.
+    fn clear(&self) {
+        let _ = std::fs::remove_dir_all(self.path());
+    }
+
+    fn open(self: &Arc<Self>) -> Result<Opened, WorkFailed> {
+        let store = FjallStore::open(&self.path(), KV_CATALOGUE_CACHE_BYTES)?;
+        Ok((store.clone(), Catalogue::open(within(store, self.clone()))?))
+    }
+
+    /// Opens the catalogue if it is the result of the first few `members`. Also returns their number.
+    fn resume(self: &Arc<Self>, members: &[&Export]) -> Option<(Opened, usize)> {
+        let opened = self.path().exists().then(|| self.open())?.ok()?;
+        let view = opened.1.view().ok().filter(|view| matches!(view.has_all_tables(), Ok(true)))?;
+        let end = (view.applied(), view.state_hash());
+        Some((opened, members.iter().position(|export| (export.to, export.state_hash) == end)? + 1))
+    }
+
+    fn create(self: &Arc<Self>, bytes: u64) -> Result<Opened, WorkFailed> {
+        self.clear();
+        let space = rustix::fs::fstatvfs(&self.lock)?;
+        if space.f_bavail.saturating_mul(space.f_frsize) < 2 * bytes + SPARE_BYTES {
+            return Err(WorkFailed("its disk has too little free space".into()));
+        }
+        self.open()
+    }
+
+    async fn update(
+        self: &Arc<Self>,
+        found: Found<'_>,
+        members: &[&Export],
+        bytes: u64,
+    ) -> Result<View, WorkFailed> {
+        let ((store, catalogue), loaded) = match self.resume(members) {
+            Some(resumed) => resumed,
+            None => (self.create(bytes)?, 0),
+        };
+        let rest = &members[loaded..];
+        load_members(found.source, &catalogue, found.stripes, rest)
+            .await?
+            .map_err(|(_, why)| WorkFailed(why))?;
+        store.flush().await?;
+        store.prepare_for_reopen().await?;
+        Ok(catalogue.view()?)
+    }
+}
+
+impl Place for Slot {
+    fn explain_read(&self, why: KvError) -> KvError {
+        self.clear();
+        let dir = self.dir.display();
+        KvError::Io(format!(
+            "its cached copy in {dir} cannot be read and was removed ({why}); run the command again"
+        ))
+    }
+}
