@@ -4,6 +4,7 @@
 #[path = "../../examples/support/mod.rs"]
 mod synthetic;
 
+use farshore_node::__private::Loader;
 use farshore_node::catalogue::{Catalogue, PartBuilder};
 use farshore_node::disk::RealDisk;
 use farshore_node::kv::memory::MemoryKv;
@@ -36,4 +37,42 @@ async fn exports_are_found_without_the_headers_of_packs_even_if_their_size_misle
     stores.add_packs(3_601..3_602);
     stores.export(|part, _| part.len() > 12_500_000);
     assert_eq!(open(&stores, 6).await, (3_602, vec!["1 stripes have no readable shard header".into()]));
+}
+
+#[tokio::test]
+async fn a_cached_catalogue_is_used_only_while_it_is_whole_and_that_of_the_stores() {
+    let work = tempfile::tempdir().unwrap();
+    let nodes = (0..6).map(|node| work.path().join(node.to_string())).collect();
+    let stores = Stores { catalogue: Catalogue::open(Arc::new(MemoryKv::new())).unwrap(), nodes };
+    synthetic::prologue().into_iter().for_each(|command| stores.apply(command));
+    stores.add_packs(0..400);
+    stores.export(PartBuilder::is_full);
+    let cache = work.path().join("cache");
+    let database = cache.join(format!("{}/catalogue", stores.catalogue.view().unwrap().cluster().unwrap()));
+    let load = async || {
+        let node =
+            |dir| NodeDir { store: String::new(), disk: Arc::new(RealDisk::new(dir)), prefix: String::new() };
+        let loader = Loader::default().with_cache(cache.clone(), u64::MAX);
+        loader.open(stores.nodes.iter().map(node).collect(), None).await.unwrap().0.view
+    };
+    // Returns the packs, and whether the database of the last call was used.
+    let open = async || {
+        let packs = load().await.all_packs(Default::default(), 1_000).unwrap().rows.len();
+        let was_kept = database.join("seen").exists();
+        std::fs::write(database.join("seen"), "").unwrap();
+        (packs, was_kept)
+    };
+    assert_eq!(open().await, (400, false));
+    assert_eq!(open().await, (400, true));
+
+    let in_use = load().await;
+    stores.add_packs(400..401);
+    stores.export(PartBuilder::is_full);
+    assert_eq!(open().await.0, 401);
+    assert_eq!(in_use.all_packs(Default::default(), 1_000).unwrap().rows.len(), 400);
+    drop(in_use);
+    assert_eq!(open().await, (401, false));
+
+    std::fs::remove_dir_all(database.join("keyspaces/3")).unwrap();
+    assert_eq!(open().await, (401, false));
 }

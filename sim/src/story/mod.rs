@@ -13,6 +13,8 @@ mod away_test;
 #[cfg(test)]
 mod growth_test;
 #[cfg(test)]
+mod guests_test;
+#[cfg(test)]
 mod line_test;
 #[cfg(test)]
 mod outages_test;
@@ -58,6 +60,7 @@ use std::cell::{Cell, RefCell};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 const NODES_PER_STORE: usize = 2;
@@ -96,6 +99,8 @@ struct Home {
     files: RefCell<Tree>,
     rng: RefCell<Rng>,
     is_running: Cell<bool>,
+    /// Aborts the running nodes, which the supervisor then starts again.
+    kill: Arc<Notify>,
     /// How long the cluster waits for another command.
     linger: Duration,
     /// The `away` option of every store.
@@ -137,6 +142,7 @@ impl Home {
             files: files.into(),
             rng: rng.into(),
             is_running: false.into(),
+            kill: Arc::default(),
             linger: Duration::ZERO,
             away: None,
             limit: None,
@@ -178,7 +184,13 @@ impl Home {
             let scheduler = self.new_scheduler();
             let queue = |at: usize| scheduler.queue(&(at / NODES_PER_STORE).to_string(), BUCKET_CONNECTIONS);
             let nodes = Vec::from_iter(cluster.in_service()).into_iter().map(|at| {
-                SimNode::of(cluster, at, self.bucket(at).map(|bucket| (bucket, queue(at))), self.away)
+                SimNode::of(
+                    cluster,
+                    at,
+                    self.bucket(at).map(|bucket| (bucket, queue(at))),
+                    self.away,
+                    self.kill.clone(),
+                )
             });
             (nodes.collect(), (cluster.client_host().3, cluster.profile("sim")?))
         };

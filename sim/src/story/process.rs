@@ -24,7 +24,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The files of one node.
 pub struct SimNode {
@@ -36,6 +36,7 @@ pub struct SimNode {
     config: Config,
     options: Options,
     credentials: Credentials,
+    kill: Arc<Notify>,
     /// Closes what the node's last run has left open.
     close: Box<dyn Fn() + Send + Sync>,
 }
@@ -46,6 +47,7 @@ impl SimNode {
         at: usize,
         bucket: Option<(SimBucket, Queue)>,
         away: Option<Duration>,
+        kill: Arc<Notify>,
     ) -> Self {
         let (.., host) = cluster.client_host();
         let (machine, hub) = (&cluster.machines[at], cluster.hub.clone());
@@ -61,6 +63,7 @@ impl SimNode {
             disk,
             bucket,
             away,
+            kill,
             config: machine.config.clone(),
             options: cluster.options,
             credentials: machine.credentials.clone(),
@@ -69,6 +72,25 @@ impl SimNode {
                 stores.release();
             }),
         }
+    }
+
+    async fn serve(&self, cohort: &Arc<Cohort>, mut stop: BoxFuture<'_, ()>) -> Result<(), String> {
+        (self.close)();
+        let started = tokio::select! {
+            biased;
+            () = &mut stop => None,
+            started = self.start(cohort) => started.map_err(|why| why.to_string())?,
+        };
+        let Some(node) = started else { return Ok(()) };
+        let membership = cohort.join(&node);
+        tokio::select! {
+            biased;
+            () = stop => {}
+            why = node.failed() => if !node.is_retired() { return Err(why) },
+        }
+        drop(membership);
+        node.stop().await;
+        Ok(())
     }
 
     /// Returns `None` if the node is retired.
@@ -105,23 +127,12 @@ impl Launcher for SimNode {
         record.addr == self.config.listen
     }
 
-    async fn run(&self, cohort: &Arc<Cohort>, mut stop: BoxFuture<'_, ()>) -> Result<(), String> {
-        (self.close)();
-        let started = tokio::select! {
-            biased;
-            () = &mut stop => None,
-            started = self.start(cohort) => started.map_err(|why| why.to_string())?,
-        };
-        let Some(node) = started else { return Ok(()) };
-        let membership = cohort.join(&node);
+    async fn run(&self, cohort: &Arc<Cohort>, stop: BoxFuture<'_, ()>) -> Result<(), String> {
         tokio::select! {
             biased;
-            () = stop => {}
-            why = node.failed() => if !node.is_retired() { return Err(why) },
+            () = self.kill.notified() => Err("it was killed".into()),
+            ended = self.serve(cohort, stop) => ended,
         }
-        drop(membership);
-        node.stop().await;
-        Ok(())
     }
 
     fn expected_absence(&self) -> Option<Duration> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use farshore_core::host::KvRole;
+use farshore_node::offline::NodeDir;
 use std::ops::RangeInclusive;
 use tokio::time::Instant;
 
@@ -127,4 +128,18 @@ async fn back_up_nightly(nights: u32, expected_snapshots: RangeInclusive<usize>)
     let kept = home.command(async |agent| agent.begin_list(0).await.unwrap().len()).await;
     assert!(expected_snapshots.contains(&kept), "{kept} snapshots");
     home.restore_from(&[0, 2], &last).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_joins_before_the_first_backup_can_supply_the_catalogue_alone() {
+    let home = Home::with_directories(2).await;
+    let late = home.add_store();
+    let backup = async {
+        home.retain("last=9").await;
+        sleep(Duration::from_secs(1)).await;
+        let dir = |image| NodeDir { store: String::new(), disk: Arc::new(image), prefix: String::new() };
+        let images = futures_util::future::join_all(nodes_of(late).map(|node| home.shards(node))).await;
+        farshore_node::offline::open(images.into_iter().map(dir).collect()).await.unwrap();
+    };
+    home.keep_running(backup).await.unwrap();
 }

@@ -61,6 +61,12 @@ pub(super) fn compare(view: &View, model: &Model) {
         let homed = model.locations().filter(|((repo, _), c)| *repo == pack.repo && c.pack == pack.no);
         let homed = homed.map(|(_, chunk)| chunk.ordinal).collect::<std::collections::BTreeSet<_>>();
         assert_eq!(view.ordinals_of(pack).unwrap().iter().collect::<std::collections::BTreeSet<_>>(), homed);
+        for (ordinal, from) in
+            homed.first().zip(Some(PackNo(0))).into_iter().chain(homed.last().zip(Some(pack.no)))
+        {
+            let next = view.skip_unneeded(pack.repo, &LiveSet::from_iter([*ordinal]), from).unwrap();
+            assert!(next.is_some_and(|next| (from..=pack.no).contains(&next)), "{next:?} for {pack:?}");
+        }
         assert_eq!(view.pack_by_id(pack.repo, pack.id).unwrap().as_ref(), Some(pack));
         assert_eq!(view.pack_of_stripe(pack.stripe.id).unwrap().as_ref(), Some(pack));
     }

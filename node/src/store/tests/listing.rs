@@ -154,3 +154,30 @@ async fn a_bucket_that_the_last_release_found_full_is_still_full() {
     drop(store);
     assert_eq!(bench.open().await.0.refused(), Default::default());
 }
+
+#[tokio::test]
+async fn a_directory_is_listed_first_after_a_crash_or_if_a_file_has_gone() {
+    let bench = Bench::directory().await;
+    let (header, payload) = shard(1, 1000, 1);
+    let (store, _) = bench.open().await;
+    let (host, cluster, options) = (store.host.clone(), store.cluster, store.options);
+    put(&store, &header, &payload).await.unwrap();
+    store.close().await.unwrap();
+    drop(store);
+    // Returns the shards at the start, and whether that listed them.
+    let run = async |is_clean: bool| {
+        let (store, audit) = ShardStore::open_with(&host, cluster, options, true).await.unwrap();
+        store.begin_run(audit).await.unwrap();
+        if is_clean {
+            store.close().await.unwrap();
+        }
+        (store.stats().shards, !store.awaits_listing().unwrap())
+    };
+    assert_eq!(run(true).await, (1, false));
+    assert_eq!(run(false).await, (1, false));
+    assert_eq!(run(true).await, (1, true), "after a crash");
+    // The kernel's file times advance in ticks.
+    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    bench.lose(header.id).await;
+    assert_eq!(run(true).await, (0, true));
+}
