@@ -29,7 +29,7 @@ def report(options: Options) -> None:
     stores = [f"--store=s3://{name}?endpoint=http://127.0.0.1:{server.server_port}" for name in STORES]
     for command in [["snapshots"], ["restore", "latest", f"--target={back}"]]:
         server.answers.clear()
-        sample = measure([options.farshore, *stores, *command], env)
+        sample = measure([options.farshore, "--no-cache", *stores, *command], env)
         row = {"command": command[0], "requests": f"{len(server.answers):,}"}
         row["of them listings"] = f"{sum(is_listing for is_listing, _ in server.answers):,}"
         row["MiB read"] = mib(sum(size for _, size in server.answers))
@@ -98,7 +98,7 @@ def listing(bucket: Path, query: dict[str, str]) -> bytes:
     return f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()
 
 
-@functools.lru_cache(maxsize=3)
+@functools.lru_cache(maxsize=6)
 def keys_below(bucket: Path, prefix: str, is_recursive: bool) -> list[str]:
     keys = []
     for parent, directories, files in os.walk(bucket / prefix):

@@ -6,14 +6,17 @@ import re
 import shutil
 import signal
 import sys
+import threading
 from pathlib import Path
 
 from account import Account
 from wan import run
 
+from .disaster import Server
 from .markdown import mib, print_table
 from .measure import Sample, measure
 from .options import Options
+from .shaper import Shaper
 from .tools import Restic
 
 CHUNKS = 1_000_000
@@ -45,6 +48,24 @@ def report(options: Options) -> None:
         for _ in range(int(NIGHTS * options.part)):
             user.run("backup", change_file(user).parent)
         print_cold_starts(options, user, restic, chunks)
+        print_worst_day(user.program, [user.root / "nas", user.root / "usb"], user.root / "nightly/file", user.env)
+
+
+def print_worst_day(program: Path, stores: list[Path], file: Path, env: dict[str, str]) -> None:
+    server = Server(stores[0].parent)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    line = Shaper(server.server_port)
+    line.shape(50, 60)
+    env = env | {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
+    flags = [f"--store=s3://{store.name}?endpoint={line.url}" for store in stores]
+    rows = []
+    for turn in ["first", "next"]:
+        server.answers.clear()
+        sample = measure([program, *flags, "dump", "latest", file], env)
+        row = {"command": turn, "cost": describe_worst([sample]), "requests": f"{len(server.answers):,}"}
+        row["MiB read"] = mib(sum(size for _, size in server.answers))
+        rows.append(row | {"of them listings": mib(sum(size for is_listing, size in server.answers if is_listing))})
+    print_table("One file with --store", "Two of three stores, on a mock of S3 behind 50 Mbit/s and 60 ms.", rows)
 
 
 def fill(user: Account, restic: Restic, directories: int) -> int:
