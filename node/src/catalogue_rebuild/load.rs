@@ -3,19 +3,23 @@
 //! records.
 
 use super::chain::{Chain, Export};
-use super::inventory::{Source, fetch_from};
+use super::inventory::{FoundStripe, Source, fetch_from};
 use super::retry::with_retries;
 use super::{FoundStripes, RecoveryContext};
-use crate::catalogue::{Catalogue, CatalogueError, ImageReader, ImageRow, Part};
+use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
 use crate::raft::machine::Machine;
 use crate::raft::types::open_entry;
 use farshore_core::host::KvError;
-use farshore_core::id::{ExportId, StripeId};
+use farshore_core::id::ExportId;
 use farshore_core::limits::{EXPORT_PART_BYTES, PAGE_ROWS_MAX};
 use farshore_core::units::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+const READ_AHEAD_BYTES: usize = 3 * EXPORT_PART_BYTES;
+/// The download advances only between two batches.
+const ENTRIES_PER_BATCH: usize = 16;
 
 /// An export that cannot be used, and the reason.
 pub type Unusable = (ExportId, String);
@@ -51,15 +55,45 @@ pub(crate) async fn load_members(
     members: &[&Export],
 ) -> Result<Result<(), Unusable>, CatalogueError> {
     let found = members.iter().flat_map(|export| &export.parts).filter_map(|stripe| stripes.get(stripe));
-    let total = found.map(|found| found.info.pack_len).sum();
-    let parts = Parts { source, stripes, total, read: AtomicU64::new(0) };
+    let total: u64 = found.map(|found| found.info.pack_len).sum();
+    // Parts arrive while earlier ones are applied.
+    let (send, mut parts) = mpsc::unbounded_channel();
+    let download = async {
+        let budget = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
+        let mut read = 0;
+        for export in members {
+            for stripe in &export.parts {
+                let len = stripes.get(stripe).map_or(0, |found| found.info.pack_len);
+                let permit = budget.clone().acquire_many_owned(len.min(READ_AHEAD_BYTES as u64) as u32).await;
+                if total > EXPORT_PART_BYTES as u64 {
+                    (source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(total)));
+                }
+                // The receiver outlives this future.
+                let _ = send.send((read_part(source, export, stripes.get(stripe)).await, permit.ok()));
+                read += len;
+            }
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        never = download => never,
+        applied = apply(&mut parts, catalogue, members) => applied,
+    }
+}
+
+async fn apply(
+    parts: &mut Parts,
+    catalogue: &Catalogue,
+    members: &[&Export],
+) -> Result<Result<(), Unusable>, CatalogueError> {
     for export in members {
         if export.base {
-            if let Err(why) = stage(&parts, catalogue, export).await? {
+            if let Err(why) = stage(parts, catalogue, export).await? {
                 return Ok(Err((export.id, why)));
             }
             while catalogue.drop_old_generation(PAGE_ROWS_MAX)? > 0 {}
-        } else if let Err(why) = replay(&parts, catalogue, export).await {
+        } else if let Err(why) = replay(parts, catalogue, export).await {
             // A full disk must not pass for an unusable export, or an older one would be loaded.
             if let Some(why) = catalogue.failed().now_or_never() {
                 return Err(KvError::Io(why).into());
@@ -70,54 +104,46 @@ pub(crate) async fn load_members(
     Ok(Ok(()))
 }
 
-/// Reads export parts.
-struct Parts<'a> {
-    source: Source<'a>,
-    stripes: &'a FoundStripes,
-    /// Bytes to read, and those read so far.
-    total: u64,
-    read: AtomicU64,
+/// The parts of a chain in order, each with its share of [`READ_AHEAD_BYTES`].
+type Parts = mpsc::UnboundedReceiver<(Result<Part, String>, Option<OwnedSemaphorePermit>)>;
+
+async fn next_part(parts: &mut Parts) -> Result<Part, String> {
+    parts.recv().await.ok_or("a part is missing")?.0
 }
 
-impl Parts<'_> {
-    async fn read(&self, export: &Export, stripe: &StripeId) -> Result<Part, String> {
-        let seen = self.stripes.get(stripe).ok_or("a part is missing")?;
-        let read = self.read.fetch_add(seen.info.pack_len, Ordering::Relaxed);
-        if self.total > EXPORT_PART_BYTES as u64 {
-            (self.source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(self.total)));
-        }
-        // `fetch` verifies the pack's id, so a decoding error below is permanent.
-        let bytes = with_retries(|| fetch_from(self.source, seen)).await?;
-        let part = Part::decode(bytes).map_err(|why| why.to_string())?;
-        let header = &part.header;
-        let is = (header.export, header.era, header.to, header.state_hash);
-        let same = is == (export.id, export.era, export.to, export.state_hash);
-        if same { Ok(part) } else { Err("a part does not match the header that was read earlier".into()) }
-    }
+async fn read_part(source: Source<'_>, export: &Export, seen: Option<&FoundStripe>) -> Result<Part, String> {
+    let seen = seen.ok_or("a part is missing")?;
+    // `fetch` verifies the pack's id, so a decoding error below is permanent.
+    let bytes = with_retries(|| fetch_from(source, seen)).await?;
+    let part = Part::decode(bytes).map_err(|why| why.to_string())?;
+    let header = &part.header;
+    let is = (header.export, header.era, header.to, header.state_hash);
+    let same = is == (export.id, export.era, export.to, export.state_hash);
+    if same { Ok(part) } else { Err("a part does not match the header that was read earlier".into()) }
 }
 
 /// Installs a base export as the live catalogue.
 async fn stage(
-    parts: &Parts<'_>,
+    parts: &mut Parts,
     catalogue: &Catalogue,
     base: &Export,
 ) -> Result<Result<(), String>, CatalogueError> {
     let mut reader = ImageReader::begin(catalogue)?;
     let mut count = 0;
-    let mut rows = Vec::new();
-    for next in base.parts.iter().map(Some).chain([None]) {
-        // The next part arrives while this one is written.
-        let read = async {
-            let Some(stripe) = next else { return Ok(Vec::new()) };
-            parts.read(base, stripe).await?.rows().map_err(|why| why.to_string())
+    for _ in &base.parts {
+        let rows = match next_part(parts).await.and_then(|part| part.rows().map_err(|why| why.to_string())) {
+            Ok(rows) => rows,
+            Err(why) => return Ok(Err(why)),
         };
         count += rows.len() as u64;
-        rows = match join(read, add_rows(&mut reader, rows)).await {
-            (_, Err(CatalogueError::Kv(failed))) => return Err(failed.into()),
-            (_, Err(bad)) => return Ok(Err(bad.to_string())),
-            (Err(why), _) => return Ok(Err(why)),
-            (Ok(rows), _) => rows,
-        };
+        for page in rows.chunks(PAGE_ROWS_MAX) {
+            match reader.add_page(page) {
+                Err(CatalogueError::Kv(failed)) => return Err(failed.into()),
+                Err(bad) => return Ok(Err(bad.to_string())),
+                Ok(()) => {}
+            }
+            tokio::task::yield_now().await;
+        }
     }
     match reader.finish(count, base.state_hash) {
         Err(CatalogueError::Kv(failed)) => Err(failed.into()),
@@ -127,18 +153,10 @@ async fn stage(
     }
 }
 
-async fn add_rows(reader: &mut ImageReader, rows: Vec<ImageRow>) -> Result<(), CatalogueError> {
-    for page in rows.chunks(PAGE_ROWS_MAX) {
-        reader.add_page(page)?;
-        tokio::task::yield_now().await;
-    }
-    Ok(())
-}
-
 /// Applies the log entries of an increment that are not applied yet.
-async fn replay(parts: &Parts<'_>, catalogue: &Catalogue, increment: &Export) -> Result<(), String> {
-    for stripe in &increment.parts {
-        let part = parts.read(increment, stripe).await?;
+async fn replay(parts: &mut Parts, catalogue: &Catalogue, increment: &Export) -> Result<(), String> {
+    for _ in &increment.parts {
+        let part = next_part(parts).await?;
         let mut entries = Vec::new();
         for record in part.records() {
             let record = record.ok_or("a record is truncated")?;
@@ -151,8 +169,10 @@ async fn replay(parts: &Parts<'_>, catalogue: &Catalogue, increment: &Export) ->
         if entries.iter().zip(first..).any(|(entry, index)| entry.log_id.index != index) {
             return Err("its log entries are not consecutive".into());
         }
-        Machine::replay(catalogue, &entries)?;
-        tokio::task::yield_now().await;
+        for batch in entries.chunks(ENTRIES_PER_BATCH) {
+            Machine::replay(catalogue, batch)?;
+            tokio::task::yield_now().await;
+        }
     }
     let view = catalogue.view().map_err(|why| why.to_string())?;
     if view.applied() != increment.to || view.state_hash() != increment.state_hash {

@@ -22,8 +22,8 @@ use tokio::sync::Semaphore;
 
 /// Concurrent listings, and concurrent reads.
 pub(super) const REQUESTS_IN_FLIGHT: usize = 64;
-/// A node's listing is in memory as a whole.
-const NODES_LISTED_AT_ONCE: usize = 3;
+/// A node's listing is in memory as a whole. Two stores have four nodes.
+const NODES_LISTED_AT_ONCE: usize = 4;
 /// Stands for the hash in the shard's own header. No catalogue is at hand to give that of an export.
 pub(super) const UNKNOWN_HASH: ShardHash = ShardHash([0xff; 32]);
 /// Shards of exports up to this size are kept when their header is read. Most increments are that
