@@ -149,7 +149,7 @@ impl Shared {
             Exporter::from_parts(ctx.clone(), self.peer_health(), self.exports.clone())
                 .with_head_start(head_start.max(delay)),
         );
-        workers.start_after(delay, StoreLister::new(ctx.clone(), self.reports.clone()));
+        workers.start_after(delay, StoreLister::new(ctx.clone(), self.reports.clone(), workers.stop_token()));
         workers.start_after(delay, ExportWatcher::new(ctx.clone()));
         if !self.consensus.is_guest() {
             workers.start_after(scan_delay, CatalogueScrubber::from_parts(ctx));

@@ -15,7 +15,7 @@ use crate::maintain::export::recorded_within;
 use crate::maintain::gc::compact::STORE_TIMEOUT_PASSES;
 use crate::maintain::gc::hold::is_held;
 use crate::store::orphans::{Origin, OrphanNote};
-use crate::store::{Entry, ShardStore, Unexplained};
+use crate::store::{Entry, ShardStore, Stats, Unexplained};
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, Condemned, EXPORT_REPO, Orphan};
@@ -30,6 +30,8 @@ use tokio::time::Instant;
 
 /// Shards scanned per step.
 const SHARDS_PER_STEP: usize = 256;
+/// Each round of a catch-up asks for a pass. A larger store skips those that can find nothing new.
+const REPEATED_SHARDS_MAX: u64 = 1_000;
 /// Maximum orphans remembered between passes. Later passes find the rest.
 const NOTICED_MAX: usize = 4_096;
 /// A shard from compaction is abandoned after this many passes. Unless its claim is renewed, its
@@ -134,12 +136,24 @@ pub struct OrphanScanner {
     unexplained: Unexplained,
     /// Whether this pass has changed a note.
     is_dirty: bool,
+    /// The applied index and the store's totals when the last pass began, and that time. `None` if it has found a
+    /// new orphan, which takes a second pass.
+    settled: Option<((u64, Stats), Instant)>,
 }
 
 impl OrphanScanner {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
         let (after, noticed, before, unexplained, is_dirty) = Default::default();
-        OrphanScanner { ctx, after, worked: Duration::ZERO, noticed, before, unexplained, is_dirty }
+        OrphanScanner {
+            ctx,
+            after,
+            worked: Duration::ZERO,
+            noticed,
+            before,
+            unexplained,
+            is_dirty,
+            settled: None,
+        }
     }
 
     /// Updates the notes of a page, which is empty at the end of a pass.
@@ -221,6 +235,9 @@ impl OrphanScanner {
     }
 
     async fn end_pass(&mut self) -> Result<Pace, WorkFailed> {
+        if !self.noticed.keys().eq(self.before.keys()) {
+            self.settled = None;
+        }
         self.before = std::mem::take(&mut self.noticed);
         self.ctx.store.orphans.set_unexplained(std::mem::take(&mut self.unexplained));
         if std::mem::take(&mut self.is_dirty) {
@@ -247,6 +264,14 @@ impl Worker for OrphanScanner {
             return Ok(Pace::Idle);
         }
         let began = Instant::now();
+        if self.after.is_none() && store.stats().shards > REPEATED_SHARDS_MAX {
+            let state = (self.ctx.consensus.catalogue().applied(), store.stats());
+            let pause = self.ctx.timing.collect_every;
+            if self.settled.is_some_and(|(then, at)| then == state && at.elapsed() < pause) {
+                return Ok(Pace::Throttled(pause));
+            }
+            self.settled = Some((state, began));
+        }
         let page = self.ctx.store.list(self.after, SHARDS_PER_STEP)?;
         let due = self.scan(&self.ctx.view()?, &page)?;
         self.worked += began.elapsed();

@@ -6,7 +6,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::shards::{find_missing, recorded_at};
 use crate::maintain::scrub::status::update_last_full_read;
 use crate::maintain::scrub::suspects::Reports;
-use crate::worker::{Pace, WorkFailed, Worker};
+use crate::worker::{Pace, Stop, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PAGE_ROWS_MAX, STORE_LISTING_MS};
@@ -54,11 +54,38 @@ pub(crate) struct StoreLister {
     reports: Arc<Reports>,
     /// Whether the index has been compared with the catalogue.
     compared: bool,
+    stop: Stop,
 }
 
 impl StoreLister {
-    pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
-        StoreLister { ctx, reports, compared: false }
+    pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, stop: Stop) -> Self {
+        StoreLister { ctx, reports, compared: false, stop }
+    }
+
+    async fn list_if_due(&mut self) -> Result<Pace, WorkFailed> {
+        let ctx = &self.ctx;
+        if ctx.view()?.cluster().is_none() {
+            return Ok(Pace::Throttled(ctx.timing.heartbeat));
+        }
+        if !self.compared {
+            if !ctx.store.is_attached() {
+                update_last_full_read(ctx).await?;
+            }
+            // A machine that was rolled back has a stale replica.
+            ctx.consensus.read_index().await?;
+            // A listing ends with the same comparison, but that of a bucket may take minutes.
+            if ctx.store.is_in_bucket() || !ctx.store.awaits_listing()? {
+                find_missing(ctx, &self.reports, |_| {}).await?;
+            }
+            self.compared = true;
+        }
+        let age_ms = ctx.host.clock.now_ms().abs_diff(ctx.store.listed_ms()?);
+        if ctx.store.is_attached()
+            && (Duration::from_millis(age_ms) >= self.period() || ctx.store.awaits_listing()?)
+        {
+            list_store(ctx, &self.reports).await?;
+        }
+        Ok(Pace::Idle)
     }
 
     /// A day, unless the scrub reads each shard more often.
@@ -77,26 +104,13 @@ impl Worker for StoreLister {
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let ctx = &self.ctx;
-        if ctx.view()?.cluster().is_none() {
-            return Ok(Pace::Throttled(ctx.timing.heartbeat));
+        // A listing takes seconds, which a stop needs for its checkpoint.
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            biased;
+            () = stop.wait() => Ok(Pace::Idle),
+            done = self.list_if_due() => done,
         }
-        if !self.compared {
-            if !ctx.store.is_attached() {
-                update_last_full_read(ctx).await?;
-            }
-            // A machine that was rolled back has a stale replica.
-            ctx.consensus.read_index().await?;
-            find_missing(ctx, &self.reports, |_| {}).await?;
-            self.compared = true;
-        }
-        let age_ms = ctx.host.clock.now_ms().abs_diff(ctx.store.listed_ms()?);
-        if ctx.store.is_attached()
-            && (Duration::from_millis(age_ms) >= self.period() || ctx.store.awaits_listing()?)
-        {
-            list_store(ctx, &self.reports).await?;
-        }
-        Ok(Pace::Idle)
     }
 
     fn pause_max(&self) -> Duration {
