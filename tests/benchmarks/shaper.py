@@ -20,6 +20,7 @@ class Shaper:
 
     def __init__(self, server_port: int) -> None:
         self.server_port, self.counts = server_port, Counter()
+        self.relays: set[asyncio.Future[tuple[None, None]]] = set()
         self.shape(None, 0)
         listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}"
@@ -37,7 +38,11 @@ class Shaper:
         to_client.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         await asyncio.sleep(HANDSHAKE_ROUND_TRIPS * self.round_trip_s)
         from_server, to_server = await asyncio.open_connection("127.0.0.1", self.server_port)
-        await asyncio.gather(self.carry(from_client, to_server, "up"), self.carry(from_server, to_client, "down"))
+        both = asyncio.gather(self.carry(from_client, to_server, "up"), self.carry(from_server, to_client, "down"))
+        # The event loop does not keep a waiting task alive.
+        self.relays.add(both)
+        both.add_done_callback(self.relays.discard)
+        await both
 
     async def carry(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, direction: str) -> None:
         loop, arrival = asyncio.get_running_loop(), 0.0

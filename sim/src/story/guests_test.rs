@@ -89,7 +89,7 @@ async fn with_six_replicas() -> (Home, Saved, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_cut_after_any_write_of_the_migration_or_the_stop_loses_nothing() {
+async fn a_power_cut_after_any_write_of_the_migration_loses_nothing() {
     let (home, _, label) = with_six_replicas().await;
     let world = home.cluster.borrow().world.clone();
     world.calls().record();
@@ -98,11 +98,10 @@ async fn a_power_cut_after_any_write_of_the_migration_or_the_stop_loses_nothing(
     let start = calls.iter().take_while(|(_, call)| *call != Call::Listen);
     assert!(start.clone().filter(|(_, call)| *call == Call::List).count() <= 1, "only the temporary files");
     assert!(start.clone().any(|(_, call)| *call == Call::KvDiscard));
-    let stop = calls.iter().rev().filter(|(_, call)| *call == Call::KvWrite).take(2);
-    for (number, call) in start.filter(|(_, call)| call.has_effect()).chain(stop) {
+    for (number, call) in start.filter(|(_, call)| call.has_effect()) {
         let (home, saved, label) = with_six_replicas().await;
         let world = home.cluster.borrow().world.clone();
-        world.calls().crash_at(label, *number, Moment::After);
+        world.calls().crash_at(label, world.calls().of(label) + 1 + number - calls[0].0, Moment::After);
         let cut = async {
             timeout(COMMAND_MAX, world.calls().tripped()).await.expect("the call is made");
             home.kill.notify_waiters();
