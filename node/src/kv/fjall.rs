@@ -10,6 +10,8 @@ mod views;
 
 mod pinned;
 
+mod verify;
+
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{blocking, io_error, journal};
 use async_trait::async_trait;
@@ -67,6 +69,18 @@ impl FjallStore {
     /// Blocks the thread.
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
         Ok(Arc::new(Self::open_own(path, cache_bytes)?))
+    }
+
+    /// Like [`Self::open`], and reads every table file to compare it with its checksum.
+    pub(crate) fn open_verified(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
+        let store = Self::open_own(path, cache_bytes)?;
+        store
+            .tables
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .try_for_each(verify::verify_files)?;
+        Ok(Arc::new(store))
     }
 
     fn open_own(path: &Path, cache_bytes: u64) -> Result<Self, KvError> {

@@ -87,7 +87,7 @@ impl Slot {
     }
 
     fn open(self: &Arc<Self>) -> Result<Opened, WorkFailed> {
-        let store = FjallStore::open(&self.path(), KV_CATALOGUE_CACHE_BYTES)?;
+        let store = FjallStore::open_verified(&self.path(), KV_CATALOGUE_CACHE_BYTES)?;
         Ok((store.clone(), Catalogue::open(within(store, self.clone()))?))
     }
 

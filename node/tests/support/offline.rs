@@ -75,4 +75,13 @@ async fn a_cached_catalogue_is_used_only_while_it_is_whole_and_that_of_the_store
 
     std::fs::remove_dir_all(database.join("keyspaces/3")).unwrap();
     assert_eq!(open().await, (401, false));
+
+    let list = |dir| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let tables = list(database.join("keyspaces")).flat_map(|keyspace| list(keyspace.join("tables")));
+    let largest = tables.max_by_key(|table| table.metadata().unwrap().len()).unwrap();
+    let mut bytes = std::fs::read(&largest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(largest, bytes).unwrap();
+    assert_eq!(open().await, (401, false));
 }
