@@ -20,6 +20,8 @@ const GUEST_FILE: &str = "raft/guest";
 #[async_trait]
 pub(crate) trait Neighbours: Send + Sync {
     fn roster(&self) -> &Roster;
+    /// Resolves once they have been without a leader for longer than a start takes.
+    async fn leaderless(&self);
     /// Has the leader remove the node from the Raft membership, if this replica of it is spare.
     async fn release(&self, node: NodeId, replica: &Catalogue) -> bool;
     /// The replica that a node without one can read. `None` if it needs its own.

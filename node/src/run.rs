@@ -42,7 +42,7 @@ use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::peers::Peers;
 use farshore_proto::shard_client::GrpcShards;
 use farshore_proto::tls::{Credentials, Tls, TlsError};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -222,7 +222,14 @@ impl Node {
         tracing::info!(?opened, "data directory claimed");
 
         if damage::is_damaged(host.disk.as_ref()).await.map_err(ResetError::Io)? {
-            claim = replica_reset::reset_replica(&host, &config, &tls, claim).await?;
+            claim = tokio::select! {
+                biased;
+                reset = replica_reset::reset_replica(&host, &config, &tls, claim) => reset?,
+                // A command may be waiting for this start.
+                Some(()) = OptionFuture::from(neighbours.map(Neighbours::leaderless)) => {
+                    return Err(ResetError::Io(io::Error::other(TOO_FEW_REPLICAS)).into());
+                }
+            };
         }
         let (mut state, mut catalogue) = open_replica(&host, &config).await?;
         refuse_if_retired(&catalogue, id)?;
@@ -555,6 +562,8 @@ fn seed_addresses(
     Ok(())
 }
 
+const TOO_FEW_REPLICAS: &str =
+    "too few other copies of the catalogue work; `farshore setup --recover` rebuilds it from the stores";
 const FORMED_POLL: Duration = Duration::from_millis(200);
 /// A stopping node has exited within this time, unless it hangs.
 const PREDECESSOR_WAIT: Duration = Duration::from_millis(3 * WORKER_STOP_MS);

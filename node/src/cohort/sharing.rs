@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 const CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// How long a start tries to give up a spare replica. The node is silent meanwhile.
 const RELEASE_MAX: Duration = Duration::from_secs(3);
+const LEADERLESS_MAX: Duration = Duration::from_secs(20);
 
 /// Starts a node that will join `cohort`.
 pub fn start_in_cohort(
@@ -39,6 +40,16 @@ pub fn start_in_cohort(
 impl Neighbours for Cohort {
     fn roster(&self) -> &Roster {
         &self.roster
+    }
+
+    async fn leaderless(&self) {
+        let mut led_at = Instant::now();
+        while led_at.elapsed() < LEADERLESS_MAX {
+            sleep(CHECK_PAUSE).await;
+            if self.members().nodes().any(|node| node.consensus.living_leader().is_some()) {
+                led_at = Instant::now();
+            }
+        }
     }
 
     async fn release(&self, node: NodeId, replica: &Catalogue) -> bool {

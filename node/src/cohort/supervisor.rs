@@ -10,6 +10,7 @@ use farshore_core::id::NodeId;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,6 +31,7 @@ const STALL_WAIT: Duration = Duration::from_secs(6);
 const RETURN_WAIT: Duration = Duration::from_secs(5);
 /// How long a start waits if half of the stores are missing, and some may only be slow to connect.
 const SILENT_WAIT: Duration = Duration::from_secs(20);
+const VOTERS_USUAL: usize = 3;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Starts one node from its files, which are real or simulated.
@@ -137,10 +139,23 @@ impl<L: Launcher> Supervisor<L> {
         self.nodes().iter().find_map(|node| node.launcher.outdated())
     }
 
-    /// Whether at least half of the nodes have failed.
+    /// Whether at least half of the nodes have failed, or of the voters.
     pub fn is_failing(&self) -> bool {
-        let nodes = self.nodes();
-        nodes.iter().filter(|node| node.has_failed()).count() * 2 >= nodes.len()
+        let is_half_failed = |nodes: &[Arc<Supervised<L>>], all: usize| {
+            nodes.iter().filter(|node| node.has_failed()).count() * 2 >= all
+        };
+        let mut nodes = self.nodes();
+        if is_half_failed(&nodes, nodes.len()) {
+            return true;
+        }
+        let voters = BTreeSet::from_iter(
+            self.cohort().members().nodes().flat_map(|node| node.consensus.status().voters),
+        );
+        nodes.retain(|node| voters.contains(&node.launcher.id()) && !node.has_started());
+        // If no voter runs, no node knows them.
+        let has_no_catalogue = voters.is_empty()
+            && self.nodes().iter().filter(|node| node.error().is_some()).count() >= VOTERS_USUAL;
+        has_no_catalogue || (!voters.is_empty() && is_half_failed(&nodes, voters.len()))
     }
 
     /// Resolves if too many nodes fail for the cluster to get ready.

@@ -163,6 +163,12 @@ async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Opti
     };
     let node = match started {
         Err(StartError::Retired) => return Ok(None),
+        Err(StartError::NoReplica(_) | StartError::Emptied) if matches!(hosting, Hosting::Shared { .. }) => {
+            return Err(Error::failure(format!(
+                "its files in {} are lost; `farshore setup --recover` rebuilds them from the stores",
+                path.parent().unwrap_or(path).display()
+            )));
+        }
         started => started.map_err(Error::failure)?,
     };
     Ok(Some(Started { node, http, credentials, bootstrap_file, bucket }))

@@ -57,6 +57,15 @@ async fn a_corrupt_replica_is_replaced_although_it_has_a_guest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_start_fails_soon_if_most_replicas_are_lost() {
+    let (home, saved) = with_data(Home::with_directories(3).await).await;
+    home.status().await;
+    replicas(&home)[..2].iter().for_each(|at| home.cluster.borrow().machines[*at].stores.wipe());
+    assert!(timeout(Duration::from_secs(60), home.keep_running(async {})).await.unwrap().is_err());
+    home.restore_from(&[0, 1], &saved).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_on_another_machine_gives_every_guest_a_replica() {
     let (home, saved) = with_data(Home::with_directories(3).await).await;
     let grow = async {
