@@ -64,8 +64,13 @@ impl Assessment {
     pub fn judge(&self, findings: Vec<Finding>, needs_backup: bool) -> Health {
         let (mut verdict, mut severity, mut summary) = self.report.verdict_with(&findings);
         if needs_backup && matches!(self.last_backup_ms, Ok(None)) && severity < Severity::Error {
-            (verdict, severity, summary) =
-                (Verdict::Empty, Severity::Warn, "Nothing is backed up yet.".into());
+            summary = match verdict {
+                _ if self.report.status().packs == 0 => "Nothing is backed up yet.".into(),
+                Verdict::Safe => "Nothing is backed up yet in this repository.".into(),
+                _ => format!("Nothing is backed up yet in this repository. {summary}"),
+            };
+            verdict = Verdict::Empty;
+            severity = Severity::Warn;
         }
         Health {
             verdict,
