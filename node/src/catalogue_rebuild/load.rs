@@ -17,6 +17,8 @@ use futures_util::FutureExt;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+/// A shorter load reports no progress.
+const REPORTED_BYTES_MIN: u64 = 1 << 20;
 const READ_AHEAD_BYTES: usize = 3 * EXPORT_PART_BYTES;
 /// The download advances only between two batches.
 const ENTRIES_PER_BATCH: usize = 16;
@@ -65,7 +67,7 @@ pub(crate) async fn load_members(
             for stripe in &export.parts {
                 let len = stripes.get(stripe).map_or(0, |found| found.info.pack_len);
                 let permit = budget.clone().acquire_many_owned(len.min(READ_AHEAD_BYTES as u64) as u32).await;
-                if total > EXPORT_PART_BYTES as u64 {
+                if total >= REPORTED_BYTES_MIN {
                     (source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(total)));
                 }
                 // The receiver outlives this future.

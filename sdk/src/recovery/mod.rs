@@ -139,7 +139,7 @@ async fn wait_for_all(recovery: &Recovery) -> Vec<Found> {
         if found.len() == total {
             return found;
         }
-        activity::report(format!("indexing the stores: {} of {total} folders", found.len()));
+        activity::report(format!("indexing the stores: {}% of them are done", 100 * found.len() / total));
         tokio::time::sleep(5 * POLL).await;
     }
 }

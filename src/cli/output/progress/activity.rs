@@ -19,16 +19,16 @@ pub fn show_activity(global: &Global) {
     on_activity(move |text| {
         let mut shown = shown.lock().expect("lock poisoned");
         match text {
-            Some(text) => shown.get_or_insert_with(|| new_line(&global)).set_message(text.to_owned()),
+            Some(text) => shown.get_or_insert_with(|| new_line(&global, text)).set_message(text.to_owned()),
             None => shown.take().iter().for_each(ProgressBar::finish_and_clear),
         }
     });
 }
 
-fn new_line(global: &Global) -> ProgressBar {
+fn new_line(global: &Global, text: &str) -> ProgressBar {
     let style =
         ProgressStyle::with_template("[{elapsed_precise}] {wide_msg}").expect("the template is valid");
-    let line = new_bar(global).with_style(style);
+    let line = new_bar(global).with_style(style).with_message(text.to_owned());
     line.enable_steady_tick(TICK);
     line
 }
