@@ -29,7 +29,7 @@ async fn the_status_and_the_snapshots_need_no_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_has_lost_its_vote_stands_in_for_either_other() {
+async fn a_store_that_counts_as_lost_stands_in_for_either_other() {
     for dead in 0..2 {
         let (home, saved) = with_data(Home::with_directories(3).await).await;
         stay_away_until_lost(&home, 2).await;

@@ -45,6 +45,25 @@ async fn each_store_keeps_one_replica_while_stores_come_and_go() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removing_two_lost_voters_keeps_the_quorum() {
+    let home = Home::with_directories(3).await;
+    home.add_store();
+    home.status().await;
+    home.plug_only(&[2, 3]);
+    for _ in 0..5 {
+        home.pass_days(3);
+        home.status().await;
+    }
+    assert_eq!(stores_with_replica(&home), [0, 1, 2]);
+    let remove = async {
+        home.remove_store(0).await;
+        home.remove_store(1).await;
+    };
+    home.keep_running(remove).await.unwrap();
+    home.restore(&home.back_up().await).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_corrupt_replica_is_replaced_although_it_has_a_guest() {
     let (home, saved) = with_data(Home::with_directories(3).await).await;
     home.status().await;

@@ -11,10 +11,10 @@ use crate::rpc::topology::refusals::{
     change_refusals, migration_refusals, name_of, or_wait, policy_refusals,
 };
 use farshore_core::host::compute;
-use farshore_core::id::PackNo;
+use farshore_core::id::{NodeId, PackNo};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, PolicyError};
-use farshore_core::topology::{Change, NodeRecord, Region};
+use farshore_core::topology::{Change, NodeRecord, NodeState, Region};
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{NodeBytes, PackStrength, PlanTopologyReply, PolicyCode, PolicyOutlook};
 use std::collections::BTreeMap;
@@ -94,6 +94,18 @@ pub(super) async fn assess(
                 or_wait(&nodes, changes)
             ));
         }
+    }
+    // A retired node stops at once, and its vote moves only afterwards.
+    let is_gone = |id: &&NodeId| {
+        changes.contains(&Change::Remove(**id))
+            || nodes.iter().any(|node| node.id == **id && node.state == NodeState::Retired)
+    };
+    if refused.is_empty()
+        && ctx.consensus.voter_sets().iter().any(|set| set.iter().filter(is_gone).count() * 2 >= set.len())
+    {
+        refused.push(
+            "too few voters would be left; remove one at a time, and wait until its vote has moved".into(),
+        );
     }
     let upkeep = view.upkeep().map_err(internal)?;
     let price = |(link, bytes): (&(Region, Region), &u64)| upkeep.price_micros(&link.0, &link.1, *bytes);
