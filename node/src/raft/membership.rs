@@ -338,6 +338,19 @@ mod tests {
     }
 
     #[test]
+    fn a_retired_voter_is_replaced_before_a_lost_one() {
+        let nodes = [
+            node(1, "a/a", Retired),
+            node(2, "a/b", Lost),
+            node(3, "a/c", Up),
+            node(4, "a/d", Up),
+            node(5, "a/d", Up),
+        ];
+        let voting = members(&[1, 2, 3, 4, 5], &[1, 2, 3], &[2, 3, 4, 5]);
+        assert_eq!(plan(&voting, &nodes), Some(Step::SetVoters(BTreeSet::from([2, 3, 4].map(NodeId)))));
+    }
+
+    #[test]
     fn a_retired_node_gives_up_its_vote_and_then_its_replica() {
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Retired), node(3, "a/c", Up), node(4, "a/c", Up)];
         let voting = members(&[1, 2, 3, 4], &[1, 2, 3], &[1, 3, 4]);

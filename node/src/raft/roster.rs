@@ -59,9 +59,9 @@ impl Roster {
         let policies = view.distinct_policies()?;
         // Of two equal candidates, the one that has a replica wins.
         let wanted = if members.contains(&node) {
-            choose_voters_for(&policies, &nodes, &voters, &members)
+            choose_voters_for(&policies, &nodes, &(&voters & &all), &members)
         } else {
-            choose_voters_for(&policies, &nodes, &members, &all)
+            choose_voters_for(&policies, &nodes, &(&members & &all), &all)
         };
         Ok(voters.contains(&node)
             || wanted.contains(&node)

@@ -117,7 +117,10 @@ pub fn next_voters_for(
         let node = nodes.iter().find(|node| node.id == *id);
         node.map_or(Grade::Fit, |node| grade(node.state))
     };
-    let worst = voters.difference(&wanted).max_by_key(|id| grade_of(id)).copied();
+    // A lost node may have only lost its store. The step may need its vote, which a retired one cannot give.
+    let is_retired =
+        |id: &NodeId| nodes.iter().any(|node| node.id == *id && node.state == NodeState::Retired);
+    let worst = voters.difference(&wanted).max_by_key(|id| (grade_of(id), is_retired(id))).copied();
     let replacement = wanted.difference(voters).next().copied();
     // Two healthy voters wait for an expected third, which may be resyncing. Shrinking to one would
     // be worse.
