@@ -32,6 +32,7 @@ use farshore_core::topology::NodeState;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -51,8 +52,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub struct Cohort {
     members: Mutex<Members>,
-    roster: Roster,
-    expelling: tokio::sync::Mutex<()>,
+    // This type was released as unwind safe, and a panic leaves these two intact.
+    roster: AssertUnwindSafe<Roster>,
+    expelling: AssertUnwindSafe<tokio::sync::Mutex<()>>,
     changed: Notify,
     last_run: Mutex<downtime::LastRun>,
     expected_absences: BTreeMap<NodeId, Duration>,
