@@ -37,7 +37,7 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("lsm_tree", &["node/src/kv/"]),
-    ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
+    ("xxhash_rust", &["node/src/kv/journal.rs", "node/src/kv/fjall/verify.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["bucket/", "node/src/disk/", "sim/src/story/bucket.rs"]),
     (
