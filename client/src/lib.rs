@@ -162,6 +162,8 @@ pub mod progress;
 
 mod budget;
 
+mod huge_pages;
+
 mod wording;
 
 mod spawn;

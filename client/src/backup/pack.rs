@@ -9,6 +9,7 @@ use super::parity::BUFFER_WAIT;
 use super::seal::SealedChunk;
 use crate::error::Result;
 use crate::format::Pool;
+use crate::huge_pages;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
 use farshore_core::limits::COMMIT_CHUNKS;
@@ -19,6 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A pack starts in a buffer of this fraction of its size while no full one is free.
 const START_FRACTION: usize = 8;
+/// More than the zeros that make a pack's data shards equally long.
+const PADDING_BYTES: usize = 4 << 10;
 
 /// A full pack with its upload slot.
 pub struct FullPack {
@@ -67,7 +70,11 @@ pub struct Fill<'a> {
 impl Fill<'_> {
     /// Runs until sealing ends, then forwards the partly filled packs.
     pub async fn run(self, mut sealed: Receiver<Vec<SealedChunk>>) -> Result<()> {
-        let [mut one, mut other] = [(); 2].map(|()| OpenPack::new(PackKind::Data, self.target));
+        let [mut one, mut other] = [(); 2].map(|()| OpenPack {
+            pack: PackBuilder::with_buffer(PackKind::Data, self.target, self.new_buffer()),
+            chunks: 0,
+            is_starting: false,
+        });
         let mut tree = OpenPack::new(PackKind::Tree, self.target);
         while let Some(job) = sealed.recv().await {
             let mut coins = 0u64;
@@ -121,9 +128,14 @@ impl Fill<'_> {
             drop(tokio::time::timeout(BUFFER_WAIT, uploaded).await);
             memory = self.memory.take();
         }
-        let mut moved = PackBuilder::with_buffer(open.pack.kind(), self.target, memory.unwrap_or_default());
+        let memory = memory.unwrap_or_else(|| self.new_buffer());
+        let mut moved = PackBuilder::with_buffer(open.pack.kind(), self.target, memory);
         moved.add_all(&open.pack);
         (open.pack, open.is_starting) = (moved, false);
+    }
+
+    fn new_buffer(&self) -> Vec<u8> {
+        huge_pages::advise(Vec::with_capacity(self.target + PADDING_BYTES))
     }
 
     /// Waits for an upload slot. This backpressure bounds the backup's memory.

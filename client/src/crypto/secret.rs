@@ -4,7 +4,8 @@
 //! done, so that a hostile slot cannot exhaust a client's memory or time.
 
 use super::recovery::{self, BadRecoveryKey};
-use argon2::{Algorithm, Argon2, Params, Version};
+use crate::huge_pages;
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use farshore_core::host::{Entropy, random};
 use std::fmt;
 use zeroize::Zeroize;
@@ -155,13 +156,23 @@ impl Secret {
         match self.kind {
             SlotKind::Passphrase => {
                 let argon = Argon2::new(Algorithm::Argon2id, Version::V0x13, kdf.checked()?);
-                argon.hash_password_into(&self.bytes, salt, &mut key.0).ok()?;
+                let memory = blocks(argon.params().block_count())?;
+                argon.hash_password_into_with_memory(&self.bytes, salt, &mut key.0, memory).ok()?;
             }
             SlotKind::KeyFile => key.0 = derive("farshore 2026 key file", &self.bytes, salt),
             SlotKind::Recovery => key.0 = derive("farshore 2026 recovery key", &self.bytes, salt),
         }
         Some(key)
     }
+}
+
+/// The memory of argon2, which reads it at random. `None` if it cannot be allocated.
+fn blocks(count: usize) -> Option<Vec<Block>> {
+    let mut blocks = Vec::new();
+    blocks.try_reserve_exact(count).ok()?;
+    let mut blocks = huge_pages::advise(blocks);
+    blocks.resize(count, Block::default());
+    Some(blocks)
 }
 
 fn derive(context: &str, secret: &[u8], salt: &[u8; 16]) -> [u8; 32] {
