@@ -57,7 +57,8 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 
 /// Reads to the end, and fails rather than read more than `limit` bytes.
 pub fn read_bounded(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+    // An empty buffer would grow from 32 bytes, with a system call for each step.
+    let mut bytes = Vec::with_capacity(8 << 10);
     if source.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 > limit {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,

@@ -100,16 +100,13 @@ const SPARE_BYTES_READING: i32 = 64 << 20;
 /// Other allocators than glibc's are left alone.
 #[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
 fn tune_allocator(workload: Workload) {
-    // Two processors rarely meet in one arena.
-    let arenas = if processors() > 2 {
-        (processors() as i32 / PROCESSORS_PER_ARENA).clamp(ARENAS, 2 * ARENAS)
-    } else {
-        1
-    };
+    let arenas = (processors() as i32 / PROCESSORS_PER_ARENA).clamp(ARENAS, 2 * ARENAS);
     let (arenas, spare) = match workload {
         Workload::Node => (None, SPARE_BYTES),
         Workload::Cluster => (Some(ARENAS), SPARE_BYTES),
         Workload::Backup => (Some(arenas), SPARE_BYTES),
+        // Two processors rarely meet in one arena here. In a backup, they do for every file.
+        Workload::Restore if processors() <= 2 => (Some(1), SPARE_BYTES_READING),
         Workload::Restore => (Some(arenas), SPARE_BYTES_READING),
     };
     let mapped = MMAP_BYTES_MIN;

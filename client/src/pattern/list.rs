@@ -154,12 +154,15 @@ impl Trie {
         self.walk_with(path, depth, |_| {})
     }
 
-    /// Also shows `observe` the state at the root and after each name.
+    /// Also shows `observe` the state at the root and after each name, until no pattern can match.
     fn walk_with(&self, path: &[&[u8]], depth: usize, mut observe: impl FnMut(&Walk)) -> Walk {
         let mut walk = Walk::default();
         self.arrive(&mut walk, vec![0], depth == 0);
         observe(&walk);
         for (name, taken) in path.iter().zip(1..) {
+            if walk.active.is_empty() {
+                break;
+            }
             let name = glob::fold(name, self.case);
             let next = walk.active.iter().flat_map(|node| self.successors(*node, &name)).collect();
             self.arrive(&mut walk, next, taken >= depth);
