@@ -18,8 +18,12 @@ use farshore_core::shard::{PackInfo, ShardHeader};
 use farshore_proto::channel;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire;
+use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Concurrent reads of headers or of small parts. A year of nightly backups leaves hundreds of each.
+pub(crate) const SMALL_READS_IN_FLIGHT: usize = 8;
 
 /// A stripe of which at least one shard was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -214,8 +218,10 @@ pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, si
     let mut backoff_delays = retry::backoff_delays();
     loop {
         let mut failed = Vec::new();
-        for (stripe, seen) in left {
-            match part_header(source, seen).await {
+        let reads = Vec::from_iter(left.iter().map(|(_, seen)| part_header(source, seen)));
+        let headers: Vec<_> = stream::iter(reads).buffered(SMALL_READS_IN_FLIGHT).collect().await;
+        for ((stripe, seen), header) in left.into_iter().zip(headers) {
+            match header {
                 Ok(header) if header.cluster == source.cluster => parts.push((header, *stripe)),
                 Ok(_) => gone += 1,
                 Err(why) => {

@@ -3,7 +3,7 @@
 //! records.
 
 use super::chain::{Chain, Export};
-use super::inventory::{FoundStripe, Source, fetch_from};
+use super::inventory::{FoundStripe, SMALL_READS_IN_FLIGHT, Source, fetch_from};
 use super::retry::with_retries;
 use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
@@ -13,13 +13,15 @@ use farshore_core::host::KvError;
 use farshore_core::id::ExportId;
 use farshore_core::limits::{EXPORT_PART_BYTES, PAGE_ROWS_MAX};
 use farshore_core::units::Bytes;
-use futures_util::FutureExt;
+use futures_util::future::{FutureExt, join_all};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// A shorter load reports no progress.
 const REPORTED_BYTES_MIN: u64 = 1 << 20;
 const READ_AHEAD_BYTES: usize = 3 * EXPORT_PART_BYTES;
+/// A part up to this size costs more in round trips than in bytes.
+const SMALL_PART_BYTES: u64 = 128 << 10;
 /// The download advances only between two batches.
 const ENTRIES_PER_BATCH: usize = 16;
 
@@ -56,32 +58,51 @@ pub(crate) async fn load_members(
     stripes: &FoundStripes,
     members: &[&Export],
 ) -> Result<Result<(), Unusable>, CatalogueError> {
-    let found = members.iter().flat_map(|export| &export.parts).filter_map(|stripe| stripes.get(stripe));
-    let total: u64 = found.map(|found| found.info.pack_len).sum();
     // Parts arrive while earlier ones are applied.
     let (send, mut parts) = mpsc::unbounded_channel();
-    let download = async {
-        let budget = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
-        let mut read = 0;
-        for export in members {
-            for stripe in &export.parts {
-                let len = stripes.get(stripe).map_or(0, |found| found.info.pack_len);
-                let permit = budget.clone().acquire_many_owned(len.min(READ_AHEAD_BYTES as u64) as u32).await;
-                if total >= REPORTED_BYTES_MIN {
-                    (source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(total)));
-                }
-                // The receiver outlives this future.
-                let _ = send.send((read_part(source, export, stripes.get(stripe)).await, permit.ok()));
-                read += len;
-            }
-        }
-        std::future::pending().await
-    };
     tokio::select! {
         biased;
-        never = download => never,
+        never = download(source, stripes, members, send).then(|()| std::future::pending()) => never,
         applied = apply(&mut parts, catalogue, members) => applied,
     }
+}
+
+/// Sends the parts in order. A large one has the link to itself, and consecutive small ones share it.
+async fn download(
+    source: Source<'_>,
+    stripes: &FoundStripes,
+    members: &[&Export],
+    out: mpsc::UnboundedSender<Downloaded>,
+) {
+    let mut parts = Vec::new();
+    for export in members {
+        parts.extend(export.parts.iter().map(|stripe| (*export, stripes.get(stripe))));
+    }
+    let total: u64 = parts.iter().map(|part| len_of(part.1)).sum();
+    let runs =
+        Vec::from_iter(parts.chunk_by(|one, next| len_of(one.1).max(len_of(next.1)) <= SMALL_PART_BYTES));
+    let budget = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
+    let mut read = 0;
+    for run in runs {
+        for batch in run.chunks(SMALL_READS_IN_FLIGHT) {
+            let len: u64 = batch.iter().map(|part| len_of(part.1)).sum();
+            let permit = budget.clone().acquire_many_owned(len.min(READ_AHEAD_BYTES as u64) as u32).await;
+            let permit = permit.ok().map(Arc::new);
+            if total >= REPORTED_BYTES_MIN {
+                (source.report)(format!("loading the catalogue: {} of {}", Bytes(read), Bytes(total)));
+            }
+            let reads = Vec::from_iter(batch.iter().map(|(export, seen)| read_part(source, export, *seen)));
+            for part in join_all(reads).await {
+                // The receiver outlives this future.
+                let _ = out.send((part, permit.clone()));
+            }
+            read += len;
+        }
+    }
+}
+
+fn len_of(part: Option<&FoundStripe>) -> u64 {
+    part.map_or(0, |found| found.info.pack_len)
 }
 
 async fn apply(
@@ -106,8 +127,9 @@ async fn apply(
     Ok(Ok(()))
 }
 
-/// The parts of a chain in order, each with its share of [`READ_AHEAD_BYTES`].
-type Parts = mpsc::UnboundedReceiver<(Result<Part, String>, Option<OwnedSemaphorePermit>)>;
+/// A part, with its share of [`READ_AHEAD_BYTES`].
+type Downloaded = (Result<Part, String>, Option<Arc<OwnedSemaphorePermit>>);
+type Parts = mpsc::UnboundedReceiver<Downloaded>;
 
 async fn next_part(parts: &mut Parts) -> Result<Part, String> {
     parts.recv().await.ok_or("a part is missing")?.0
@@ -186,4 +208,97 @@ async fn replay(parts: &mut Parts, catalogue: &Catalogue, increment: &Export) ->
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::inventory::assemble_from;
+    use super::super::listing::info_of;
+    use super::*;
+    use crate::catalogue::{PartBuilder, PartHeader, StateHash};
+    use farshore_core::catalogue::EXPORT_REPO;
+    use farshore_core::erasure::Scheme;
+    use farshore_core::health::NodeHealth;
+    use farshore_core::id::{ClusterId, NodeId, PackId, ShardId};
+    use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
+    use farshore_core::shard::ShardRange;
+    use farshore_core::stripe::{Coding, shards_of};
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+    use tokio::time::Instant;
+
+    const CLUSTER: ClusterId = ClusterId([7; 16]);
+    const ROUND_TRIP: Duration = Duration::from_millis(60);
+
+    #[derive(Default)]
+    struct DistantStore {
+        payloads: BTreeMap<ShardId, bytes::Bytes>,
+        stripes: FoundStripes,
+    }
+
+    impl DistantStore {
+        fn add_increment(&mut self, to: u8) {
+            let header = PartHeader {
+                cluster: CLUSTER,
+                export: ExportId([to; 16]),
+                base: false,
+                last: true,
+                number: 0,
+                from: u64::from(to) - 1,
+                to: to.into(),
+                time_ms: 0,
+                state_hash: StateHash([0; 16]),
+                snapshots: 0,
+                packs: 0,
+                era: 0,
+                after: Default::default(),
+            };
+            let part = PartBuilder::default().close(&header);
+            let scheme = Scheme::new(1, 1, 1).unwrap();
+            let coding = Coding { cluster: CLUSTER, repo: EXPORT_REPO, session: None, scheme };
+            let shard = shards_of(coding, PackId::of(&part), part).unwrap().remove(0);
+            let shards = [(0, vec![(shard.header.hash, NodeId(1))])].into();
+            self.stripes.insert(shard.header.id.stripe, FoundStripe { info: info_of(&shard.header), shards });
+            self.payloads.insert(shard.header.id, shard.payload);
+        }
+    }
+
+    #[async_trait::async_trait]
+    impl ShardIo for DistantStore {
+        async fn put(&self, _: NodeId, _: ShardPut) -> Result<Receipt, ShardError> {
+            unreachable!()
+        }
+        async fn get(
+            &self,
+            _: NodeId,
+            shard: ShardRef,
+            ranges: &[ShardRange],
+        ) -> Result<Vec<bytes::Bytes>, ShardError> {
+            tokio::time::sleep(ROUND_TRIP).await;
+            let payload = &self.payloads[&shard.id];
+            Ok(ranges
+                .iter()
+                .map(|range| payload.slice(range.offset as usize..(range.offset + range.len) as usize))
+                .collect())
+        }
+        async fn verify(&self, _: NodeId, _: ShardRef) -> Result<(), ShardError> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_small_increments_arrive_in_order_after_few_round_trips() {
+        let mut store = DistantStore::default();
+        (1..=200).for_each(|to| store.add_increment(to));
+        let source = Source { cluster: CLUSTER, io: &store, health: &NodeHealth::new(), report: &drop };
+        let began = Instant::now();
+        let mut exports = assemble_from(source, &store.stripes, 0).await.exports;
+        exports.sort_by_key(|export| export.to);
+        let (send, mut parts) = mpsc::unbounded_channel();
+        download(source, &store.stripes, &Vec::from_iter(&exports), send).await;
+        assert!(began.elapsed() <= 60 * ROUND_TRIP, "{:?}", began.elapsed());
+        for to in 1..=200 {
+            assert_eq!(next_part(&mut parts).await.unwrap().header.to, to);
+        }
+    }
 }

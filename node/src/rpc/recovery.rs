@@ -3,6 +3,7 @@
 
 use super::auth::Gate;
 use super::{answer, internal};
+use crate::catalogue_rebuild::inventory::SMALL_READS_IN_FLIGHT;
 use crate::catalogue_rebuild::{self, RebuildOptions, Rebuilt, RecoverError, RecoveryContext, Replica};
 use crate::store::{Entry, ShardStore};
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use farshore_proto::wire::{
     ReadHeadersRequest, RebuildProgress, RebuildRequest, RebuildResult, StandingReply, StandingRequest,
     recovery_server,
 };
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -185,11 +186,10 @@ pub(super) async fn read_headers(
     if request.ids.len() > HEADERS_READ_MAX {
         return Err(ApiError::Invalid(format!("more than {HEADERS_READ_MAX} headers at once")));
     }
-    let mut headers = Vec::with_capacity(request.ids.len());
-    for id in request.ids {
-        let header = store.header(id.try_into()?).await;
-        headers.extend(header.ok().map(|header| Bytes::copy_from_slice(&header.encode())));
-    }
+    let ids: Vec<ShardId> = request.ids.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
+    let reads = stream::iter(ids).map(|id| store.header(id)).buffered(SMALL_READS_IN_FLIGHT);
+    let read: Vec<_> = reads.collect().await;
+    let headers = read.iter().flatten().map(|header| Bytes::copy_from_slice(&header.encode())).collect();
     Ok(ReadHeadersReply { headers })
 }
 
