@@ -40,7 +40,7 @@ pub(crate) mod object_locks;
 
 pub(crate) mod attachment;
 
-mod reconcile;
+pub(crate) mod reconcile;
 
 mod summary;
 

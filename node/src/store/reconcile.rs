@@ -13,6 +13,8 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, file_len};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The outcome of startup reconciliation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -44,6 +46,27 @@ const DIRS_IN_FLIGHT: usize = 4;
 const ENTRIES_PER_BATCH: usize = 256;
 /// Concurrent header reads per directory.
 const HEADERS_IN_FLIGHT: usize = 16;
+
+tokio::task_local! {
+    static PROGRESS: IndexProgress;
+}
+
+/// Counts the reconciled directories of several nodes. Clones share the count.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct IndexProgress(Arc<AtomicUsize>);
+
+impl IndexProgress {
+    /// Counts those of the node that `start` starts.
+    pub fn observe<F: Future>(self, start: F) -> impl Future<Output = F::Output> {
+        PROGRESS.scope(self, start)
+    }
+
+    /// How far so many observed nodes are.
+    pub fn percent(&self, nodes: usize) -> usize {
+        (100 * self.0.load(Ordering::Relaxed) / (nodes.max(1) << u8::BITS)).min(100)
+    }
+}
 
 impl ReconcileReport {
     fn add(&mut self, part: ReconcileReport) {
@@ -82,6 +105,7 @@ pub(super) async fn reconcile(
     let (mut parts, mut failed) = (stream::iter(dirs).buffered(DIRS_IN_FLIGHT), Ok(()));
     // Drain the stream even after an error: the index cannot be discarded while a task uses it.
     while let Some(part) = parts.next().await {
+        let _unobserved = PROGRESS.try_with(|progress| progress.0.fetch_add(1, Ordering::Relaxed));
         match part {
             Ok(part) => report.add(part),
             Err(error) => failed = failed.and(Err(error)),

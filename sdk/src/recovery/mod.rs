@@ -23,6 +23,7 @@ use farshore_client::transport::Recovery;
 use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{WallClock, random, real};
+use farshore_node::__private::IndexProgress;
 use farshore_node::cohort::STOP_WAIT;
 use farshore_proto::wire::RebuildResult;
 use futures_util::future::{Either, try_join_all, try_select};
@@ -57,8 +58,9 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
     let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);
-    let work = async { rebuild(&recovery, &wait_for_all(&recovery).await, order).await };
-    let result = activity::during(with_nodes(dir, state, work)).await?;
+    let progress = IndexProgress::default();
+    let work = async { rebuild(&recovery, &wait_for_all(&recovery, &progress).await, order).await };
+    let result = activity::during(with_nodes(dir, state, &progress, work)).await?;
     result.passed_over.iter().for_each(|skipped| warn(skipped));
     let age = ago(real::SystemClock.now_ms().saturating_sub(result.catalogue_ms));
     (request.inform)(&format!(
@@ -84,8 +86,14 @@ fn note_proven_locks(dir: &Path, state: &State) -> Result<()> {
 }
 
 /// Keeps the nodes in recovery mode during `work`.
-async fn with_nodes<T>(dir: &Path, state: &State, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let nodes = try_join_all(state.nodes().map(|(member, node)| take_over(dir, member, node)));
+async fn with_nodes<T>(
+    dir: &Path,
+    state: &State,
+    progress: &IndexProgress,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let nodes =
+        try_join_all(state.nodes().map(|(member, node)| take_over(dir, member, node, progress.clone())));
     match try_select(pin!(nodes), pin!(work)).await.map_err(|failed| failed.factor_first().0)? {
         Either::Left((_, work)) => work.await,
         Either::Right((done, nodes)) => {
@@ -105,13 +113,13 @@ impl Drop for KillOnDrop {
     }
 }
 
-async fn take_over(dir: &Path, member: Option<&Member>, node: &Node) -> Result<()> {
+async fn take_over(dir: &Path, member: Option<&Member>, node: &Node, progress: IndexProgress) -> Result<()> {
     layout::reset_data_dir(dir, member, node)?;
     let config = node_dir(dir, &node.name).join("node.toml");
     let env = environment_of(member.map(|member| &member.store))?;
     let scope = KillOnDrop(Scope::named(node.name.as_str()));
     let serving = async move { serve_node(&config, &env, true, std::future::pending()).await };
-    let ended = scope.0.spawn(u64::from_le_bytes(random(&real::OsEntropy)), serving).await;
+    let ended = scope.0.spawn(u64::from_le_bytes(random(&real::OsEntropy)), progress.observe(serving)).await;
     ended.map_err(Error::failure).flatten().map_err(|why| {
         Error::failure(format!(
             "node {} cannot take over its shards: {why}; run this command again",
@@ -131,7 +139,7 @@ pub async fn rebuild(recovery: &Recovery, found: &[Found], order: Order) -> Resu
 }
 
 /// Waits until every node has indexed its shards, which takes a request for each.
-async fn wait_for_all(recovery: &Recovery) -> Vec<Found> {
+async fn wait_for_all(recovery: &Recovery, progress: &IndexProgress) -> Vec<Found> {
     loop {
         let answers = recovery.probe().await;
         let total = answers.len();
@@ -139,7 +147,7 @@ async fn wait_for_all(recovery: &Recovery) -> Vec<Found> {
         if found.len() == total {
             return found;
         }
-        activity::report(format!("indexing the stores: {}% of them are done", 100 * found.len() / total));
+        activity::report(format!("indexing the stores: {}%", progress.percent(total)));
         tokio::time::sleep(5 * POLL).await;
     }
 }

@@ -127,7 +127,9 @@ async fn the_index_is_rebuilt_from_the_files(backend: Backend) {
             )
             .unwrap(),
         }
-        let (store, report) = bench.open().await;
+        let progress = reconcile::IndexProgress::default();
+        let (store, report) = progress.clone().observe(bench.open()).await;
+        assert_eq!(progress.percent(4), 25, "{damage}");
         assert_eq!((report.rebuilt, report.adopted, report.strangers), (true, 1, 1), "{damage}");
         assert_eq!(store.stats(), stats);
         assert_eq!(get(&store, &header).await.unwrap(), payload);
