@@ -16,6 +16,8 @@ Sections:
   neighbour  another repository's commands during a backup of a million files (only when named)
   catalogue  100 million synthetic chunks: lookups, garbage, export, rebuild (only when named)
   disaster  requests and memory of --store on 300,000 synthetic packs (only when named)
+  terabyte  cold starts, --store and a recovery with a million chunks in 30,000 packs (only when named)
+  chunks   the cost of adding chunks, and cold starts with ten million (only when named)
   year     stored bytes after a year of daily backups, beside restic (only when named)
   vm       a 20 GiB disk by changed blocks, beside restic, and a sparse 2 TiB one (only when named)
   slow-source  backups of a source that answers after 2 ms; needs libfuse3-dev (only when named)

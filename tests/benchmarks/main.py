@@ -43,6 +43,7 @@ SECTIONS = {
     "catalogue": catalogue.report,
     "slow-source": slow_source.report,
     "terabyte": terabyte.report,
+    "chunks": terabyte.report_chunks,
     "year": year.report,
     "vm": vm.report,
 }
