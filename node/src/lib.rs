@@ -64,6 +64,7 @@ pub use aliases::consensus::root::*;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
+    pub use crate::cohort::resync::is_receiving_snapshot;
     pub use crate::cohort::sharing::start_in_cohort;
     pub use crate::offline::discover::shard_dirs;
     pub use crate::offline::loader::Loader;

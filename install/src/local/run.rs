@@ -14,6 +14,7 @@ use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
 use crate::output::zone;
 use farshore_client::Client;
+use farshore_node::__private::is_receiving_snapshot;
 use farshore_node::cohort::ShortRun;
 use farshore_sdk::__private::expiring_keys;
 use farshore_sdk::__private::{Ended, Lifecycle, recovery};
@@ -320,8 +321,12 @@ async fn exit_without(dir: &Path) -> Result<Infallible, Exit> {
 
 /// Resolves with the reason if waiting for the cluster is of no use.
 async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) -> String {
-    let (began, mut has_read_stores) = (Instant::now(), false);
+    let mut began = Instant::now();
+    let mut has_read_stores = false;
     while !is_trial || began.elapsed() < RESUME_WAIT {
+        if is_receiving_snapshot(supervisor.cohort()) {
+            began = Instant::now();
+        }
         if supervisor.is_failing()
             && !std::mem::replace(&mut has_read_stores, true)
             && recovery::is_taken_over(state).await

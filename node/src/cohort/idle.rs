@@ -1,5 +1,5 @@
 //! Decides when a cluster that was started on demand stops. With the shutdown, the bounds here add up to
-//! less than a minute, unless a store has just begun to fail.
+//! less than a minute, unless a store has just begun to fail or a node is copying the catalogue.
 
 use super::Cohort;
 use super::supervisor::{Launcher, Supervisor};
@@ -71,11 +71,14 @@ async fn next_call(cohort: &Cohort) {
 }
 
 async fn maintain_briefly(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun) {
+    supervisor.cohort().await_resyncs().await;
     if timeout(MAINTENANCE_MAX, maintain(supervisor, host)).await.is_err() {
         let stores = Vec::from_iter(supervisor.cohort().members().nodes().map(|node| node.store.clone()));
         let _ = timeout(UNDECIDED_MAX, join_all(stores.iter().map(|store| store.await_undecided_requests())))
             .await;
     }
+    // A guest may have had to take a vote meanwhile.
+    supervisor.cohort().await_resyncs().await;
 }
 
 async fn maintain(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun) {

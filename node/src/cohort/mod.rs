@@ -9,6 +9,8 @@ mod defaults;
 mod downtime;
 mod idle;
 pub(crate) mod sharing;
+
+pub(crate) mod resync;
 mod supervisor;
 
 pub use catch_up::Maintenance;

@@ -185,6 +185,7 @@ impl<L: Launcher> Supervisor<L> {
         self.cohort().started().await;
         let mut began = Instant::now();
         let first = began;
+        let mut has_resynced = false;
         loop {
             // Stores that attach late get the usual time to come up.
             while self.awaits_stores(first.elapsed()) {
@@ -204,7 +205,12 @@ impl<L: Launcher> Supervisor<L> {
                 && !self.awaits_stores(first.elapsed())
                 && self.outdated().is_none()
             {
-                return value;
+                if has_resynced || !self.cohort().is_blocked_by_resync() {
+                    return value;
+                }
+                self.cohort().await_unblocked().await;
+                has_resynced = true;
+                began = Instant::now();
             }
             sleep((began.elapsed() / 2).clamp(POLL / 4, 2 * POLL)).await;
         }

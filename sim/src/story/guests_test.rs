@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::calls::{Call, Moment};
-use farshore_core::host::KvRole;
+use farshore_core::host::{KvFactory, KvRole};
 
 /// The nodes that have a catalogue.
 fn replicas(home: &Home) -> Vec<usize> {
@@ -73,6 +73,74 @@ async fn a_corrupt_replica_is_replaced_although_it_has_a_guest() {
     assert_eq!((stores.given_up(), voters(&home).await), (1, 3));
     assert_eq!(stores_with_replica(&home), [0, 1, 2]);
     home.restore(&saved).await;
+}
+
+fn rows(home: &Home, at: usize) -> usize {
+    home.cluster.borrow().machines[at].stores.scan_all(KvRole::Catalogue).len()
+}
+
+/// A home whose catalogue takes about 18 seconds to reach a node after [`slow_down`].
+async fn with_large_catalogue() -> Home {
+    let home = Home::with_directories(3).await;
+    // Each directory is a chunk.
+    let directory = home.files.borrow()[&b"src"[..]].clone();
+    for number in 0..8_000 {
+        home.files.borrow_mut().insert(format!("src/{number}").into(), directory.clone());
+        home.write(&format!("{number}/file"), 8);
+    }
+    home.nights(2).await;
+    home
+}
+
+/// A restarted transfer shares the link with the bytes of the last one. On a slower link, both would time out.
+fn slow_down(home: &Home, to: usize) {
+    let cluster = home.cluster.borrow();
+    for from in &cluster.machines {
+        cluster.hub.set_link_speed(from.label, cluster.machines[to].label, Some(48));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_waits_for_a_node_that_needs_the_catalogue_to_take_shards() {
+    let home = with_large_catalogue().await;
+    let at = replicas(&home)[0];
+    let before = rows(&home, at);
+    let stores = home.cluster.borrow().machines[at].stores.clone();
+    farshore_node::raft::damage::note_damage(&*home.disk(at), "a test").await.unwrap();
+    slow_down(&home, at);
+    // This run discards the replica, and ends although no copy arrives.
+    let hub = home.cluster.borrow().hub.clone();
+    let labels = Vec::from_iter(home.cluster.borrow().machines.iter().map(|one| one.label));
+    let cut_off = async {
+        while stores.given_up() == 0 {
+            sleep(Duration::from_millis(100)).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        labels.iter().for_each(|from| hub.cut_both(*from, labels[at]));
+    };
+    home.keep_running(cut_off).await.unwrap();
+    hub.heal();
+    // As after a recovery, it has exports in its store, but no index and no catalogue.
+    stores.release();
+    stores.discard(KvRole::Index).await.unwrap();
+    let began = tokio::time::Instant::now();
+    let (copied, waited) = home.keep_running(async { (rows(&home, at), began.elapsed()) }).await.unwrap();
+    assert!(copied > before / 2, "{copied} of {before} rows after {waited:?}");
+    assert!(waited > Duration::from_secs(15), "the copy is too quick to show anything: {waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_run_lasts_until_a_new_node_has_the_catalogue() {
+    let home = with_large_catalogue().await;
+    let before = rows(&home, replicas(&home)[0]);
+    let at = nodes_of(home.add_store()).start;
+    slow_down(&home, at);
+    let at_start = home.keep_running(async { rows(&home, at) }).await.unwrap();
+    assert!(
+        at_start < before / 2 && rows(&home, at) > before / 2,
+        "{at_start}, then {} of {before}",
+        rows(&home, at)
+    );
 }
 
 #[tokio::test(start_paused = true)]
