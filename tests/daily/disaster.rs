@@ -8,7 +8,8 @@ use crate::harness::{noise, succeed, temp_dir, tree_differences};
 use farshore_client::testing::skip;
 use rustix::process::Signal;
 use std::fs;
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 const NAMES: [&str; 4] = ["documents", "photos", "mail", "code"];
 
@@ -93,6 +94,26 @@ fn two_commands_bring_back_four_jobs_under_another_host_name() {
     assert!(!home.ok(&["ls", "latest", "--tag=job-mail"]).contains("new.tmp"));
     let jobs = fs::read_to_string(home.path(JOBS)).unwrap();
     assert!(jobs.contains(&mailbox.target) && jobs.matches("--keep-daily=7").count() == 4, "{jobs}");
+}
+
+#[test]
+fn a_plain_setup_finishes_a_killed_recovery_with_its_jobs() {
+    let (home, _disks, stores) = set_up();
+    home.ok(&["schedule", "source"]);
+    home.ok(&["schedule", "run", "source"]);
+    destroy(&home);
+    let mut recovery =
+        home.command().args(["setup", "--recover"]).args(&stores).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(recovery.stdout.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().starts_with("Taking over")));
+    recovery.kill().unwrap();
+    recovery.wait().unwrap();
+    // The harness reserves the ports after any command.
+    home.ok(&["--version"]);
+
+    let said = home.text(&["setup"]);
+    home.stop_lingering();
+    assert!(fs::read_to_string(home.path(JOBS)).is_ok_and(|jobs| jobs.contains(r#""source""#)), "{said}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod recover;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
+use crate::input::signals::stop_signal;
 use crate::input::{profile, prompt, secret};
 use crate::install::local::run::{self, Mode};
 use crate::install::local::{approval, sheet};
@@ -30,7 +31,7 @@ use farshore_sdk::{files, local_cluster, spawn};
 use recover::Approval;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::io::{IsTerminal, stdin};
+use std::io::{IsTerminal, stderr, stdin};
 use std::path::{Path, PathBuf};
 
 /// Runs `farshore setup`. After an interruption it can be run again.
@@ -90,7 +91,16 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         .await?
     };
     let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
-    let client = profile::connect(&own).await?;
+    // A plain `setup` also finishes a recovery that was interrupted.
+    args.recover |= before.as_ref().is_some_and(|state| state.recovery.is_some());
+    if args.recover && !has_machines && !global.quiet && stderr().is_terminal() {
+        eprintln!("Copying the catalogue for each store. That takes about a minute for each terabyte.");
+    }
+    let client = tokio::select! {
+        biased;
+        _ = stop_signal() => return Err(Exit::code(exit::INTERRUPTED, "interrupted; run this command again")),
+        client = Box::pin(profile::connect(&own)) => client?,
+    };
     if !global.repo_typed {
         repository = existing_or(&client, repository).await?;
     }
