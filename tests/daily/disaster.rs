@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 const NAMES: [&str; 4] = ["documents", "photos", "mail", "code"];
 
@@ -97,23 +98,32 @@ fn two_commands_bring_back_four_jobs_under_another_host_name() {
 }
 
 #[test]
-fn a_plain_setup_finishes_a_killed_recovery_with_its_jobs() {
+fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     let (home, _disks, stores) = set_up();
+    home.ok(&["-r", "other", "setup"]);
     home.ok(&["schedule", "source"]);
     home.ok(&["schedule", "run", "source"]);
-    destroy(&home);
-    let mut recovery =
-        home.command().args(["setup", "--recover"]).args(&stores).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(recovery.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().starts_with("Taking over")));
-    recovery.kill().unwrap();
-    recovery.wait().unwrap();
-    // The harness reserves the ports after any command.
-    home.ok(&["--version"]);
+    for is_rebuilt in [false, true] {
+        destroy(&home);
+        let mut recovery =
+            home.command().args(["setup", "--recover"]).args(&stores).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(recovery.stdout.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().starts_with("Taking over")));
+        let settings = home.cluster().join("on-demand.toml");
+        while is_rebuilt && !settings.exists() {
+            assert_eq!(recovery.try_wait().unwrap(), None);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        recovery.kill().unwrap();
+        recovery.wait().unwrap();
+        failed(home.run(&["status"]), 1, "a recovery has not finished");
 
-    let said = home.text(&["setup"]);
-    home.stop_lingering();
-    assert!(fs::read_to_string(home.path(JOBS)).is_ok_and(|jobs| jobs.contains(r#""source""#)), "{said}");
+        let said = home.text(&["setup"]);
+        let settings = fs::read_to_string(settings).unwrap();
+        assert!(settings.contains("linger_seconds = 0") && settings.contains(r#""other""#), "{settings}");
+        assert!(fs::read_to_string(home.path(JOBS)).is_ok_and(|jobs| jobs.contains(r#""source""#)), "{said}");
+        assert!(!fs::read_to_string(home.cluster().join("up.toml")).unwrap().contains("pending_setup"));
+    }
 }
 
 #[test]

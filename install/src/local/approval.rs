@@ -21,7 +21,12 @@ pub async fn unlock(plan: &Plan, global: &Global) -> Result<Option<Access>, Exit
     let client = &plan.client;
     let secrets = secret::candidates(global)?;
     let mut names = Vec::from_iter(
-        global.repo.clone().into_iter().chain([plan.on_demand().repository]).chain(plan.repositories.clone()),
+        global
+            .repo
+            .clone()
+            .into_iter()
+            .chain([plan.pending_setup().repository])
+            .chain(plan.repositories.clone()),
     );
     names.dedup();
     let mut result = Ok(None);

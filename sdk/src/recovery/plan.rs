@@ -10,7 +10,7 @@ use crate::stores::machines::part_of;
 use crate::stores::{StoredCluster, as_of, nodes_of};
 use crate::text::ago;
 use crate::up::description::{Description, store_options};
-use crate::up::state::{self, Member, State};
+use crate::up::state::{self, Member, PendingSetup, State};
 use crate::up::{layout, probe};
 use farshore_client::Client;
 use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
@@ -50,9 +50,9 @@ impl Plan {
     }
 
     /// What the lost machine had of `on-demand.toml`.
-    pub fn on_demand(&self) -> Settings {
+    pub fn pending_setup(&self) -> PendingSetup {
         let default = Settings::default();
-        Settings {
+        PendingSetup {
             repository: self
                 .description
                 .repository
@@ -60,7 +60,7 @@ impl Plan {
                 .filter(|name| self.repositories.contains(name))
                 .unwrap_or(default.repository),
             linger_seconds: self.description.linger_seconds.unwrap_or(default.linger_seconds),
-            ..default
+            old_home: None,
         }
     }
 

@@ -46,6 +46,7 @@ impl Description {
             version: _,
             recovered_as_of: _,
             recovery: _,
+            pending_setup: _,
             needed_domains: _,
             witness: _,
         } = state.clone();
@@ -158,6 +159,7 @@ fn every_setting_is_recovered_or_declared_secret() {
         version: 1,
         recovered_as_of: None,
         recovery: None,
+        pending_setup: None,
         needed_domains: None,
         witness: None,
         stores: Vec::new(),

@@ -9,7 +9,7 @@ use crate::store::Store;
 use farshore_core::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const VERSION: u32 = 1;
 
@@ -36,6 +36,8 @@ pub struct State {
     pub recovered_as_of: Option<u64>,
     /// Set until a recovery has finished, so that an interrupted one is repeated.
     pub recovery: Option<Recovery>,
+    /// Set until `setup --recover` has ended, which is after the cluster's own recovery.
+    pub pending_setup: Option<PendingSetup>,
     /// Over how many regions and providers the recovered packs must be spread. Set until they are.
     pub needed_domains: Option<(usize, usize)>,
     /// The third voter of a cluster with two failure domains.
@@ -55,6 +57,18 @@ pub struct Recovery {
     pub history: Option<String>,
     /// The value of `--as-of`, in Unix milliseconds.
     pub as_of: Option<u64>,
+}
+
+/// What `setup` applies once the cluster is recovered. It then brings back the jobs.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PendingSetup {
+    /// The default repository.
+    pub repository: String,
+    pub linger_seconds: u32,
+    /// The value of `--old-home`.
+    pub old_home: Option<PathBuf>,
 }
 
 /// A store of the cluster, and the nodes that use it.
@@ -90,6 +104,7 @@ impl State {
         State {
             version: VERSION,
             machine: None,
+            pending_setup: None,
             needed_domains: None,
             advertise,
             notify,

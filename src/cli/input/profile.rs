@@ -12,6 +12,7 @@ use farshore_proto::profile::Profile;
 use farshore_sdk::health::status::name_of;
 use farshore_sdk::home::{self, Defaults};
 use farshore_sdk::stores::Need;
+use farshore_sdk::up::state::State;
 use farshore_sdk::{Connector, files, local_cluster, on_demand};
 use std::path::Path;
 use std::sync::Arc;
@@ -109,7 +110,11 @@ pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
 }
 
 fn profile_path(global: &Global) -> Result<&Path, Exit> {
-    home::require_profile(global.profile(), global.is_default_profile)
+    let pending = || State::load(&local_cluster::default_dir().ok()?).ok()??.pending_setup;
+    home::require_profile(global.profile(), global.is_default_profile).map_err(|error| match pending() {
+        Some(_) => Exit::failure("a recovery has not finished; if it was interrupted, run `farshore setup`"),
+        None => error,
+    })
 }
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.

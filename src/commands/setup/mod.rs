@@ -92,9 +92,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     };
     let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
     // A plain `setup` also finishes a recovery that was interrupted.
-    args.recover |= before.as_ref().is_some_and(|state| state.recovery.is_some());
+    args.recover |= before.as_ref().is_some_and(is_recovering);
     if args.recover && !has_machines && !global.quiet && stderr().is_terminal() {
-        eprintln!("Copying the catalogue for each store. That takes about a minute for each terabyte.");
+        eprintln!("Copying the catalogue for each store. With terabytes of backups, that takes minutes.");
     }
     let client = tokio::select! {
         biased;
@@ -127,8 +127,8 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     if !lacks_store && before.as_ref().is_some_and(State::lacks_store) {
         recover::fill_new_store(&dir, global).await?;
     }
-    if let Some(state) = state.filter(|_| !args.recover) {
-        Box::pin(still_refusing(&client, &state)).await.iter().for_each(|warning| warn(global, warning));
+    if let Some(state) = state.as_ref().filter(|_| !args.recover) {
+        Box::pin(still_refusing(&client, state)).await.iter().for_each(|warning| warn(global, warning));
     }
     let notes = match (is_created, args.recover) {
         (true, false) if is_guided && has_stores => {
@@ -139,9 +139,12 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
                 )
             })?
         }
-        (false, true) => Box::pin(approval.recover_jobs(flags, has_stores, &own)).await?,
+        (false, true) => Box::pin(approval.recover_jobs(flags, state.as_ref(), &own)).await?,
         _ => Notes::default(),
     };
+    if state.as_ref().is_some_and(is_recovering) {
+        State::change(&dir, |state| state.pending_setup = None)?;
+    }
 
     let path = dir.join(sheet::FILE);
     if global.json {
@@ -210,7 +213,8 @@ async fn set_up_stores(
     let mut settings = Settings::load(&args.dir)?;
     let dir =
         run::run(args, Mode::Setup, &|plan| Box::pin(approval.ask(plan, flags, global)), global).await?;
-    if let Some(recovered) = approval.settings.get().filter(|_| !on_demand::is_enabled(&dir)) {
+    let pending = State::load(&dir)?.and_then(|state| state.pending_setup);
+    if let Some(recovered) = pending.filter(|_| !on_demand::is_enabled(&dir)) {
         settings.linger_seconds = recovered.linger_seconds;
         if !global.repo_typed {
             repository.clone_from(&recovered.repository);
@@ -223,8 +227,12 @@ async fn set_up_stores(
 /// Whether no earlier `setup` is left to be continued.
 fn is_settled(dir: &Path, state: &State) -> bool {
     dir.join(sheet::FILE).exists()
-        && state.recovery.is_none()
+        && !is_recovering(state)
         && state.stores.iter().all(|member| !member.leaving)
+}
+
+fn is_recovering(state: &State) -> bool {
+    state.recovery.is_some() || state.pending_setup.is_some()
 }
 
 fn adds_store(args: &SetupArgs, state: &State) -> bool {

@@ -13,7 +13,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_sdk::__private::recovery::Plan;
 use farshore_sdk::files::shell_word;
-use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::on_demand;
 use farshore_sdk::up::state::State;
 use std::cell::OnceCell;
 use std::path::Path;
@@ -21,14 +21,13 @@ use std::path::Path;
 /// What is learnt before the takeover, and needed after it.
 #[derive(Default)]
 pub(super) struct Approval {
-    pub settings: OnceCell<Settings>,
     /// Set once the user was asked.
     passphrase: OnceCell<Option<String>>,
 }
 
 impl Approval {
     /// Checks the passphrase, and on a terminal asks whether to lock the old machine out.
-    pub async fn ask(&self, plan: Plan, flags: &MachinesArgs, global: &Global) -> Result<State, Exit> {
+    pub async fn ask(&self, mut plan: Plan, flags: &MachinesArgs, global: &Global) -> Result<State, Exit> {
         if secret::is_given(global) {
             check(&plan, flags, global).await?;
         } else if prompt::is_possible() {
@@ -39,7 +38,10 @@ impl Approval {
             let _ = self.passphrase.set(typed.and_then(|((), given)| given.password));
         }
         approval::confirm(&plan, flags.yes).await?;
-        let _ = self.settings.set(plan.on_demand());
+        let mut pending = plan.state.pending_setup.take().unwrap_or_else(|| plan.pending_setup());
+        pending.repository = global.repo.clone().filter(|_| global.repo_typed).unwrap_or(pending.repository);
+        pending.old_home = flags.old_home.clone().or(pending.old_home);
+        plan.state.pending_setup = Some(pending);
         prompt::interruptible(plan.accept()).await
     }
 
@@ -48,18 +50,19 @@ impl Approval {
     pub async fn recover_jobs(
         &self,
         flags: &MachinesArgs,
-        has_stores: bool,
+        state: Option<&State>,
         global: &Global,
     ) -> Result<Notes, Exit> {
+        let old_home = flags.old_home.clone().or_else(|| state?.pending_setup.as_ref()?.old_home.clone());
         let flag =
-            flags.old_home.as_ref().map(|old| format!(" --old-home {}", shell_word(old))).unwrap_or_default();
+            old_home.as_ref().map(|old| format!(" --old-home {}", shell_word(old))).unwrap_or_default();
         let later = |why: &str| Notes {
             warnings: vec![format!(
                 "to bring back this machine's jobs, run `farshore schedule recover{flag}`{why}"
             )],
             ..Notes::default()
         };
-        if !has_stores {
+        if state.is_none() {
             return Ok(later(""));
         }
         let global =
@@ -75,11 +78,7 @@ impl Approval {
             }
             recovery::run(
                 &mut file,
-                &Choices {
-                    enables_commands: flags.yes,
-                    old_home: flags.old_home.clone(),
-                    ..Choices::default()
-                },
+                &Choices { enables_commands: flags.yes, old_home, ..Choices::default() },
                 global,
             )
             .await
