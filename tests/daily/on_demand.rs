@@ -100,3 +100,15 @@ fn a_limit_stays_saved_until_it_is_turned_off() {
     );
     assert!(!home.ok(&["setup", "--limit-upload=off"]).contains("--limit-upload"));
 }
+
+#[test]
+fn a_port_that_another_program_has_is_not_blamed_on_the_store() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    home.wait_until_stopped();
+    let state = fs::read_to_string(home.cluster().join("up.toml")).unwrap();
+    let port = state.lines().rev().find_map(|line| line.strip_prefix("port = ")).unwrap();
+    let _taken = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
+    let status = home.json(&["status"]).to_string();
+    assert!(status.contains(&format!("has port {port}")) && !status.contains("--remove"), "{status}");
+}

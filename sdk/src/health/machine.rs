@@ -36,6 +36,8 @@ pub struct StoreInfo {
     pub free: Option<u64>,
     /// Why a node last failed to start.
     pub error: Option<String>,
+    /// The port of a failed node, if another program has it.
+    pub(crate) busy_port: Option<u16>,
     /// How to give it a new key, unless it is a directory.
     pub(crate) new_keys: Option<String>,
 }

@@ -303,6 +303,14 @@ impl StoreStatus<'_> {
     }
 
     fn describe_outage(&self, code: Code) -> Finding {
+        if let Some(port) = self.info.busy_port {
+            let dir = &self.report.machine().dir;
+            return self.problem(
+                code,
+                &format!("cannot be used while another program has port {port}"),
+                &format!("stop that program, which `ss -ltnp` names, or change the port in {dir}/up.toml"),
+            );
+        }
         let error =
             self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
         let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
@@ -353,6 +361,7 @@ mod tests {
                 unseen: None,
                 free,
                 error: None,
+                busy_port: None,
                 new_keys: None,
             };
             let machine = Machine { stores: vec![store], dir: "/home".into(), ..Machine::default() };

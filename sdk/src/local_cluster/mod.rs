@@ -20,6 +20,7 @@ use farshore_core::topology::Name;
 use farshore_node::offline::find_nodes;
 use farshore_proto::profile::up_dir;
 use serde::Deserialize;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -178,17 +179,19 @@ struct Node {
     error: Option<String>,
 }
 
+fn is_busy(port: u16) -> bool {
+    std::net::TcpListener::bind(("127.0.0.1", port)).is_err_and(|why| why.kind() == ErrorKind::AddrInUse)
+}
+
 fn describe(dir: &Path) -> Option<Machine> {
     let up = State::load(dir).ok()??;
     let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
     let known = presence::load(dir);
     let info = |Member { label, store, nodes, .. }| {
-        let names: Vec<String> = nodes.into_iter().map(|node| node.name.into()).collect();
-        let error = running
-            .nodes
-            .iter()
-            .filter(|node| names.contains(&node.name))
-            .find_map(|node| node.error.clone());
+        let error_of =
+            |name: &Name| running.nodes.iter().find(|node| node.name == name.as_str())?.error.clone();
+        let failed = nodes.iter().filter(|node| error_of(&node.name).is_some());
+        let busy_port = failed.flat_map(|node| [node.port, node.http_port]).find(|port| is_busy(*port));
         let (absence, seen_ms) =
             (store.absence(), known.get(&store.address()).and_then(|store| store.seen_ms));
         StoreInfo {
@@ -200,8 +203,9 @@ fn describe(dir: &Path) -> Option<Machine> {
             address: store.address(),
             absence,
             free: store.free_bytes(dir),
-            error,
-            nodes: names,
+            error: nodes.iter().find_map(|node| error_of(&node.name)),
+            busy_port,
+            nodes: nodes.into_iter().map(|node| node.name.into()).collect(),
         }
     };
     Some(Machine {

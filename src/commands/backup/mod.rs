@@ -166,6 +166,7 @@ async fn report(
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
         let next = match (&down[..], &now) {
             ([_, ..], _) => format!("not working: {}; see farshore status", down.join(", ")),
+            _ if local_cluster::up(global.profile()).is_some() => "`farshore status` says what to do".into(),
             (_, Some(status)) => until_full(status),
             (_, None) => "repair will add the missing shards".into(),
         };
