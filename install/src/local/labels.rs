@@ -7,10 +7,13 @@ use farshore_core::topology::Region;
 use farshore_sdk::Stores;
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::stores::nodes_of;
+use farshore_sdk::up::note;
 use farshore_sdk::up::state::State;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The arguments with this machine's folder, and with the labels that the saved state, the stores' catalogue
+/// The arguments with this machine's folder, and with the labels that the saved state, the stores
 /// or a directory's path tell.
 pub(super) async fn complete(
     args: &SetupArgs,
@@ -27,7 +30,7 @@ pub(super) async fn complete(
         Some(member.label.clone())
     };
     let is_lost = args.recover && lacking.iter().any(|at| of_saved(&stores[*at]).is_none());
-    let recorded = if is_lost { in_catalogue(&stores, global).await? } else { Vec::new() };
+    let recorded = if is_lost { in_stores(&stores, &lacking, global).await? } else { Vec::new() };
     for at in lacking {
         let (store, text) = (&stores[at], args.labelled_stores[at].trim());
         let label = match of_saved(store) {
@@ -44,7 +47,15 @@ pub(super) async fn complete(
     Ok(args)
 }
 
-async fn in_catalogue(stores: &[Store], global: &Global) -> Result<Vec<Option<Region>>, Exit> {
+/// The notes spare a download of the catalogue. An intruder may have changed them, so a rollback ignores them.
+async fn in_stores(stores: &[Store], wanted: &[usize], global: &Global) -> Result<Vec<Option<Region>>, Exit> {
+    if global.as_of.is_none() && global.history.is_none() {
+        let noted = join_all(stores.iter().map(note::label)).await;
+        // Two equal labels may come from a note that was copied.
+        if BTreeSet::from_iter(wanted.iter().flat_map(|at| &noted[*at])).len() == wanted.len() {
+            return Ok(noted);
+        }
+    }
     let stores = as_of_ms(global)?.into_iter().fold(Stores::of(stores.into()), Stores::as_of);
     global.history.iter().fold(stores, Stores::history).labels().await
 }
