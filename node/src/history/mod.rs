@@ -48,7 +48,9 @@ pub(crate) fn check_at_start(
     }
     let classifier = Classifier::new(store, view, own);
     for shard in exports {
-        if let Some(entry) = store.entry(*shard)?
+        // Most are recorded, which takes no lookup in the index to tell.
+        if !classifier.is_exported(shard.stripe)?
+            && let Some(entry) = store.entry(*shard)?
             && classifier.origin(*shard, &entry)? == Some(Origin::Unknown)
         {
             store.history.report_unknown(*shard);

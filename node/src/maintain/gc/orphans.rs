@@ -76,7 +76,7 @@ impl<'a> Classifier<'a> {
         Ok(Some(self.store.orphans.get(shard)?.map_or(Origin::Unknown, |note| note.origin)))
     }
 
-    fn is_exported(&self, stripe: StripeId) -> Result<bool, WorkFailed> {
+    pub fn is_exported(&self, stripe: StripeId) -> Result<bool, WorkFailed> {
         if let Some(exported) = self.exported.get() {
             return Ok(exported.contains(&stripe));
         }

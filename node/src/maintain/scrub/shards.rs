@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use farshore_core::catalogue::{Condemned, PackRecord};
 use farshore_core::id::{NodeId, PackNo, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, SCRUB_NAMED_MAX};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -190,6 +191,15 @@ impl ShardScrubber {
         ShardScrubber { ctx, reports, after: None, saved: None, is_catching_up: false }
     }
 
+    /// Whether a short run would scan a large index only to find that every shard was read `recently`.
+    fn may_skip_pass(&self, recently: RangeInclusive<u64>) -> bool {
+        let store = &self.ctx.store;
+        self.is_catching_up
+            && self.after.is_none()
+            && store.stats().shards > PAGE_ROWS_MAX as u64
+            && store.findings().read_ms().is_some_and(|read_ms| recently.contains(&read_ms))
+    }
+
     /// Saves the cursor, unless it can wait until after this pause.
     async fn save_before(&mut self, pause: Duration) -> Result<Pace, WorkFailed> {
         if self.saved.is_none_or(|at| at.elapsed() + pause >= SAVE_EVERY) {
@@ -232,8 +242,11 @@ impl Worker for ShardScrubber {
         }
         let period = self.ctx.scrub_period()?;
         let half_ms = period.as_millis() as u64 / 2;
-        let page = self.ctx.store.list(self.after, PAGE_ROWS_MAX)?;
         let now_ms = self.ctx.host.clock.now_ms();
+        if self.may_skip_pass(now_ms.saturating_sub(half_ms)..=now_ms) {
+            return Ok(Pace::Throttled(PAUSE_MAX.min(period / 8)));
+        }
+        let page = self.ctx.store.list(self.after, PAGE_ROWS_MAX)?;
         let (due, last) = next_due(page, now_ms.saturating_sub(half_ms), now_ms);
         let Some(last) = last else {
             self.after = None;
