@@ -1,5 +1,5 @@
 //! Decides when a cluster that was started on demand stops. With the shutdown, the bounds here add up to
-//! less than a minute, unless a store has just begun to fail or a node is copying the catalogue.
+//! less than a minute, unless a store has just begun to fail or the catalogue is being copied or exported.
 
 use super::Cohort;
 use super::supervisor::{Launcher, Supervisor};
@@ -15,6 +15,8 @@ const FIRST_CLIENT_WAIT: Duration = Duration::from_secs(10);
 const MAINTENANCE_MAX: Duration = Duration::from_secs(35);
 /// The retries of a request outlast the maintenance, and only their end shows that a store refuses it.
 const UNDECIDED_MAX: Duration = Duration::from_millis(BUCKET_RETRY_MS);
+/// A full export that is cut off starts over, so one that outlasts the maintenance would never end.
+const FULL_EXPORT_MAX: Duration = Duration::from_secs(8 * 3_600);
 const NOTIFICATIONS_MAX: Duration = Duration::from_secs(10);
 /// A client renews its session every 20 seconds, so one that is silent for this long has gone.
 const SESSION_SILENCE: Duration = Duration::from_secs(25);
@@ -79,6 +81,9 @@ async fn maintain_briefly(supervisor: &Supervisor<impl Launcher>, host: &dyn Sho
     }
     // A guest may have had to take a vote meanwhile.
     supervisor.cohort().await_resyncs().await;
+    if let Some(exports) = supervisor.cohort().leader().map(|leader| leader.node.exports.clone()) {
+        let _ = timeout(FULL_EXPORT_MAX, exports.await_base()).await;
+    }
 }
 
 async fn maintain(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun) {

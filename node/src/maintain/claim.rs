@@ -26,6 +26,10 @@ impl Claims {
         Ok(())
     }
 
+    pub fn count(&self) -> usize {
+        self.stripes().len()
+    }
+
     /// Renews the claims for as long as the `upload` takes. That ends by itself once it makes no progress.
     pub async fn hold<T>(
         &self,

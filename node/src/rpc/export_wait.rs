@@ -1,7 +1,7 @@
 //! `timing.wait_for_export`: holds a client's call until the stores have an export that covers it.
 //!
 //! One call waits for less than the client's timeout, and then tells the client to retry. The
-//! client's retry budget bounds the whole wait.
+//! client's retry budget bounds the whole wait, and is renewed while `GetTransfer` shows progress.
 
 use super::internal;
 use crate::catalogue::CatalogueError;

@@ -99,6 +99,7 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         shared.refused.clone(),
         shared.reports.clone(),
         shared.health.call_backs.clone(),
+        shared.exports.clone(),
     );
     let gate = Gate::from_parts(&ctx, shared.refused.clone());
     let history = history::HistoryService { ctx: ctx.clone(), gate, exports: shared.exports.clone() };

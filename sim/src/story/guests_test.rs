@@ -1,11 +1,12 @@
 //! Only the voters of a home keep a replica, and a clean stop spares the next start a listing.
 
+use super::exports_test::enlarge_catalogue;
 use super::*;
 use crate::calls::{Call, Moment};
 use farshore_core::host::{KvFactory, KvRole};
 
 /// The nodes that have a catalogue.
-fn replicas(home: &Home) -> Vec<usize> {
+pub(super) fn replicas(home: &Home) -> Vec<usize> {
     let cluster = home.cluster.borrow();
     let has_rows = |at: &usize| !cluster.machines[*at].stores.scan_all(KvRole::Catalogue).is_empty();
     Vec::from_iter(cluster.in_service()).into_iter().filter(has_rows).collect()
@@ -81,15 +82,7 @@ fn rows(home: &Home, at: usize) -> usize {
 
 /// A home whose catalogue takes about 18 seconds to reach a node after [`slow_down`].
 async fn with_large_catalogue() -> Home {
-    let home = Home::with_directories(3).await;
-    // Each directory is a chunk.
-    let directory = home.files.borrow()[&b"src"[..]].clone();
-    for number in 0..8_000 {
-        home.files.borrow_mut().insert(format!("src/{number}").into(), directory.clone());
-        home.write(&format!("{number}/file"), 8);
-    }
-    home.nights(2).await;
-    home
+    enlarge_catalogue(Home::with_directories(3).await).await
 }
 
 /// A restarted transfer shares the link with the bytes of the last one. On a slower link, both would time out.

@@ -11,6 +11,8 @@ mod refusals;
 #[cfg(test)]
 mod away_test;
 #[cfg(test)]
+mod exports_test;
+#[cfg(test)]
 mod growth_test;
 #[cfg(test)]
 mod guests_test;

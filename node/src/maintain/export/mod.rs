@@ -72,7 +72,10 @@ pub(crate) async fn write_export(
     peer_health: &NodeHealth,
     what: Export,
 ) -> Result<ExportRecord, WorkFailed> {
-    let export = write_unrecorded(ctx, peer_health, what).await?;
+    record(ctx, write_unrecorded(ctx, peer_health, &Claims::default(), what).await?).await
+}
+
+async fn record(ctx: &NodeContext, export: ExportRecord) -> Result<ExportRecord, WorkFailed> {
     ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
     tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
     Ok(export)
@@ -82,9 +85,9 @@ pub(crate) async fn write_export(
 async fn write_unrecorded(
     ctx: &NodeContext,
     peer_health: &NodeHealth,
+    claims: &Claims,
     what: Export,
 ) -> Result<ExportRecord, WorkFailed> {
-    let claims = &Claims::default();
     let made = async {
         match what {
             Export::Base => base(ctx, peer_health, claims).await,

@@ -5,9 +5,10 @@
 
 use crate::catalogue::View;
 use crate::catalogue::history::Claim;
+use crate::maintain::claim::Claims;
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
-use crate::maintain::export::{targets, write_export, write_unrecorded};
+use crate::maintain::export::{record, targets, write_export, write_unrecorded};
 use crate::plan::export::{
     Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, is_coded_for, plan_export,
     plan_large_export,
@@ -21,7 +22,7 @@ use farshore_core::id::NodeId;
 use farshore_core::limits::{
     EXPORT_BASE_BACKOFF_MS, EXPORT_FLUSH_MS, EXPORT_WEAK_AGE_MS, WORKER_PAUSE_MAX_MS,
 };
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -43,6 +44,8 @@ struct State {
     interim_to: u64,
     /// Callers that wait for a full export.
     base: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
+    /// The claims of the running full export, one for each part that it has begun.
+    running_base: Weak<Claims>,
     status: ExportStatus,
 }
 
@@ -91,6 +94,23 @@ impl Exports {
     /// Returns the export status. Meaningful only on the leader.
     pub fn status(&self) -> ExportStatus {
         self.state().status.clone()
+    }
+
+    /// Whether a full export is worth waiting for. After repeated failures, it must have stored a part.
+    pub(crate) fn is_base_advancing(&self) -> bool {
+        let state = self.state();
+        state
+            .running_base
+            .upgrade()
+            .is_some_and(|claims| claims.count() > 1 || state.status.bases_fail.is_none())
+    }
+
+    /// Waits for the end of the running full export, but for no later one. Cancel-safe.
+    pub(crate) async fn await_base(&self) {
+        let running = self.state().running_base.clone();
+        while running.strong_count() > 0 && self.is_base_advancing() {
+            tokio::time::sleep(WAIT_POLL).await;
+        }
     }
 
     /// Requests a full export and waits for it. The export continues if the caller disconnects.
@@ -347,7 +367,9 @@ impl Exporter {
     }
 
     async fn write_interim(&mut self, from: u64) -> Result<(), WorkFailed> {
-        let made = write_unrecorded(&self.ctx, &self.peer_health, Export::Increment { from }).await;
+        let made =
+            write_unrecorded(&self.ctx, &self.peer_health, &Claims::default(), Export::Increment { from })
+                .await;
         self.note(&made);
         let ExportRecord { to, made_ms, bytes, .. } = made?;
         let after = self.unrecorded.since;
@@ -365,9 +387,14 @@ impl Exporter {
         let (send, made) = oneshot::channel();
         let (ctx, peer_health, exports) = (self.ctx.clone(), self.peer_health.clone(), self.exports.clone());
         let waiters = std::mem::take(&mut exports.state().base);
+        let claims = Arc::new(Claims::default());
+        exports.state().running_base = Arc::downgrade(&claims);
         let task = Owned::spawn(async move {
+            let made = async {
+                record(&ctx, write_unrecorded(&ctx, &peer_health, &claims, Export::Base).await?).await
+            };
             // The receiver is gone if this node has lost leadership.
-            let _ = send.send(write_export(&ctx, &peer_health, Export::Base).await);
+            let _ = send.send(made.await);
             exports.wake.notify_one();
         });
         self.base = Some(FullExport { made, waiters, _task: task });

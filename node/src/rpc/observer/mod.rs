@@ -12,16 +12,19 @@ use super::auth::Gate;
 use super::{answer, internal};
 use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
+use crate::maintain::export::schedule::Exports;
 use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::scrub::suspects::Reports;
 use farshore_core::catalogue::{Reach, Right};
 use farshore_core::id::{RepoId, ShardId, SnapshotId};
-use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::limits::{PAGE_ROWS_MAX, STATUS_CONFIRM_MS};
+use farshore_proto::channel;
 use farshore_proto::convert::list;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::{self, observer_server};
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 /// A node holds at most all shards of one page of packs.
@@ -33,6 +36,7 @@ pub(super) struct ObserverService {
     gate: Gate,
     reports: Arc<Reports>,
     call_backs: CallBacks,
+    exports: Exports,
     coverage: locks::Coverage,
     outages: outages::Outages,
 }
@@ -43,6 +47,7 @@ impl ObserverService {
         denials: Arc<Denials>,
         reports: Arc<Reports>,
         call_backs: CallBacks,
+        exports: Exports,
     ) -> Self {
         let gate = Gate::from_parts(&ctx, denials);
         ObserverService {
@@ -50,9 +55,18 @@ impl ObserverService {
             ctx,
             reports,
             call_backs,
+            exports,
             coverage: Default::default(),
             outages: Default::default(),
         }
+    }
+
+    /// A client that waits for an export may have called any node.
+    async fn is_leader_busy(&self) -> Option<bool> {
+        let mut leader = channel::observer(self.ctx.peers.channel(self.ctx.consensus.leader()?)?);
+        let call = leader.get_transfer(wire::GetTransferRequest::default());
+        let reply = tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS), call).await;
+        Some(reply.ok()?.ok()?.into_inner().is_busy)
     }
 
     /// Only callers that may list the whole cluster learn about other clients.
@@ -137,13 +151,17 @@ impl observer_server::Observer for ObserverService {
         &self,
         request: Request<wire::GetTransferRequest>,
     ) -> Result<Response<wire::Transfer>, Status> {
-        self.gate.allow(&request, Reach::Anywhere).await?;
+        let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         let wire::GetTransferRequest { shard, call, .. } = request.into_inner();
         let shard = shard.map(ShardId::try_from).transpose()?;
         let mut reply = wire::Transfer::default();
         reply.is_remote = self.ctx.store.is_in_bucket();
         if let Some(queue) = self.ctx.host.disk.queue() {
             (reply.is_busy, reply.is_offline) = (queue.is_busy(), queue.scheduler().is_offline());
+        }
+        if shard.is_none() && !reply.is_busy && self.ctx.waits_for_export {
+            reply.is_busy = self.exports.is_base_advancing()
+                || (matches!(caller, Caller::Client(_)) && self.is_leader_busy().await == Some(true));
         }
         if let Some(tracker) = shard.and_then(|shard| self.ctx.store.trackers.get((shard, call))) {
             (reply.is_queued, reply.bytes) = (tracker.is_queued(), tracker.bytes());
