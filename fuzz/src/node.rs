@@ -11,6 +11,7 @@ use farshore_core::catalogue::live_parts;
 use farshore_core::catalogue::operation::OPERATION_VERSION;
 use farshore_core::catalogue::{Actor, Asked, Command, Operation, OperationReply, Proposal, Reply};
 use farshore_core::id::{ClusterId, ExportId, NodeId, hash_parts};
+use farshore_node::__private::Manifest;
 use farshore_node::catalogue::part::{PART_HEADER_BYTES, PartHeader};
 use farshore_node::catalogue::{
     Catalogue, CatalogueError, ImageReader, ImageRow, ImageWriter, LiveSet, Part, PartBuilder, StateHash,
@@ -123,6 +124,7 @@ const FILES: &[Recode] = &[
         Some(seal_record(1, b"key", version, &payload))
     },
     |bytes| postcard::to_stdvec(&postcard::from_bytes::<IndexEntry>(bytes).ok()?).ok(),
+    |bytes| postcard::to_stdvec(&postcard::from_bytes::<Manifest>(bytes).ok()?).ok(),
 ];
 
 /// Decodes the state files of a data directory and the records of its stores.
@@ -138,6 +140,8 @@ fn file_seeds() -> Vec<Vec<u8>> {
     samples.extend(marks.map(|(_, slot)| slot[1..50].to_vec()));
     samples.push(seal_record(1, b"key", 1, b"payload"));
     samples.push([[7; 32].as_slice(), &[1, 1], &[8; 16], &[9; 32], &[0, 0, 0]].concat());
+    // A manifest of one export that is all zeros.
+    samples.push([[1].as_slice(), &[0; 64]].concat());
     seeds_for(FILES, &samples)
 }
 

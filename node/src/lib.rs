@@ -68,5 +68,6 @@ pub mod __private {
     pub use crate::cohort::sharing::start_in_cohort;
     pub use crate::offline::discover::shard_dirs;
     pub use crate::offline::loader::Loader;
+    pub use crate::offline::manifest::Manifest;
     pub use crate::store::reconcile::IndexProgress;
 }

@@ -4,11 +4,12 @@
 use crate::catalogue::part::{ExportTag, export_tag};
 use crate::catalogue::{PartHeader, StateHash};
 use farshore_core::id::{ExportId, StripeId};
+use serde::{Deserialize, Serialize};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
 /// An export, assembled from the parts that were found.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Export {
     /// The export's id.
     pub id: ExportId,

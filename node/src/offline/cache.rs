@@ -4,6 +4,7 @@
 //! index and the state hash of an export in that chain.
 #![expect(clippy::disallowed_methods, reason = "this file wraps the cache directory")]
 
+use super::manifest::Manifest;
 use crate::catalogue::{Catalogue, View};
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::{Export, choose};
@@ -13,7 +14,7 @@ use crate::kv::fjall::FjallStore;
 use crate::kv::scratch::{Place, within};
 use crate::worker::WorkFailed;
 use farshore_core::host::{Kv, KvError};
-use farshore_core::id::ClusterId;
+use farshore_core::id::StripeId;
 use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
@@ -27,6 +28,7 @@ use std::time::SystemTime;
 const CACHED_BYTES_MIN: u64 = 1 << 20;
 /// The space for the engine's journals, and what is left to other programs.
 const SPARE_BYTES: u64 = 512 << 20;
+const MANIFEST_FILE: &str = "manifest";
 
 /// A directory with a subdirectory for each cluster.
 #[derive(Clone)]
@@ -36,31 +38,53 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The cached catalogue, which may be of any age or history.
-    pub fn peek(&self, cluster: ClusterId) -> Option<View> {
-        let slot = Slot::lock(self.dir.join(cluster.to_string())).ok().filter(|slot| slot.path().exists())?;
-        slot.open().ok()?.1.view().ok()
+    /// The catalogue that was loaded from a stripe that `is_listed`. It may be of any age or history.
+    pub fn find(&self, is_listed: impl Fn(&StripeId) -> bool) -> Option<(Cached, Manifest)> {
+        std::fs::read_dir(&self.dir).ok()?.flatten().find_map(|entry| {
+            let manifest = Manifest::decode(&std::fs::read(entry.path().join(MANIFEST_FILE)).ok()?)?;
+            manifest.stripes().any(&is_listed).then_some(())?;
+            Some((Slot::lock(entry.path()).ok()?.reopen()?, manifest))
+        })
     }
 
     /// Loads the newest chain. `None` if the caller must do that without the cache.
-    pub async fn load(&self, found: Found<'_>) -> Option<Loaded> {
+    pub async fn load(&self, found: Found<'_>, opened: Option<Cached>) -> Option<Loaded> {
         let chain = choose(found.exports, &BTreeMap::new())?;
         let bytes = Some(found.bytes_of(&chain))
             .filter(|bytes| (CACHED_BYTES_MIN..=self.max_bytes).contains(bytes))?;
         let dir = self.dir.join(found.source.cluster.to_string());
-        let slot = DirBuilder::new().recursive(true).mode(0o700).create(&dir).and_then(|()| Slot::lock(dir));
+        let opened = opened.filter(|cached| cached.slot.dir == dir);
+        let slot = match &opened {
+            Some(cached) => Ok(cached.slot.clone()),
+            None => DirBuilder::new().recursive(true).mode(0o700).create(&dir).and_then(|()| Slot::lock(dir)),
+        };
         let slot =
             slot.inspect_err(|why| tracing::info!(%why, "the catalogue's cache is unavailable")).ok()?;
         let members = Vec::from_iter(chain.members().map(|at| &found.exports[at]));
-        let loaded = slot.update(found, &members, bytes).await.inspect_err(|why| {
-            tracing::info!(%why, "cannot load the catalogue into the cache");
-            slot.clear();
-        });
+        let loaded =
+            slot.update(opened.or_else(|| slot.reopen()), found, &members, bytes).await.inspect_err(|why| {
+                tracing::info!(%why, "cannot load the catalogue into the cache");
+                slot.clear();
+            });
         Some(Loaded { view: loaded.ok()?, chain })
     }
 }
 
-type Opened = (Arc<dyn Kv>, Catalogue);
+/// An open catalogue in the cache.
+pub(super) struct Cached {
+    slot: Arc<Slot>,
+    store: Arc<dyn Kv>,
+    pub catalogue: Catalogue,
+}
+
+impl Cached {
+    /// Keeps the catalogue if it is the result of the first few `members`. Also returns their number.
+    fn resume(self, members: &[&Export]) -> Option<(Self, usize)> {
+        let view = self.catalogue.view().ok()?;
+        let end = (view.applied(), view.state_hash());
+        Some((self, members.iter().position(|export| (export.to, export.state_hash) == end)? + 1))
+    }
+}
 
 /// The subdirectory of one cluster, which one process can use at a time.
 struct Slot {
@@ -81,25 +105,28 @@ impl Slot {
         self.dir.join("catalogue")
     }
 
-    /// What remains after a failure does not pass [`Self::resume`], or is intact.
+    /// What remains after a failure does not pass [`Self::reopen`], or is intact.
     fn clear(&self) {
         let _ = std::fs::remove_dir_all(self.path());
     }
 
-    fn open(self: &Arc<Self>) -> Result<Opened, WorkFailed> {
+    fn open(self: &Arc<Self>) -> Result<Cached, WorkFailed> {
         let store = FjallStore::open_verified(&self.path(), KV_CATALOGUE_CACHE_BYTES)?;
-        Ok((store.clone(), Catalogue::open(within(store, self.clone()))?))
+        Ok(Cached {
+            slot: self.clone(),
+            catalogue: Catalogue::open(within(store.clone(), self.clone()))?,
+            store,
+        })
     }
 
-    /// Opens the catalogue if it is the result of the first few `members`. Also returns their number.
-    fn resume(self: &Arc<Self>, members: &[&Export]) -> Option<(Opened, usize)> {
-        let opened = self.path().exists().then(|| self.open())?.ok()?;
-        let view = opened.1.view().ok().filter(|view| matches!(view.has_all_tables(), Ok(true)))?;
-        let end = (view.applied(), view.state_hash());
-        Some((opened, members.iter().position(|export| (export.to, export.state_hash) == end)? + 1))
+    /// Opens the catalogue if there is a whole one.
+    fn reopen(self: &Arc<Self>) -> Option<Cached> {
+        let cached = self.path().exists().then(|| self.open())?.ok()?;
+        let is_whole = cached.catalogue.view().ok()?.has_all_tables().ok()?;
+        is_whole.then_some(cached)
     }
 
-    fn create(self: &Arc<Self>, bytes: u64) -> Result<Opened, WorkFailed> {
+    fn create(self: &Arc<Self>, bytes: u64) -> Result<Cached, WorkFailed> {
         self.clear();
         let space = rustix::fs::fstatvfs(&self.lock)?;
         if space.f_bavail.saturating_mul(space.f_frsize) < 2 * bytes + SPARE_BYTES {
@@ -110,11 +137,13 @@ impl Slot {
 
     async fn update(
         self: &Arc<Self>,
+        cached: Option<Cached>,
         found: Found<'_>,
         members: &[&Export],
         bytes: u64,
     ) -> Result<View, WorkFailed> {
-        let ((store, catalogue), loaded) = match self.resume(members) {
+        let (Cached { store, catalogue, .. }, loaded) = match cached.and_then(|cached| cached.resume(members))
+        {
             Some(resumed) => resumed,
             None => (self.create(bytes)?, 0),
         };
@@ -124,6 +153,8 @@ impl Slot {
             .map_err(|(_, why)| WorkFailed(why))?;
         store.flush().await?;
         store.prepare_for_reopen().await?;
+        // Without it, the next command only takes longer.
+        let _ = std::fs::write(self.dir.join(MANIFEST_FILE), Manifest::of(members, found.stripes).encode());
         Ok(catalogue.view()?)
     }
 }

@@ -12,6 +12,8 @@ pub(crate) mod loader;
 
 mod cache;
 
+pub(crate) mod manifest;
+
 mod shards;
 
 pub(crate) mod discover;
@@ -26,6 +28,7 @@ use crate::catalogue_rebuild::chain::Export;
 use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::newest::{self, Others};
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
+use cache::Cached;
 use farshore_core::id::{ClusterId, StripeId};
 use futures_util::future::{BoxFuture, OptionFuture};
 use loader::Loader;
@@ -119,9 +122,9 @@ async fn open_among(
     loader: Loader,
 ) -> Result<(Offline, Forks), OfflineError> {
     let (mut search, mut doubts) = Search::begin(nodes, loader).await;
-    search.inspect_likely().await;
+    let mut cached = search.inspect_likely().await;
     let mut loaded = loop {
-        let loaded = match load(&search, &select).await {
+        let loaded = match load(&search, &select, cached.take()).await {
             Err(OfflineError::Catalogue(failed)) => return Err(failed.into()),
             loaded => loaded,
         };
@@ -140,6 +143,7 @@ async fn open_among(
     let (newest::Loaded { view, .. }, Others { described, views }) =
         selected.map_err(OfflineError::History)?;
     let mut shards = search.shards;
+    shards.release_kept();
     shards.exported = view.exported_stripes()?;
     shards.exported.extend(parts);
     Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, Forks { described, views }))
@@ -155,15 +159,16 @@ struct Loaded {
 }
 
 /// Loads the newest catalogue among the exports that were found so far.
-async fn load(search: &Search, select: &Select) -> Result<Loaded, OfflineError> {
+async fn load(search: &Search, select: &Select, cached: Option<Cached>) -> Result<Loaded, OfflineError> {
     let mut stripes = search.found.clone();
     let mut doubts = Vec::from_iter(select(&mut stripes));
     let cluster = only_cluster(&stripes)?;
     let Assembled { exports, unread, gone } = search.assemble(cluster, &stripes).await;
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
     let mut unusable = BTreeMap::new();
-    let cached =
-        OptionFuture::from(search.loader.cache.as_ref().map(|cache| cache.load(found))).await.flatten();
+    let cached = OptionFuture::from(search.loader.cache.as_ref().map(|cache| cache.load(found, cached)))
+        .await
+        .flatten();
     let newest =
         if cached.is_some() { cached } else { found.load_newest(None, &mut unusable, |_| ()).await? };
     let Some(newest) = newest else {

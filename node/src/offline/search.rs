@@ -4,8 +4,10 @@
 //! the listing choose the first headers to read, and the catalogue found there names the packs.
 //! A wrong guess costs requests and nothing else: [`Search::inspect_unexplained`] reads the rest.
 
+use super::cache::Cached;
 use super::loader::Loader;
-use super::shards::{REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
+use super::manifest::Manifest;
+use super::shards::{Copy, REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
 use crate::catalogue::{CatalogueError, Part, PartHeader, View};
 use crate::catalogue_rebuild::inventory::{
     Assembled, FoundStripe, Source, assemble_from, fetch_from, part_header,
@@ -15,7 +17,8 @@ use crate::catalogue_rebuild::{FoundStripes, chain};
 use farshore_core::health::NodeHealth;
 use farshore_core::id::{ClusterId, NodeId, StripeId};
 use farshore_core::limits::{EXPORT_PART_BYTES, STRIPE_SHARDS_MAX};
-use farshore_core::shard::{SHARD_HEADER_BYTES, file_len};
+use farshore_core::shard::{PackInfo, SHARD_HEADER_BYTES, file_len};
+use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -24,6 +27,8 @@ use std::ops::RangeInclusive;
 const STRIPES_FEW: usize = 256;
 /// A full part exceeds [`EXPORT_PART_BYTES`] by its last row, which is rarely longer than this.
 const ROW_BYTES_USUAL: u64 = 4 << 10;
+/// So many parts of the newest base are downloaded during the search, which leaves the link mostly idle.
+const PARTS_READ_AHEAD: usize = 4;
 
 /// The state of a search.
 pub(super) struct Search {
@@ -35,8 +40,12 @@ pub(super) struct Search {
     pub unread: usize,
     /// The unverified headers of the found parts.
     peeked: BTreeMap<StripeId, PartHeader>,
+    /// The exports that the cache has described.
+    known: Vec<chain::Export>,
     /// The stripes that were not inspected, with the length of their files.
     left: BTreeMap<StripeId, u64>,
+    /// The parts that are yet to be read ahead.
+    ahead: Vec<PackInfo>,
     health: NodeHealth,
 }
 
@@ -45,28 +54,43 @@ impl Search {
     pub async fn begin(nodes: Vec<super::NodeDir>, loader: Loader) -> (Self, Vec<String>) {
         let (shards, left, failures) = StoredShards::list(nodes, loader.report).await;
         let (found, peeked, health) = (FoundStripes::new(), BTreeMap::new(), NodeHealth::new());
-        (Search { loader, shards, found, unread: 0, peeked, left, health }, failures)
+        (
+            Search {
+                loader,
+                shards,
+                found,
+                unread: 0,
+                peeked,
+                known: Vec::new(),
+                ahead: Vec::new(),
+                left,
+                health,
+            },
+            failures,
+        )
     }
 
     pub fn source(&self, cluster: ClusterId) -> Source<'_> {
         Source { cluster, io: &self.shards, health: &self.health, report: &self.loader.report }
     }
 
-    /// Inspects the stripes that may well be exports.
-    pub async fn inspect_likely(&mut self) {
+    /// Inspects the stripes that may well be exports. Returns the cached catalogue, if that has helped.
+    pub async fn inspect_likely(&mut self) -> Option<Cached> {
         if self.left.len() <= STRIPES_FEW {
-            return self.inspect(|_, _| true).await;
+            self.inspect(|_, _| true).await;
+            return None;
         }
         let full_pack = full_pack_lens(self.left.values().copied().collect());
-        self.inspect(|_, len| is_full_part(len)).await;
-        if let Some(found) = self.found.values().next() {
-            self.peek_at_the_rest(found.info.cluster).await;
-        }
-        let packs = match self.cached_packs() {
+        let (cached, packs) = self.consult_cache().unzip();
+        let packs = match packs {
             Some(packs) => packs,
             None => self.packs_in_newest_base().await,
         };
-        self.inspect(|stripe, len| !packs.contains(&stripe) && !full_pack.contains(&len)).await;
+        self.inspect(|stripe, len| {
+            !packs.contains(&stripe) && (is_full_part(len) || !full_pack.contains(&len))
+        })
+        .await;
+        cached
     }
 
     /// Inspects every stripe that is not a pack of `catalogue`. Returns whether any is an export.
@@ -90,38 +114,68 @@ impl Search {
             report(format!("looking for the catalogue: {done} of {total} files"));
             shards.export_heads(stripe, len)
         });
-        for heads in heads.buffer_unordered(REQUESTS_IN_FLIGHT).collect::<Vec<_>>().await {
+        let ahead = stream::iter(self.ahead.drain(..)).then(|part| shards.read_ahead(part)).boxed();
+        let (heads, ahead) =
+            join(heads.buffer_unordered(REQUESTS_IN_FLIGHT).collect::<Vec<_>>(), ahead.concat()).await;
+        self.shards.keep_whole(ahead);
+        for heads in heads {
             self.unread += usize::from(heads.is_none());
             let Some((heads, untried)) = heads.filter(|(heads, _)| !heads.is_empty()) else { continue };
             let ((first, _), header, bytes) = &heads[0];
-            let copies = heads.iter().map(|(copy, ..)| copy).chain(&untried);
-            let shards =
-                copies.rev().map(|(id, at)| (id.index, vec![(UNKNOWN_HASH, NodeId(*at as u64 + 1))]));
-            self.found.insert(first.stripe, FoundStripe { info: info_of(header), shards: shards.collect() });
+            let copies = heads.iter().map(|(copy, ..)| *copy).chain(untried);
+            self.found.insert(first.stripe, found_stripe(info_of(header), copies.collect()));
             let part = PartHeader::peek(&bytes[SHARD_HEADER_BYTES..]).ok().filter(|_| first.index == 0);
             self.peeked.extend(part.map(|(part, _)| (first.stripe, part)));
             self.shards.keep_whole(heads);
         }
     }
 
-    /// The stripes that the cached catalogue names as packs, unless it knows too few of them.
-    fn cached_packs(&self) -> Option<BTreeSet<StripeId>> {
-        let view = self.loader.cache.as_ref()?.peek(self.found.values().next()?.info.cluster)?;
+    /// The cached catalogue and the stripes that it names as packs, unless it knows too few of them.
+    fn consult_cache(&mut self) -> Option<(Cached, BTreeSet<StripeId>)> {
+        let is_listed = |stripe: &StripeId| self.left.contains_key(stripe);
+        let (cached, manifest) = self.loader.cache.as_ref()?.find(is_listed)?;
+        let view = cached.catalogue.view().ok()?;
+        let cluster = view.cluster()?;
         let mut packs = BTreeSet::new();
         for stripe in self.left.keys() {
             packs.extend(view.has_pack_in(*stripe).ok()?.then_some(*stripe));
         }
-        (packs.len() * 2 > self.left.len()).then_some(packs)
+        (packs.len() * 2 > self.left.len()).then(|| {
+            self.add_known(manifest, cluster);
+            (cached, packs)
+        })
+    }
+
+    /// Takes over the exports of which the stores still list enough shards.
+    fn add_known(&mut self, manifest: Manifest, cluster: ClusterId) {
+        for (export, parts) in manifest.into_exports(cluster) {
+            let listed =
+                |part: PackInfo| (part.stripe(), found_stripe(part, self.shards.copies_in(part.stripe())));
+            let parts = FoundStripes::from_iter(parts.into_iter().map(listed));
+            if parts.values().all(FoundStripe::is_readable) {
+                parts.keys().for_each(|stripe| _ = self.left.remove(stripe));
+                self.found.extend(parts);
+                self.known.push(export);
+            }
+        }
     }
 
     /// The stripes that the first parts of the newest base name as packs, as far as they can be read.
     async fn packs_in_newest_base(&mut self) -> BTreeSet<StripeId> {
+        self.inspect(|_, len| is_full_part(len)).await;
         let mut packs = BTreeSet::new();
         let Some(cluster) = self.found.values().next().map(|found| found.info.cluster) else { return packs };
+        self.peek_at_the_rest(cluster).await;
         let exports = chain::assemble(self.peeked.iter().map(|(stripe, part)| (*part, *stripe)));
         let newest =
             exports.iter().filter(|export| export.base).max_by_key(|base| (base.parts.len(), base.end()));
-        for stripe in newest.iter().flat_map(|base| &base.parts) {
+        let parts = newest.map_or(&[][..], |base| &base.parts);
+        self.ahead = parts.iter().take(PARTS_READ_AHEAD).map(|stripe| self.found[stripe].info).collect();
+        for stripe in parts {
+            if !self.ahead.is_empty() {
+                let shards = self.shards.read_ahead(self.ahead.remove(0)).await;
+                self.shards.keep_whole(shards);
+            }
             let part = fetch_from(self.source(cluster), &self.found[stripe]).await.ok();
             let rows = part.and_then(|bytes| Part::decode(bytes).ok()?.rows().ok()).unwrap_or_default();
             packs.extend(rows.iter().filter_map(|row| row.stripe_of_pack()));
@@ -152,6 +206,12 @@ impl Search {
         let peeked = readable.filter_map(|(stripe, _)| Some((*self.peeked.get(stripe)?, *stripe)));
         let mut confirmed = chain::assemble(peeked.filter(|(part, _)| part.cluster == cluster));
         confirmed.retain(|export| export.complete.is_ok() && export.parts.len() > 1);
+        for known in
+            self.known.iter().filter(|known| known.parts.iter().all(|part| stripes.contains_key(part)))
+        {
+            confirmed.retain(|other| other.id != known.id);
+            confirmed.push(known.clone());
+        }
         let mut others = stripes.clone();
         confirmed.iter().flat_map(|export| &export.parts).for_each(|stripe| drop(others.remove(stripe)));
         let mut assembled = assemble_from(self.source(cluster), &others, 0).await;
@@ -159,6 +219,12 @@ impl Search {
         assembled.exports.extend(confirmed);
         assembled
     }
+}
+
+/// Of several copies of a shard, the first counts.
+fn found_stripe(info: PackInfo, copies: Vec<Copy>) -> FoundStripe {
+    let shards = copies.iter().rev().map(|(id, at)| (id.index, vec![(UNKNOWN_HASH, NodeId(*at as u64 + 1))]));
+    FoundStripe { info, shards: shards.collect() }
 }
 
 /// Whether a shard's file has the length that a full part of an export would give it.

@@ -11,9 +11,11 @@ use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, ShardHash, ShardId, StripeId};
 use farshore_core::limits::SHARD_BLOCK_BYTES;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
-use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, file_len, sums_offset};
+use farshore_core::shard::{
+    PackInfo, SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, file_len, sums_offset,
+};
 use farshore_proto::shard_client::Ranges;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -31,7 +33,7 @@ pub(super) const UNKNOWN_HASH: ShardHash = ShardHash([0xff; 32]);
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// A shard, and the index of the node directory that has a copy.
-type Copy = (ShardId, usize);
+pub(super) type Copy = (ShardId, usize);
 /// The header and the first bytes of a copy.
 type Head = (Copy, ShardHeader, Bytes);
 
@@ -94,7 +96,7 @@ impl StoredShards {
         self.copies.range((id, 0)..=(id, usize::MAX)).copied()
     }
 
-    fn copies_in(&self, stripe: StripeId) -> Vec<Copy> {
+    pub(super) fn copies_in(&self, stripe: StripeId) -> Vec<Copy> {
         let (first, last) = (ShardId { stripe, index: 0 }, ShardId { stripe, index: u8::MAX });
         self.copies.range((first, 0)..=(last, usize::MAX)).copied().collect()
     }
@@ -115,6 +117,17 @@ impl StoredShards {
             }
         }
         (!heads.is_empty()).then(|| (heads, copies.collect()))
+    }
+
+    /// Reads enough whole shards to decode a part. What fails here is read again when it is needed.
+    pub(super) async fn read_ahead(&self, part: PackInfo) -> Vec<Head> {
+        let len = file_len(part.scheme.shard_len(part.pack_len)) as usize;
+        let copies = self.copies_in(part.stripe()).into_iter().take(part.scheme.k());
+        join_all(copies.map(|copy| self.head(copy, len))).await.into_iter().flatten().collect()
+    }
+
+    pub(super) fn release_kept(&mut self) {
+        self.kept.clear();
     }
 
     /// Keeps those of the heads that are whole files.

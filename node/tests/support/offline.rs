@@ -9,6 +9,7 @@ use farshore_node::catalogue::{Catalogue, PartBuilder};
 use farshore_node::disk::RealDisk;
 use farshore_node::kv::memory::MemoryKv;
 use farshore_node::offline::{self, NodeDir};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use synthetic::stores::Stores;
 
@@ -83,5 +84,21 @@ async fn a_cached_catalogue_is_used_only_while_it_is_whole_and_that_of_the_store
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(largest, bytes).unwrap();
+    assert_eq!(open().await, (401, false));
+
+    std::fs::write(database.with_file_name("manifest"), "damaged").unwrap();
+    assert_eq!(open().await, (401, true));
+
+    // No header of a known export is read again, but its files must be there.
+    let shards =
+        || BTreeSet::from_iter(stores.nodes.iter().flat_map(|node| list(node.join("shards"))).flat_map(list));
+    stores.add_packs(401..402);
+    let before = shards();
+    stores.export(PartBuilder::is_full);
+    let newest = &shards() - &before;
+    assert_eq!(open().await, (402, false));
+    newest.iter().for_each(|shard| std::fs::write(shard, "unreadable").unwrap());
+    assert_eq!(open().await, (402, true));
+    newest.iter().skip(1).for_each(|shard| std::fs::remove_file(shard).unwrap());
     assert_eq!(open().await, (401, false));
 }

@@ -197,7 +197,7 @@ impl StoredCluster {
 /// Gives each node the read price of the directory that its shards are found in.
 fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTreeMap<NodeId, u64>, Error> {
     let (mut by_node, mut next) = (BTreeMap::new(), Some(PackNo(0)));
-    while let Some(from) = next {
+    while let Some(from) = next.filter(|_| by_node.len() < prices.len()) {
         let page = offline.view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
         for stripe in page.rows.iter().filter(|pack| pack.repo == repo).map(|pack| &pack.stripe) {
             let price =
