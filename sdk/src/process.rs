@@ -104,8 +104,9 @@ fn tune_allocator(workload: Workload) {
     let (arenas, spare) = match workload {
         Workload::Node => (None, SPARE_BYTES),
         Workload::Cluster => (Some(ARENAS), SPARE_BYTES),
-        Workload::Backup => (Some(arenas), SPARE_BYTES),
-        // Two processors rarely meet in one arena here. In a backup, they do for every file.
+        // With fewer, its threads queue for them on small files.
+        Workload::Backup => (Some(2 * ARENAS), SPARE_BYTES),
+        // Two processors rarely meet in one arena here.
         Workload::Restore if processors() <= 2 => (Some(1), SPARE_BYTES_READING),
         Workload::Restore => (Some(arenas), SPARE_BYTES_READING),
     };
