@@ -117,6 +117,8 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
         recovery.kill().unwrap();
         recovery.wait().unwrap();
         failed(home.run(&["status"]), 1, "a recovery has not finished");
+        let mistyped = home.command().env("FARSHORE_PASSWORD", "mistyped").arg("setup").output();
+        failed(mistyped.unwrap(), 12, "`farshore setup` again");
 
         let said = home.text(&["setup"]);
         let settings = fs::read_to_string(settings).unwrap();
@@ -124,6 +126,27 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
         assert!(fs::read_to_string(home.path(JOBS)).is_ok_and(|jobs| jobs.contains(r#""source""#)), "{said}");
         assert!(!fs::read_to_string(home.cluster().join("up.toml")).unwrap().contains("pending_setup"));
     }
+}
+
+#[test]
+fn the_next_steps_restore_the_jobs_of_every_repository() {
+    let (home, _disks, stores) = set_up();
+    for name in ["main", "photos"] {
+        home.write(&format!("{name}/file"), name);
+        home.ok(&["-r", name, "setup"]);
+        home.ok(&["schedule", name]);
+        home.ok(&["schedule", "run", name]);
+    }
+    destroy(&home);
+    let step = "restore --all --target / -r main";
+    let recover = ["setup", "--recover", &stores[0], &stores[1], &stores[2]];
+    for command in [&recover[..], &["restore", "--all", "--target", "/"], &["status", "--json"]] {
+        let said = home.text(command);
+        assert!(said.contains(step), "{said}");
+    }
+    let said = home.text(&Vec::from_iter(step.split(' ')));
+    assert!(!said.contains("paused"), "{said}");
+    assert!(home.path("main/file").exists() && home.path("photos/file").exists());
 }
 
 #[test]

@@ -149,34 +149,43 @@ pub fn release_restored(
     let released = (!released.is_empty()).then(|| {
         format!("These jobs are resumed, and back up at the timer's next call: {}", released.join(", "))
     });
+    let left = held(config, repository, global);
     let advice = |job: &Job| match config.state_of(job).describe_hold()? {
-        _ if job.has_files() && config.state_of(job).hold() == Some(Hold::Source) => Some(format!(
-            "Job {0} stays paused, because {1}: farshore schedule resume {0}",
-            job.name,
-            match is_back_with_files(job) {
-                true => "this may not be its last state. To go on from it",
-                false => "its hook may replace the restored file. If that is a dump, load it first. Then",
-            }
-        )),
+        _ if job.has_files()
+            && left.iter().any(|own| own.name == job.name)
+            && config.state_of(job).hold() == Some(Hold::Source) =>
+        {
+            Some(format!(
+                "Job {0} stays paused, because {1}: farshore schedule resume {0}",
+                job.name,
+                match is_back_with_files(job) {
+                    true => "this may not be its last state. To go on from it",
+                    false => "its hook may replace the restored file. If that is a dump, load it first. Then",
+                }
+            ))
+        }
         (what, next) => Some(format!("Job {} {what}; {next}", job.name)),
     };
     Ok(released.into_iter().chain(config.jobs.iter().filter_map(advice)).collect())
 }
 
-/// What the held jobs wait for. Those that wait for their files share one text.
+/// What the held jobs wait for. Those that wait for the same restore share one text.
 pub(super) fn describe_holds(config: &ConfigFile) -> Vec<String> {
     let mut waiting = BTreeMap::<_, Vec<&str>>::new();
     for job in &config.jobs {
         let Some((what, next)) = config.state_of(job).describe_hold() else { continue };
         let is_shared = job.has_files() && config.state_of(job).hold() == Some(Hold::Source);
-        waiting.entry((!is_shared).then_some((what, next, &job.name))).or_default().push(job.name.as_str());
+        let key = match is_shared {
+            true => (None, config.state_of(job).restore_command()),
+            false => (Some((what, &job.name)), next),
+        };
+        waiting.entry(key).or_default().push(job.name.as_str());
     }
-    let describe = |(own, names): (_, Vec<&str>)| match own {
-        Some((what, next, name)) => format!("Job {name} {what}; {next}"),
-        None => format!(
-            "These jobs are paused until their files are back: {}\nNext: farshore restore --all --target /",
-            names.join(", ")
-        ),
+    let describe = |((own, next), names): (_, Vec<&str>)| match own {
+        Some((what, name)) => format!("Job {name} {what}; {next}"),
+        None => {
+            format!("These jobs are paused until their files are back: {}\nNext: {next}", names.join(", "))
+        }
     };
     waiting.into_iter().rev().map(describe).collect()
 }

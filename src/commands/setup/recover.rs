@@ -15,12 +15,14 @@ use farshore_sdk::__private::recovery::Plan;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::on_demand;
 use farshore_sdk::up::state::State;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::path::Path;
 
 /// What is learnt before the takeover, and needed after it.
 #[derive(Default)]
 pub(super) struct Approval {
+    /// False if this run only finishes an interrupted recovery, and so has not checked the passphrase.
+    is_granted: Cell<bool>,
     /// Set once the user was asked.
     passphrase: OnceCell<Option<String>>,
 }
@@ -38,6 +40,7 @@ impl Approval {
             let _ = self.passphrase.set(typed.and_then(|((), given)| given.password));
         }
         approval::confirm(&plan, flags.yes).await?;
+        self.is_granted.set(true);
         let mut pending = plan.state.pending_setup.take().unwrap_or_else(|| plan.pending_setup());
         pending.repository = global.repo.clone().filter(|_| global.repo_typed).unwrap_or(pending.repository);
         pending.old_home = flags.old_home.clone().or(pending.old_home);
@@ -45,8 +48,8 @@ impl Approval {
         prompt::interruptible(plan.accept()).await
     }
 
-    /// The cluster is recovered whatever happens here, so only an interruption is an error. A machine that may only
-    /// have operated others is not asked for a passphrase.
+    /// The cluster is recovered whatever happens here, so only an interruption or an unchecked, wrong passphrase
+    /// is an error. A machine that may only have operated others is not asked for a passphrase.
     pub async fn recover_jobs(
         &self,
         flags: &MachinesArgs,
@@ -83,7 +86,12 @@ impl Approval {
             )
             .await
         };
+        let is_resumed = !self.is_granted.get() && state.is_some_and(|state| state.pending_setup.is_some());
         match recovered.await {
+            Err(exit) if is_resumed && exit.code == exit::WRONG_CREDENTIAL => Err(Exit::code(
+                exit.code,
+                format!("{}. To bring back the jobs, run `farshore setup` again", exit.message),
+            )),
             Err(exit) if exit.code != exit::INTERRUPTED => Ok(later(&format!(": {}", exit.message))),
             recovered => recovered,
         }

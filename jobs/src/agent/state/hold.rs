@@ -18,18 +18,18 @@ pub(crate) enum Hold {
 impl Hold {
     pub const ALL: [Hold; 2] = [Hold::Commands, Hold::Source];
 
-    /// What the job waits for, and the next step. `has_files` is false for a dump, a bucket or a machine.
-    pub fn describe(self, job: &Name, has_files: bool) -> (&'static str, String) {
+    /// What the job waits for, and the next step. `restore` is the command that brings back its files. A dump, a
+    /// bucket or a machine has none.
+    pub fn describe(self, job: &Name, restore: Option<String>) -> (&'static str, String) {
         let resume = format!("farshore schedule resume {job}");
-        match (self, has_files) {
+        match (self, restore) {
             (Hold::Commands, _) => {
                 ("is paused until you agree to its commands", "read them: farshore schedule recover".into())
             }
-            (Hold::Source, true) => (
-                "is paused until its files are back",
-                format!("farshore restore --all --target /; or, if they are back: {resume}"),
-            ),
-            (Hold::Source, false) => (
+            (Hold::Source, Some(restore)) => {
+                ("is paused until its files are back", format!("{restore}; or, if they are back: {resume}"))
+            }
+            (Hold::Source, None) => (
                 "is paused until its source is back",
                 format!("load its last backup into the source, then: {resume}"),
             ),

@@ -24,6 +24,8 @@ use super::config::{ConfigFile, Job};
 use crate::exit::Exit;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files;
+use farshore_sdk::files::shell_word;
+use farshore_sdk::home::Defaults;
 use results::Results;
 use std::path::Path;
 use store::Record;
@@ -51,17 +53,30 @@ pub const FILES: [&str; 11] = [
 pub struct JobState<'a> {
     dir: &'a Path,
     job: &'a Job,
+    repository: Option<&'a str>,
 }
 
 impl ConfigFile {
     pub fn state_of<'a>(&'a self, job: &'a Job) -> JobState<'a> {
-        JobState { dir: &self.state, job }
+        JobState {
+            dir: &self.state,
+            job,
+            repository: job.repository.as_deref().or(self.repository.as_deref()),
+        }
     }
 }
 
 impl JobState<'_> {
     pub fn history(self) -> History {
         History::of(self.dir, &self.job.name)
+    }
+
+    /// Restores the job's repository in place.
+    pub(crate) fn restore_command(self) -> String {
+        let default = Defaults::load().ok().flatten().map(|defaults| defaults.repository);
+        let other = self.repository.filter(|name| Some(*name) != default.as_deref());
+        let flag = other.map(|name| format!(" -r {}", shell_word(Path::new(name)))).unwrap_or_default();
+        format!("farshore restore --all --target /{flag}")
     }
 
     /// What was last saved, without waiting for a running agent.
@@ -114,7 +129,7 @@ impl JobState<'_> {
 
     /// What it waits for after a recovery, and the next step.
     pub fn describe_hold(self) -> Option<(&'static str, String)> {
-        Some(self.hold()?.describe(&self.job.name, self.job.has_files()))
+        Some(self.hold()?.describe(&self.job.name, self.job.has_files().then(|| self.restore_command())))
     }
 
     pub fn refuse_if_held(self) -> Result<(), Exit> {
