@@ -122,11 +122,11 @@ pub fn next_voters_for(
         |id: &NodeId| nodes.iter().any(|node| node.id == *id && node.state == NodeState::Retired);
     let worst = voters.difference(&wanted).max_by_key(|id| (grade_of(id), is_retired(id))).copied();
     let replacement = wanted.difference(voters).next().copied();
-    // Two healthy voters wait for an expected third, which may be resyncing. Shrinking to one would
-    // be worse.
+    // One or two healthy voters wait for an expected third, which may be resyncing. Shrinking to one would be
+    // worse, and under another leader the resyncs would start over.
     let expected = nodes.iter().filter(|node| grade(node.state) == Grade::Fit).count();
-    let both_fit = voters.len() == 2 && voters.iter().all(|id| grade_of(id) == Grade::Fit);
-    if both_fit && wanted.len() == 1 && expected > 2 {
+    let are_few_and_fit = matches!(voters.len(), 1 | 2) && voters.iter().all(|id| grade_of(id) == Grade::Fit);
+    if are_few_and_fit && wanted.len() == 1 && expected > 2 {
         return None;
     }
     let next: BTreeSet<NodeId> =

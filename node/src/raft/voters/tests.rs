@@ -25,6 +25,13 @@ fn chosen(nodes: &[NodeRecord], voters: &[u64]) -> Vec<u64> {
 }
 
 #[test]
+fn the_only_voter_keeps_leading_while_it_sends_the_catalogue_to_others() {
+    let nodes = [node(1, "a/a", Up), node(2, "b/b", Up), NodeRecord { capacity: 0, ..node(3, "c/c", Up) }];
+    assert_eq!(next_voters(&nodes, &ids(&[1]), &ids(&[1, 3])), None);
+    assert_eq!(next_voters(&nodes, &ids(&[1]), &ids(&[1, 2, 3])), Some(ids(&[1, 2])));
+}
+
+#[test]
 fn a_lost_voter_is_replaced_in_its_region_or_else_in_another() {
     let mut nodes = vec![node(1, "a/a", Up), node(2, "b/b", Lost), node(3, "c/c", Up), node(4, "b/b", Up)];
     nodes.push(node(5, "c/c", Up));
