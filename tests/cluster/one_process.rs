@@ -39,6 +39,8 @@ fn a_node_that_fails_is_restarted_while_the_others_go_on() {
     assert_eq!(sh(work, "grep -rl 'cannot listen' shore/nodes --include=log"), "shore/nodes/b-x-1/log\n");
     drop(squatter);
     wait_for("it is back", || TcpStream::connect(nodes[2]["http"].as_str().unwrap()).is_ok());
+    // Otherwise the status would take the node's own port for another program's.
+    wait_for("its error is withdrawn", || up.nodes()[2]["error"].is_null());
     assert_restores(&mut up.command(), &source);
 }
 

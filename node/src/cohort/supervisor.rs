@@ -345,7 +345,12 @@ impl<L: Launcher> Supervised<L> {
         loop {
             let began = Instant::now();
             self.set_running(true);
-            let error = self.run_through_restarts().await.err().map(|why| why.replace('\n', " "));
+            let ended = tokio::select! {
+                biased;
+                ended = self.run_through_restarts() => ended,
+                never = self.announce_start(), if self.has_failed() => match never {},
+            };
+            let error = ended.err().map(|why| why.replace('\n', " "));
             self.last_error.send_replace(error.clone());
             self.set_running(false);
             let Some(why) = error.filter(|_| self.launcher.outdated().is_none() && !*self.stop.borrow())
@@ -356,6 +361,15 @@ impl<L: Launcher> Supervised<L> {
                 return;
             }
         }
+    }
+
+    /// Tells the owner when the last error no longer holds.
+    async fn announce_start(&self) -> std::convert::Infallible {
+        while !self.has_started() {
+            sleep(POLL).await;
+        }
+        self.shared.changed.notify_one();
+        std::future::pending().await
     }
 
     fn set_running(&self, is_running: bool) {
