@@ -18,7 +18,7 @@ use farshore_core::id::StripeId;
 use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ const CACHED_BYTES_MIN: u64 = 1 << 20;
 /// The space for the engine's journals, and what is left to other programs.
 const SPARE_BYTES: u64 = 512 << 20;
 const MANIFEST_FILE: &str = "manifest";
+/// Enough for about 100,000 exports.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// A directory with a subdirectory for each cluster.
 #[derive(Clone)]
@@ -41,7 +43,13 @@ impl Cache {
     /// The catalogue that was loaded from a stripe that `is_listed`. It may be of any age or history.
     pub fn find(&self, is_listed: impl Fn(&StripeId) -> bool) -> Option<(Cached, Manifest)> {
         std::fs::read_dir(&self.dir).ok()?.flatten().find_map(|entry| {
-            let manifest = Manifest::decode(&std::fs::read(entry.path().join(MANIFEST_FILE)).ok()?)?;
+            let mut bytes = Vec::new();
+            File::open(entry.path().join(MANIFEST_FILE))
+                .ok()?
+                .take(MANIFEST_BYTES_MAX)
+                .read_to_end(&mut bytes)
+                .ok()?;
+            let manifest = Manifest::decode(&bytes)?;
             manifest.stripes().any(&is_listed).then_some(())?;
             Some((Slot::lock(entry.path()).ok()?.reopen()?, manifest))
         })
@@ -154,7 +162,8 @@ impl Slot {
         store.flush().await?;
         store.prepare_for_reopen().await?;
         // Without it, the next command only takes longer.
-        let _ = std::fs::write(self.dir.join(MANIFEST_FILE), Manifest::of(members, found.stripes).encode());
+        let _ =
+            std::fs::write(self.dir.join(MANIFEST_FILE), Manifest::of(found.exports, found.stripes).encode());
         Ok(catalogue.view()?)
     }
 }

@@ -1,4 +1,4 @@
-//! Describes the exports that a cached catalogue was loaded from, which spares reading their headers again.
+//! Describes the exports that a cached catalogue was chosen from, which spares reading their headers again.
 //!
 //! A stripe is named after its contents, so the description holds for as long as the stores list it.
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 const KEY: &[u8] = b"manifest";
 const VERSION: u8 = 1;
 
-/// Exports that were loaded and had the right state hash.
+/// The exports that had all their parts.
 #[derive(Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest(Vec<(Export, Vec<Part>)>);
@@ -23,12 +23,12 @@ pub struct Manifest(Vec<(Export, Vec<Part>)>);
 type Part = (PackId, u64, Scheme);
 
 impl Manifest {
-    pub(super) fn of(exports: &[&Export], stripes: &FoundStripes) -> Self {
-        let describe = |export: &&Export| {
+    pub(super) fn of(exports: &[Export], stripes: &FoundStripes) -> Self {
+        let describe = |export: &Export| {
             let parts = export.parts.iter().map(|stripe| stripes[stripe].info);
-            ((*export).clone(), parts.map(|part| (part.pack, part.pack_len, part.scheme)).collect())
+            (export.clone(), parts.map(|part| (part.pack, part.pack_len, part.scheme)).collect())
         };
-        Manifest(exports.iter().map(describe).collect())
+        Manifest(exports.iter().filter(|export| export.complete.is_ok()).map(describe).collect())
     }
 
     pub(super) fn stripes(&self) -> impl Iterator<Item = &StripeId> {

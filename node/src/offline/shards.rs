@@ -116,7 +116,20 @@ impl StoredShards {
                 head => heads.extend(head),
             }
         }
-        (!heads.is_empty()).then(|| (heads, copies.collect()))
+        (!heads.is_empty() || self.was_deleted(stripe).await).then(|| (heads, copies.collect()))
+    }
+
+    /// Whether a running cluster has collected the stripe since the listing. A disk that has left does not count.
+    async fn was_deleted(&self, stripe: StripeId) -> bool {
+        for (id, at) in self.copies_in(stripe) {
+            let NodeDir { disk, prefix, .. } = &self.nodes[at];
+            if !matches!(disk.len(&path_of(prefix, id)).await, Ok(None))
+                || !shard_dirs(disk.as_ref(), prefix).await.is_ok_and(|dirs| !dirs.is_empty())
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Reads enough whole shards to decode a part. What fails here is read again when it is needed.
@@ -260,4 +273,24 @@ impl ShardIo for StoredShards {
     async fn verify(&self, node: NodeId, shard: ShardRef) -> Result<(), ShardError> {
         self.get(node, shard, &[ShardRange { offset: 0, len: shard.payload_len }]).await.map(drop)
     }
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "this test writes the files of a store")]
+async fn a_collected_stripe_is_no_doubt_but_a_disk_that_has_left_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let stripes = [1, 2].map(|byte| StripeId([byte; 16]));
+    let paths = stripes.map(|stripe| dir.path().join(path_of("", ShardId { stripe, index: 0 })));
+    for path in &paths {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "damaged").unwrap();
+    }
+    let disk = std::sync::Arc::new(crate::disk::RealDisk::new(dir.path()));
+    let (shards, ..) =
+        StoredShards::list(vec![NodeDir { store: String::new(), disk, prefix: String::new() }], drop).await;
+    assert!(shards.export_heads(stripes[0], 7).await.is_none());
+    std::fs::remove_file(&paths[0]).unwrap();
+    assert!(shards.export_heads(stripes[0], 7).await.is_some());
+    drop(dir);
+    assert!(shards.export_heads(stripes[0], 7).await.is_none());
 }
