@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The stripes of one upload, each with the number of its renewals.
 #[derive(Default)]
-pub(super) struct Claims(Mutex<Vec<(StripeId, u32)>>);
+pub(crate) struct Claims(Mutex<Vec<(StripeId, u32)>>);
 
 impl Claims {
     /// Must precede the stripe's upload. One that is added during [`Self::hold`] needs a margin of half a term.

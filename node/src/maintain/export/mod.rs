@@ -70,12 +70,10 @@ fn targets(ctx: &NodeContext, view: &View) -> Result<Vec<NodeRecord>, WorkFailed
 pub(crate) async fn write_export(
     ctx: &NodeContext,
     peer_health: &NodeHealth,
+    claims: &Claims,
     what: Export,
 ) -> Result<ExportRecord, WorkFailed> {
-    record(ctx, write_unrecorded(ctx, peer_health, &Claims::default(), what).await?).await
-}
-
-async fn record(ctx: &NodeContext, export: ExportRecord) -> Result<ExportRecord, WorkFailed> {
+    let export = write_unrecorded(ctx, peer_health, claims, what).await?;
     ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
     tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
     Ok(export)

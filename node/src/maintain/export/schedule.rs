@@ -8,7 +8,7 @@ use crate::catalogue::history::Claim;
 use crate::maintain::claim::Claims;
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
-use crate::maintain::export::{record, targets, write_export, write_unrecorded};
+use crate::maintain::export::{targets, write_export, write_unrecorded};
 use crate::plan::export::{
     Export, ExportView, Interim, LargeView, Step, chain_keeps, is_chain_durable, is_coded_for, plan_export,
     plan_large_export,
@@ -390,11 +390,9 @@ impl Exporter {
         let claims = Arc::new(Claims::default());
         exports.state().running_base = Arc::downgrade(&claims);
         let task = Owned::spawn(async move {
-            let made = async {
-                record(&ctx, write_unrecorded(&ctx, &peer_health, &claims, Export::Base).await?).await
-            };
+            let made = write_export(&ctx, &peer_health, &claims, Export::Base).await;
             // The receiver is gone if this node has lost leadership.
-            let _ = send.send(made.await);
+            let _ = send.send(made);
             exports.wake.notify_one();
         });
         self.base = Some(FullExport { made, waiters, _task: task });
@@ -514,7 +512,7 @@ impl Worker for Exporter {
             Some(Step::Recorded(Export::Base)) => self.begin_base(),
             Some(Step::Interim { from }) => self.write_interim(from).await?,
             Some(Step::Recorded(increment)) => {
-                let made = write_export(&ctx, &self.peer_health, increment).await;
+                let made = write_export(&ctx, &self.peer_health, &Claims::default(), increment).await;
                 self.note(&made);
                 made?;
             }

@@ -191,15 +191,6 @@ impl ShardScrubber {
         ShardScrubber { ctx, reports, after: None, saved: None, is_catching_up: false }
     }
 
-    /// Whether a short run would scan a large index only to find that every shard was read `recently`.
-    fn may_skip_pass(&self, recently: RangeInclusive<u64>) -> bool {
-        let store = &self.ctx.store;
-        self.is_catching_up
-            && self.after.is_none()
-            && store.stats().shards > PAGE_ROWS_MAX as u64
-            && store.findings().read_ms().is_some_and(|read_ms| recently.contains(&read_ms))
-    }
-
     /// Saves the cursor, unless it can wait until after this pause.
     async fn save_before(&mut self, pause: Duration) -> Result<Pace, WorkFailed> {
         if self.saved.is_none_or(|at| at.elapsed() + pause >= SAVE_EVERY) {
@@ -208,6 +199,12 @@ impl ShardScrubber {
         }
         Ok(Pace::Throttled(pause))
     }
+}
+
+/// Whether a short run would scan a large index only to find that every shard was read `recently`. A shard that
+/// has appeared since `read_ms` waits for at most half of the period.
+fn may_skip_pass(shards: u64, read_ms: Option<u64>, recently: RangeInclusive<u64>) -> bool {
+    shards > PAGE_ROWS_MAX as u64 && read_ms.is_some_and(|read_ms| recently.contains(&read_ms))
 }
 
 /// A restart repeats at most this much of the scrub.
@@ -243,7 +240,15 @@ impl Worker for ShardScrubber {
         let period = self.ctx.scrub_period()?;
         let half_ms = period.as_millis() as u64 / 2;
         let now_ms = self.ctx.host.clock.now_ms();
-        if self.may_skip_pass(now_ms.saturating_sub(half_ms)..=now_ms) {
+        let store = &self.ctx.store;
+        if self.is_catching_up
+            && self.after.is_none()
+            && may_skip_pass(
+                store.stats().shards,
+                store.findings().read_ms(),
+                now_ms.saturating_sub(half_ms)..=now_ms,
+            )
+        {
             return Ok(Pace::Throttled(PAUSE_MAX.min(period / 8)));
         }
         let page = self.ctx.store.list(self.after, PAGE_ROWS_MAX)?;
@@ -300,6 +305,17 @@ mod tests {
         assert_eq!(due(&[], 95), (None, None));
         assert_eq!(due(&[5, 0], 0), (Some(1), Some(1)), "never checked is always due");
         assert_eq!(due(&[100, 2_000], 95), (Some(1), Some(1)), "so is what a wrong clock has dated ahead");
+    }
+
+    #[test]
+    fn a_pass_is_skipped_only_if_it_would_find_nothing_due() {
+        for oldest_ms in [0, 499, 500, 1_000, 2_000] {
+            let entry = Entry { last_verified_ms: oldest_ms, ..Entry::unreadable(1) };
+            let (due, _) =
+                next_due(vec![(ShardId { stripe: StripeId([1; 16]), index: 0 }, entry)], 500, 1_000);
+            assert_eq!(may_skip_pass(30_000, Some(oldest_ms), 500..=1_000), due.is_none(), "{oldest_ms}");
+        }
+        assert!(!may_skip_pass(30_000, None, 0..=1_000));
     }
 
     /// Without deducting read time, a tenth of a 100 TB store would be verified late.
