@@ -69,7 +69,7 @@ pub mod __private {
         pub use crate::record::{Record, for_backup, has_saved};
     }
     pub mod recovery {
-        pub use crate::recovery::{Choices, check_old_home, is_intact, note, run, source};
+        pub use crate::recovery::{Choices, check_old_home, is_intact, note, resume, run, source};
     }
     pub mod save {
         pub use crate::save::{new_name, save};

@@ -74,6 +74,11 @@ impl MachineBackup {
             .then(|| finding.about(Subject::job("-", &self.repository)))
     }
 
+    /// `None` for a job whose name does not tell its machine.
+    pub fn named_machine(&self) -> Option<&str> {
+        self.known.as_ref().is_none_or(|known| known.job.name.as_str().contains('.')).then_some(&self.machine)
+    }
+
     pub fn last_good(&self, now_ms: u64) -> String {
         self.last_good_ms.map_or("never".into(), |at| ago(now_ms.saturating_sub(at)))
     }

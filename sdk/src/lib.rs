@@ -116,6 +116,9 @@ pub mod __private {
     }
 
     pub mod recovery {
-        pub use crate::recovery::{Plan, Request, finish, is_taken_over, plan, rebuild, serve_node};
+        pub use crate::recovery::{
+            Plan, Request, finish, is_taken_over, noted_label, plan, rebuild, serve_node,
+        };
+        pub use crate::up::pending_setup::PendingSetup;
     }
 }

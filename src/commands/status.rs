@@ -70,7 +70,8 @@ fn text(all: &Assessment, global: &Global) -> String {
         let titles = ["  MACHINE", "JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left);
         let mut table = Table::new(titles.into_iter().chain([right("SIZE")]));
         for backup in &all.machines {
-            let (machine, job) = (format!("  {}", backup.machine), backup.job.as_deref().unwrap_or("-"));
+            let machine = format!("  {}", backup.named_machine().unwrap_or("-"));
+            let job = backup.job.as_deref().unwrap_or("-");
             table.row([
                 &machine,
                 job,

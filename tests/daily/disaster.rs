@@ -103,7 +103,9 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     home.ok(&["-r", "other", "setup"]);
     home.ok(&["schedule", "source"]);
     home.ok(&["schedule", "run", "source"]);
-    for is_rebuilt in [false, true] {
+    for (is_rebuilt, command) in
+        [(false, &["setup"][..]), (true, &["setup"]), (true, &["schedule", "recover"])]
+    {
         destroy(&home);
         let mut recovery =
             home.command().args(["setup", "--recover"]).args(&stores).stdout(Stdio::piped()).spawn().unwrap();
@@ -119,8 +121,13 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
         failed(home.run(&["status"]), 1, "a recovery has not finished");
         let mistyped = home.command().env("FARSHORE_PASSWORD", "mistyped").arg("setup").output();
         failed(mistyped.unwrap(), 12, "`farshore setup` again");
+        let status = home.text(&["status"]);
+        assert!(
+            status.lines().any(|line| line.split_whitespace().take(3).eq(["-", "source", "other"])),
+            "{status}"
+        );
 
-        let said = home.text(&["setup"]);
+        let said = home.text(command);
         let settings = fs::read_to_string(settings).unwrap();
         assert!(settings.contains("linger_seconds = 0") && settings.contains(r#""other""#), "{settings}");
         assert!(fs::read_to_string(home.path(JOBS)).is_ok_and(|jobs| jobs.contains(r#""source""#)), "{said}");

@@ -193,7 +193,7 @@ fn three_machines_share_three_buckets_for_a_week_and_one_is_replaced() {
     );
 
     let new = Home::empty();
-    failed(new.run(&["setup", &a, &b, &c, "--machine=two"]), 1, "a name of its own");
+    failed(new.run(&["setup", &a, &b, &c, "--machine=two"]), 1, "the name two is taken");
     failed(new.run(&["setup", "--recover", &a, &b, &c]), 1, "three, two");
     failed(new.run(&["setup", "--recover", &a, &b, &c, "--machine=tow"]), 1, "three, two");
     failed(new.run(&["snapshots", "--store", &a, "--machine=tow"]), 13, "three, two");
@@ -283,4 +283,31 @@ fn a_cluster_whose_directory_is_gone_leaves_its_successor_alone() {
     home.ok(&[&["setup", "--recover"], &STORES[..2]].concat());
     assert!(read(&home, "old/start.log").contains("was moved or deleted"));
     assert_restores(&mut home.command(), &home.path("source"));
+}
+
+#[test]
+fn a_recovery_finds_the_labels_despite_a_copied_note_and_stops_at_a_mistyped_store() {
+    let places = Places::new();
+    Home::set_up(&[&places.disk("a"), &places.disk("b")]).back_up();
+    let [a, b, typo] = ["a", "b", "typo"].map(|name| places.dir.path().join(name).display().to_string());
+    let new = Home::empty();
+    let said = new.text(&["setup", "--recover", &a, &typo]);
+    assert!(said.contains("typo does not exist") && !said.contains("continuing"), "{said}");
+    for is_copied in [false, true] {
+        if is_copied {
+            fs::copy(format!("{a}/FARSHORE-README.txt"), format!("{b}/FARSHORE-README.txt")).unwrap();
+        }
+        let said = Home::empty().ok(&["setup", "--recover", &b, &a]);
+        assert!(said.lines().any(|line| line.starts_with("b/x") && line.contains(&b)), "{said}");
+    }
+}
+
+#[test]
+fn half_of_the_stores_do_not_claim_to_know_the_newest_backup() {
+    let places = Places::new();
+    let [a, b] = ["a", "b"].map(|name| places.disk(name));
+    Home::set_up(&[&a, &b]).back_up();
+    let reader = Home::empty();
+    failed(reader.run(&["snapshots", "--store", &a]), 0, "newer backups may be in b/x");
+    assert!(!reader.text(&["snapshots", "--store", &a, "--store", &b]).contains("newer backups"));
 }

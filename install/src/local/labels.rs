@@ -4,12 +4,12 @@ use crate::args::{Global, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::input::offline::as_of_ms;
 use farshore_core::topology::Region;
+use farshore_sdk::__private::recovery::noted_label;
 use farshore_sdk::Stores;
 use farshore_sdk::store::{self, Store};
 use farshore_sdk::stores::nodes_of;
-use farshore_sdk::up::note;
 use farshore_sdk::up::state::State;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -29,12 +29,18 @@ pub(super) async fn complete(
         let member = saved?.staying().find(|member| member.store.location == store.location)?;
         Some(member.label.clone())
     };
-    let is_lost = args.recover && lacking.iter().any(|at| of_saved(&stores[*at]).is_none());
+    let unknown =
+        Vec::from_iter(lacking.iter().map(|at| &stores[*at]).filter(|store| of_saved(store).is_none()));
+    let is_lost = args.recover && !unknown.is_empty();
+    // A store that an intruder has emptied can still be rolled back.
+    if is_lost && global.as_of.is_none() {
+        try_join_all(unknown.into_iter().map(check_has_shards)).await?;
+    }
     let recorded = if is_lost { in_stores(&stores, &lacking, global).await? } else { Vec::new() };
     for at in lacking {
         let (store, text) = (&stores[at], args.labelled_stores[at].trim());
         let label = match of_saved(store) {
-            None if is_lost && recorded[at].is_none() => return Err(without_label(store).await),
+            None if is_lost && recorded[at].is_none() => return Err(without_label(store)),
             None if is_lost => recorded[at].clone(),
             // A mistyped command must not become a store, and a mistyped path must not join a cluster.
             None if saved.is_none() && text.starts_with(['/', '~']) => {
@@ -50,7 +56,7 @@ pub(super) async fn complete(
 /// The notes spare a download of the catalogue. An intruder may have changed them, so a rollback ignores them.
 async fn in_stores(stores: &[Store], wanted: &[usize], global: &Global) -> Result<Vec<Option<Region>>, Exit> {
     if global.as_of.is_none() && global.history.is_none() {
-        let noted = join_all(stores.iter().map(note::label)).await;
+        let noted = join_all(stores.iter().map(noted_label)).await;
         // Two equal labels may come from a note that was copied.
         if BTreeSet::from_iter(wanted.iter().flat_map(|at| &noted[*at])).len() == wanted.len() {
             return Ok(noted);
@@ -60,19 +66,23 @@ async fn in_stores(stores: &[Store], wanted: &[usize], global: &Global) -> Resul
     global.history.iter().fold(stores, Stores::history).labels().await
 }
 
-async fn without_label(store: &Store) -> Exit {
-    let address = store.address();
-    // A store that was just added holds only the newest export, whose places no catalogue records.
-    let message = match nodes_of(store).await {
-        Ok(nodes) if !nodes.is_empty() => format!(
-            "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
-             changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
-        ),
-        _ => format!(
-            "{address} cannot be read or holds no shards: is it mounted and reachable? Nothing was changed. If it is \
-             lost, leave it out; if it is new, give it a label"
-        ),
+async fn check_has_shards(store: &Store) -> Result<(), Exit> {
+    let cause = match nodes_of(store).await {
+        Ok(nodes) if !nodes.is_empty() => return Ok(()),
+        Ok(_) => format!("{} does not exist or holds no shards", store.address()),
+        Err(error) => error.message,
     };
+    let advice = "Nothing was changed. If it is lost, leave it out; if it is new, give it a label";
+    Err(Exit::code(exit::UNAVAILABLE, format!("{cause}: is it mounted and reachable? {advice}")))
+}
+
+/// A store that was just added holds only the newest export, whose places no catalogue records.
+fn without_label(store: &Store) -> Exit {
+    let address = store.address();
+    let message = format!(
+        "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
+         changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
+    );
     Exit::code(exit::UNAVAILABLE, message)
 }
 

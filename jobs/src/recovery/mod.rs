@@ -29,6 +29,8 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use farshore_core::topology::Name;
 use farshore_sdk::files::shell_word;
+use farshore_sdk::local_cluster;
+use farshore_sdk::up::state::State;
 use merge::Recorded;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -52,6 +54,19 @@ pub fn is_intact(config: &ConfigFile) -> bool {
 fn restored_jobs(config: &ConfigFile) -> Vec<Name> {
     let is_restored = |job: &&Job| !has_saved(config, job) || missing_secret(config, job).is_some();
     config.jobs.iter().filter(is_restored).map(|job| job.name.clone()).collect()
+}
+
+/// Like [`run`]. It also finishes a `setup --recover` that was interrupted before its jobs.
+pub async fn resume(file: &mut JobsFile, mut choices: Choices, global: &Global) -> Result<Notes, Exit> {
+    let dir = local_cluster::on_demand(global.profile()).filter(|_| file.is_usual());
+    let state = dir.as_deref().map(State::load).transpose()?.flatten();
+    let Some((dir, pending)) = dir.zip(state.and_then(|state| state.pending_setup)) else {
+        return Box::pin(run(file, &choices, global)).await;
+    };
+    choices.old_home = choices.old_home.or(pending.old_home);
+    let notes = Box::pin(run(file, &choices, global)).await?;
+    State::change(&dir, |state| state.pending_setup = None)?;
+    Ok(notes)
 }
 
 /// Recovers the jobs that the file lacks, and makes those of a restored file work. It can be repeated.

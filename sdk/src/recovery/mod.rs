@@ -15,14 +15,16 @@ use crate::process::warn;
 use crate::provision::directory::POLL;
 use crate::provision::object_lock;
 use crate::provision::setup::node_dir;
+use crate::store::Store;
 use crate::text::{ago, count};
-use crate::up::layout;
 use crate::up::state::{Member, Node, State};
 use crate::up::supervisor::environment_of;
+use crate::up::{layout, note};
 use farshore_client::transport::Recovery;
 use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{WallClock, random, real};
+use farshore_core::topology::Region;
 use farshore_node::__private::IndexProgress;
 use farshore_node::cohort::STOP_WAIT;
 use farshore_proto::wire::RebuildResult;
@@ -47,6 +49,11 @@ impl<'a> Request<'a> {
     pub fn new(inform: impl Fn(&str) + 'a) -> Self {
         Request { accept_less: false, as_of_ms: None, history: None, inform: Box::new(inform) }
     }
+}
+
+/// The label that a store's own note gives it.
+pub async fn noted_label(store: &Store) -> Option<Region> {
+    Some(note::read(store, None).await.ok()??.stores.into_iter().next()?.0)
 }
 
 /// Takes over the stores and rebuilds the catalogue, if `state` has a pending recovery. It starts from empty

@@ -5,16 +5,16 @@ use super::catalogue::ExportedCatalogue;
 use crate::activity;
 use crate::error::{Error, ErrorKind};
 use crate::process::warn;
-use crate::text::count;
+use crate::text::{ago, count};
 use farshore_client::Client;
-use farshore_core::host::Host;
+use farshore_core::host::{Host, WallClock, real::SystemClock};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::topology::{NodeRecord, Region};
+use farshore_core::topology::{NodeRecord, NodeState, Region};
 use farshore_node::__private::Loader;
 use farshore_node::offline::as_of::PastStore;
 use farshore_node::offline::{Forks, NodeDir, Offline, OfflineError, Shortfall};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What a client will read.
@@ -107,6 +107,7 @@ impl StoredCluster {
             warn(&advice);
             is_whole = false;
         }
+        self.warn_of_absent_stores()?;
         let prices = prices_by_node(&self.offline, repo.id, prices)?;
         let Offline { cluster, view, shards, .. } = self.offline;
         let catalogue = ExportedCatalogue { cluster, view, forks, shards: shards.clone() };
@@ -122,14 +123,7 @@ impl StoredCluster {
 
     /// If some packs cannot be read: how many, and a sentence on the stores that are needed.
     pub fn shortfall(&self, repo: Option<RepoId>) -> Result<Option<(Shortfall, String)>, Error> {
-        let store_of = |node: &NodeRecord| {
-            if self.by_region {
-                node.region.to_string()
-            } else {
-                format!("node {} in {}", node.name, node.region)
-            }
-        };
-        let found = self.offline.shortfall(repo, store_of).map_err(Error::failure)?;
+        let found = self.offline.shortfall(repo, |node| self.store_of(node)).map_err(Error::failure)?;
         let candidates = Vec::from_iter(found.candidates.iter().map(String::as_str)).join(", ");
         let remedy = match found.needed {
             0 => "no other store has their shards".into(),
@@ -139,6 +133,32 @@ impl StoredCluster {
         let packs = count(found.packs, "pack");
         let advice = format!("{} of {packs} cannot be read from these stores; {remedy}", found.unreadable);
         Ok((found.unreadable > 0).then_some((found, advice)))
+    }
+
+    fn store_of(&self, node: &NodeRecord) -> String {
+        if self.by_region {
+            node.region.to_string()
+        } else {
+            format!("node {} in {}", node.name, node.region)
+        }
+    }
+
+    /// Half of the stores may have taken backups while the given ones were away.
+    fn warn_of_absent_stores(&self) -> Result<(), Error> {
+        let absent = self.offline.absent_nodes().map_err(Error::failure)?;
+        let mut given = self.offline.view.nodes().map_err(Error::failure)?;
+        given.retain(|node| node.state != NodeState::Retired && !node.is_witness() && !absent.contains(node));
+        let [given, absent] =
+            [given, absent].map(|nodes| BTreeSet::from_iter(nodes.iter().map(|node| self.store_of(node))));
+        let absent = Vec::from_iter(&absent - &given);
+        if !given.is_empty() && absent.len() >= given.len() {
+            let age = ago(SystemClock.now_ms().saturating_sub(self.offline.view.time_ms()));
+            warn(&format!(
+                "these stores were last written {age}; newer backups may be in {}",
+                absent.join(", ")
+            ));
+        }
+        Ok(())
     }
 
     /// The first few repositories, for a user who has to remember a name.
@@ -196,15 +216,19 @@ impl StoredCluster {
 
 /// Gives each node the read price of the directory that its shards are found in.
 fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTreeMap<NodeId, u64>, Error> {
-    let (mut by_node, mut next) = (BTreeMap::new(), Some(PackNo(0)));
-    while let Some(from) = next.filter(|_| by_node.len() < prices.len()) {
+    let mut by_node = BTreeMap::new();
+    let mut seen_dirs = BTreeSet::new();
+    let mut next = Some(PackNo(0));
+    while let Some(from) = next.filter(|_| seen_dirs.len().min(by_node.len()) < prices.len()) {
         let page = offline.view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
         for stripe in page.rows.iter().filter(|pack| pack.repo == repo).map(|pack| &pack.stripe) {
-            let price =
-                |index| prices.get(offline.shards.source_of(ShardId { stripe: stripe.id, index })?).copied();
-            by_node.extend(
-                stripe.shards.iter().zip(0..).filter_map(|(shard, index)| shard.node.zip(price(index))),
-            );
+            for (shard, index) in stripe.shards.iter().zip(0..) {
+                let Some(dir) = offline.shards.source_of(ShardId { stripe: stripe.id, index }) else {
+                    continue;
+                };
+                seen_dirs.insert(dir);
+                by_node.extend(shard.node.zip(prices.get(dir).copied()));
+            }
         }
         next = page.next;
     }

@@ -19,3 +19,5 @@ pub mod probe;
 mod read_prices;
 
 pub mod state;
+
+pub(crate) mod pending_setup;

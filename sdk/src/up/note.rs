@@ -9,10 +9,8 @@ use crate::files;
 use crate::on_demand::{self, Settings};
 use crate::provision::setup::node_dir;
 use crate::store::Store;
-use crate::stores::nodes_of;
 use farshore_client::files::own::STORE_NOTE;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::topology::Region;
 use futures_util::future::join_all;
 use std::path::Path;
 use std::time::Duration;
@@ -106,12 +104,6 @@ pub(crate) async fn read(store: &Store, at_ms: Option<u64>) -> Result<Option<Des
         }
     };
     decode(&bytes.unwrap_or_default())
-}
-
-/// The label that a store's own note gives it, if it holds shards.
-pub async fn label(store: &Store) -> Option<Region> {
-    let (label, _) = read(store, None).await.ok()??.stores.into_iter().next()?;
-    nodes_of(store).await.ok()?.first().map(|_| label)
 }
 
 fn decode(bytes: &[u8]) -> Result<Option<Description>, Error> {

@@ -24,7 +24,7 @@ pub async fn apply(
     let replaced = update::find_replaced(dir, state, &given, removed).await;
     let added = state.merge_replacing(given, removed, &replaced)?;
     update::confirm(dir, &before, state).await?;
-    refuse_used(dir, &added, is_new).await?;
+    refuse_used(dir, &added, is_new, state.machine.as_deref()).await?;
     let is_only = is_new && added.len() == 1;
     for (label, store) in added.iter().cloned() {
         state.add(label, store, Vec::new(), is_only)?;
@@ -60,12 +60,23 @@ async fn warn_of_missing_options(state: &State, added: &[(Region, Store)]) {
     }
 }
 
-async fn refuse_used(dir: &Path, added: &[(Region, Store)], is_new: bool) -> Result<(), Error> {
+async fn refuse_used(
+    dir: &Path,
+    added: &[(Region, Store)],
+    is_new: bool,
+    machine: Option<&str>,
+) -> Result<(), Error> {
     let found = probe::inspect(added).await?;
     as_of::suggest(&Vec::from_iter(added.iter().map(|(_, store)| store.clone()))).await;
     let Some((_, (_, store))) = found.iter().zip(added).find(|(nodes, _)| !nodes.is_empty()) else {
         return Ok(());
     };
+    if let Some(name) = machine.filter(|_| is_new) {
+        return Err(Error::failure(format!(
+            "the name {name} is taken: {store} holds that machine's backups. Give this machine a name of its own \
+             with --machine. If it replaces {name}, add --recover"
+        )));
+    }
     let advice = if is_new {
         "To back up this machine beside it, add --machine NAME with a name of its own. If that cluster is \
          lost, take its stores over with --recover"

@@ -1,6 +1,7 @@
 //! `up.toml`: the stores and settings of a cluster on one machine. Every `node.toml` is generated
 //! from it. It holds credentials, so only its owner can read it.
 
+use super::pending_setup::PendingSetup;
 use crate::error::Error;
 use crate::files;
 use crate::files::parse_toml;
@@ -9,7 +10,7 @@ use crate::store::Store;
 use farshore_core::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const VERSION: u32 = 1;
 
@@ -57,18 +58,6 @@ pub struct Recovery {
     pub history: Option<String>,
     /// The value of `--as-of`, in Unix milliseconds.
     pub as_of: Option<u64>,
-}
-
-/// What `setup` applies once the cluster is recovered. It then brings back the jobs.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct PendingSetup {
-    /// The default repository.
-    pub repository: String,
-    pub linger_seconds: u32,
-    /// The value of `--old-home`.
-    pub old_home: Option<PathBuf>,
 }
 
 /// A store of the cluster, and the nodes that use it.

@@ -69,7 +69,7 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
         }
         (Some(ScheduleCommand::Recover { host, yes, no_timer, old_home }), _) => {
             let choices = recovery::Choices { host, enables_commands: yes, no_timer, old_home };
-            Box::pin(recovery::run(&mut file, &choices, global)).await?.print(global);
+            Box::pin(recovery::resume(&mut file, choices, global)).await?.print(global);
             if global.json {
                 json::print(&Jobs(JobView::all(&file, global)));
             }
