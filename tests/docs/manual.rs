@@ -19,14 +19,29 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
+/// The name and the number of words of each page that is not generated.
+fn written_pages() -> Vec<(String, usize)> {
+    let is_generated = |name: &str| GENERATED.iter().any(|page| name == format!("docs/reference/{page}.md"));
+    let written = pages().into_iter().filter(|(name, _)| !is_generated(name));
+    written.map(|(name, text)| (name, text.split_whitespace().count())).collect()
+}
+
 #[test]
 fn each_page_stays_short() {
-    let is_generated = |name: &str| GENERATED.iter().any(|page| name == format!("docs/reference/{page}.md"));
-    for (name, text) in pages() {
-        if !is_generated(&name) && !name.starts_with("docs/decisions/") {
-            let words = text.split_whitespace().count();
-            assert!(words <= 1_600, "{name} has {words} words; split it");
-        }
+    for (name, words) in written_pages() {
+        assert!(words <= 1_600, "{name} has {words} words; split it");
+    }
+}
+
+#[test]
+fn the_manual_stays_within_its_budgets() {
+    let mut pages = written_pages();
+    pages.retain(|(name, _)| !name.starts_with("docs/reference/format/"));
+    assert!(pages.len() <= 45, "the manual has {} pages; merge some", pages.len());
+    for (prefix, budget) in [("", 42_000), ("docs/one-machine/", 14_000), ("README.md", 700)] {
+        let part = pages.iter().filter(|(name, _)| name.starts_with(prefix));
+        let words: usize = part.map(|(_, words)| words).sum();
+        assert!((1..=budget).contains(&words), "{prefix}* has {words} words, and may have {budget}");
     }
 }
 

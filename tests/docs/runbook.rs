@@ -146,7 +146,7 @@ fn the_lost_quorum_runbook_runs_as_written() {
         fs::remove_dir_all(data.join(gone)).unwrap();
     }
     fs::remove_file(data.join("identity")).unwrap();
-    scenario.follow(include_str!("../../docs/runbooks/lost-quorum.md"));
+    scenario.follow(include_str!("../../docs/cluster/lost-quorum.md"));
     for node in scenario.survivors.clone() {
         scenario.run_line(&node, "farshore node ready --config /etc/farshore/node.toml");
     }
@@ -170,7 +170,7 @@ fn the_rebuild_catalogue_runbook_runs_as_written() {
     for name in emptied {
         fs::remove_file(scenario.node(name).join("data/identity")).unwrap();
     }
-    scenario.follow(include_str!("../../docs/runbooks/rebuild-catalogue.md"));
+    scenario.follow(include_str!("../../docs/cluster/lost-catalogue.md"));
     for node in scenario.survivors.clone() {
         scenario.run_line(&node, "farshore node ready --config /etc/farshore/node.toml");
     }
@@ -187,7 +187,7 @@ fn the_upgrade_guide_runs_as_written() {
             fs::copy(env!("CARGO_BIN_EXE_farshore"), scenario.work.path().join("farshore")).map(drop)
         })
         .unwrap();
-    scenario.follow(include_str!("../../docs/how-to/upgrade.md"));
+    scenario.follow(include_str!("../../docs/install.md"));
     assert!(bin.join("farshore").exists());
     scenario.assert_intact();
 }

@@ -89,7 +89,7 @@ fn the_readme_shows_real_output() {
 
 #[test]
 fn the_quick_start_shows_real_output() {
-    check("docs/tutorials/quick-start.md", "");
+    check("docs/one-machine/start.md", "");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn the_runbook_for_a_lost_machine_shows_real_output() {
 mkdir notes && echo milk >notes/list
 farshore schedule documents --keep-daily 7 && farshore schedule run documents
 farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run notes"#;
-    check("docs/runbooks/lost-machine.md", &format!("{before}\n{DISASTER}"));
+    check("docs/one-machine/lost-machine.md", &format!("{before}\n{DISASTER}"));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn the_page_on_restoring_a_machine_shows_real_output() {
 mv documents/0 documents/private && farshore backup documents
 farshore schedule documents && farshore schedule run documents
 chmod 0 documents/private && farshore schedule run documents";
-    check("docs/how-to/restore-machine.md", before);
+    check("docs/one-machine/restore.md", before);
 }
 
 /// The manual backup has a loose ref and a write-ahead log, which are gone when the job runs.
@@ -116,7 +116,7 @@ fn the_quick_start_and_the_readmes_recovery_give_back_the_same_tree() {
     if ["git", "sqlite3"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
         return skip("git or sqlite3 is missing");
     }
-    let page = include_str!("../../docs/tutorials/quick-start.md").replace("\\\n", "");
+    let page = include_str!("../../docs/one-machine/start.md").replace("\\\n", "");
     let steps = Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("$ ")));
     let mut blocks = include_str!("../../README.md").split("```sh\n");
     let recovery = blocks.find(|block| block.starts_with("farshore setup --recover")).unwrap();
