@@ -493,13 +493,29 @@ impl Root {
         if *path == RelPath::root() && !self.privileged {
             meta.mode |= 0o700;
         }
-        if !fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
-            return Ok(self.file_meta(&dir, &meta));
-        }
         let mut kept = MetaOutcome::default();
-        let set = reopen_dir(&*dir).map(|dir| kept = self.file_meta(&dir, &meta));
-        kept.note("mode and times", set);
+        if fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
+            let set = reopen_dir(&*dir).map(|dir| kept = self.file_meta(&dir, &meta));
+            kept.note("mode and times", set);
+        } else {
+            kept = self.file_meta(&dir, &meta);
+        }
+        if !kept.lost.is_empty() && self.is_foreign_and_as_saved(&dir, &meta) {
+            kept.lost.clear();
+        }
         Ok(kept)
+    }
+
+    /// Whether a directory is another user's, like `/home`, and already has its saved owner and mode.
+    /// That this user cannot change it is then harmless, unless it lacks a saved ACL.
+    fn is_foreign_and_as_saved(&self, dir: &OwnedFd, meta: &Meta) -> bool {
+        !self.privileged
+            && !self.xattrs(meta).any(is_acl)
+            && fs::fstat(dir).is_ok_and(|stat| {
+                stat.st_uid != rustix::process::geteuid().as_raw()
+                    && (stat.st_uid, stat.st_gid) == self.numbers(meta)
+                    && stat.st_mode & 0o7777 == meta.mode & 0o7777
+            })
     }
 
     fn temp_name(&self) -> String {
