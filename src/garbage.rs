@@ -2,6 +2,7 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::input::profile;
 use crate::output::json;
 use crate::output::terminal::warn;
 use crate::output::text::count;
@@ -18,12 +19,12 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     if global.json {
         json::print(&Output::new(&report, dry_run));
     } else if !global.quiet {
-        print!("{}", report_text(&report, dry_run));
+        print!("{}", report_text(&report, dry_run, profile::is_plain(global)));
     }
     let is_stuck = report.dropped == 0 && report.dead + report.condemned > report.waiting;
     // A client that may only prune cannot ask.
     if is_stuck && client.histories().await.is_ok_and(|found| found.holds_packs()) {
-        warn(global, "no pack is deleted while another history may need it; see `farshore cluster history`");
+        warn(global, "no data is deleted while another history may need it; see `farshore cluster history`");
     }
     Ok(())
 }
@@ -100,28 +101,34 @@ impl Output {
     }
 }
 
-fn report_text(r: &GarbageReport, dry_run: bool) -> String {
-    let mut out = format!("{}, {}\n", count(r.packs, "pack"), Bytes(r.bytes));
+fn report_text(r: &GarbageReport, dry_run: bool, is_plain: bool) -> String {
+    let amount = |packs: u64, bytes: u64, state: &str| match is_plain {
+        true => format!("{} {state}", Bytes(bytes)),
+        false => format!("{} {state}, {}", count(packs, "pack"), Bytes(bytes)),
+    };
+    let mut out = amount(r.packs, r.bytes, "stored") + "\n";
     let mut line = |count: u64, text: String| {
         if count > 0 {
             out += &text;
             out.push('\n');
         }
     };
-    line(r.dead, format!("{} unreferenced, {}", count(r.dead, "pack"), Bytes(r.dead_bytes)));
-    let condemned =
-        format!("{} marked for deletion, {}", count(r.condemned, "pack"), Bytes(r.condemned_bytes));
-    line(r.condemned, condemned);
-    line(r.waiting, format!("  {} of them waiting for {}", r.waiting, count(r.sessions, "open session")));
-    line(r.in_use, format!("{} in use by open sessions, {}", count(r.in_use, "pack"), Bytes(r.in_use_bytes)));
-    let sparse = format!("{} partly unreferenced, about {}", count(r.sparse, "pack"), Bytes(r.sparse_bytes));
+    line(r.dead, amount(r.dead, r.dead_bytes, "unreferenced"));
+    line(r.condemned, amount(r.condemned, r.condemned_bytes, "marked for deletion"));
+    let waiting = if is_plain { "some of it".into() } else { format!("{} of them", r.waiting) };
+    line(r.waiting, format!("  {waiting} waiting for {}", count(r.sessions, "unfinished backup")));
+    line(r.in_use, amount(r.in_use, r.in_use_bytes, "in use by unfinished backups"));
+    let sparse = match is_plain {
+        true => format!("about {} unreferenced among data in use", Bytes(r.sparse_bytes)),
+        false => format!("{} partly unreferenced, about {}", count(r.sparse, "pack"), Bytes(r.sparse_bytes)),
+    };
     line(r.sparse, sparse);
     line(r.trash, format!("{} in the trash, whose data is kept", count(r.trash, "snapshot")));
-    line(r.unswept, format!("{} awaiting deletion by the nodes", count(r.unswept, "shard")));
+    line(r.unswept, format!("{} awaiting deletion in the stores", count(r.unswept, "file")));
     if dry_run {
         line(1, "nothing was removed: --dry-run".into());
     } else {
-        line(1, format!("{} removed, {}", count(r.dropped, "pack"), Bytes(r.dropped_bytes)));
+        line(1, amount(r.dropped, r.dropped_bytes, "removed"));
     }
     out
 }

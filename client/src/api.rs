@@ -45,6 +45,17 @@ impl Topology {
     pub fn name_of(&self, node: NodeId) -> String {
         self.nodes.iter().find(|n| n.id == node).map_or_else(|| node.to_string(), |n| n.name.to_string())
     }
+
+    /// Like [`Self::name_of`], but the label of the node's store if all nodes are on one machine.
+    pub(crate) fn place_of(&self, node: NodeId) -> String {
+        let members = || self.nodes.iter().filter(|n| n.state.counts());
+        let is_beside_all = |own: &&NodeRecord| {
+            let host = own.addr.rsplit_once(':').map(|(host, _)| host);
+            members().all(|n| n.addr.rsplit_once(':').map(|(host, _)| host) == host)
+        };
+        let local = self.nodes.iter().find(|n| n.id == node).filter(is_beside_all);
+        local.map_or_else(|| self.name_of(node), |n| n.region.to_string())
+    }
 }
 
 /// An open write lease.

@@ -59,9 +59,7 @@ pub enum Error {
         last: String,
     },
     /// Too few nodes accept shards to meet the repository's write floor.
-    #[error(
-        "below the write floor: {0}; nothing is lost, run the backup again when more nodes accept shards"
-    )]
+    #[error("too few stores accept data: {0}; nothing is lost, run the command again when more of them work")]
     BelowFloor(String),
     /// Chunks that a snapshot refers to were garbage-collected. A backup handles this by uploading
     /// them again.
@@ -105,7 +103,7 @@ pub enum Error {
         path: String,
     },
     /// Too few good shards of a pack can be read now.
-    #[error("pack {} cannot be read: {why}; try again when more nodes are up", .pack.short())]
+    #[error("stored data {} cannot be read: {why}; try again when more stores work", .pack.short())]
     Unreadable {
         /// The unreadable pack.
         pack: PackId,
@@ -114,7 +112,7 @@ pub enum Error {
     },
     /// A copy was saved without the paths that could not be read.
     #[error(
-        "the copy of snapshot {} lacks {paths} paths that could not be read; copy it again when more nodes are up",
+        "the copy of snapshot {} lacks {paths} paths that could not be read; copy it again when more stores work",
         .snapshot.short()
     )]
     CopyIncomplete {

@@ -38,7 +38,7 @@ pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Resul
     // A drain moves only the shards of this history.
     if !client.histories().await?.others.is_empty() {
         return Err(Error::Policy(
-            "another history may need its shards; see `farshore cluster history`".into(),
+            "another history may need its data; see `farshore cluster history`".into(),
         ));
     }
     let operator = client.operator()?;

@@ -11,10 +11,11 @@ use crate::view::{self, JobView};
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::__private::{assess, in_plain_words};
 use farshore_sdk::files::shell_word;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Health, Severity, Subject};
-use farshore_sdk::{assessment, local_cluster};
+use farshore_sdk::local_cluster;
 
 pub struct Assessment {
     pub report: Report,
@@ -35,7 +36,9 @@ pub struct Assessment {
 
 impl Assessment {
     pub async fn load(client: &Client, global: &Global) -> Result<Self, Exit> {
-        let all = assessment::Assessment::load(client, global.profile(), global.repo.as_deref()).await?;
+        let report = local_cluster::report(client, global.profile()).await?;
+        let report = if global.json || global.verbose > 0 { report } else { in_plain_words(report) };
+        let all = assess(report, client, global.profile(), global.repo.as_deref()).await?;
         let (report, listed) = (&all.report, &all.listed);
         // Catalogue time stands still while nothing is written.
         let now_ms = report.status().catalogue_ms.max(SystemClock.now_ms());

@@ -35,8 +35,17 @@ pub struct Assessment {
 
 impl Assessment {
     pub async fn load(client: &Client, profile: Option<&Path>, repository: Option<&str>) -> Result<Self> {
-        let report = local_cluster::report(client, profile).await?;
+        Self::of_report(local_cluster::report(client, profile).await?, client, profile, repository).await
+    }
+
+    pub(crate) async fn of_report(
+        report: Report,
+        client: &Client,
+        profile: Option<&Path>,
+        repository: Option<&str>,
+    ) -> Result<Self> {
         let mut listed = match report.status().stale {
+            true if report.is_plain => Err(Error::failure("jobs cannot be listed while too few stores work")),
             true => Err(Error::failure("jobs cannot be listed without a quorum")),
             false => list_jobs(client, repository).await,
         };
@@ -48,6 +57,7 @@ impl Assessment {
             local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
         let last = match report.status().stale {
+            true if report.is_plain => Err(Error::unavailable("too few stores work")),
             true => Err(Error::unavailable("there is no quorum")),
             false => last_backup(client, repository, &report, &mut listed).await,
         };

@@ -102,12 +102,23 @@ pub use stores::Stores;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::activity::on_activity;
+    pub use crate::health::plain::in_plain_words;
     pub use crate::health::refusals::describe_refusal;
     pub use crate::local_cluster::keys::{expiring_keys, still_refusing};
     pub use crate::provision::node_config::NodeConfig;
     pub use crate::up::conformance::{Step, try_every_operation};
     pub use crate::up::description::store_options;
     pub use crate::up::lifecycle::{Ended, Lifecycle, settle};
+
+    /// Like `Assessment::load`, in the wording of this report.
+    pub async fn assess(
+        report: crate::health::report::Report,
+        client: &crate::Client,
+        profile: Option<&std::path::Path>,
+        repository: Option<&str>,
+    ) -> crate::Result<crate::assessment::Assessment> {
+        crate::assessment::Assessment::of_report(report, client, profile, repository).await
+    }
 
     pub mod machines {
         pub use crate::stores::machines::{

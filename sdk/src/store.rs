@@ -121,7 +121,7 @@ fn locate(text: &str) -> Result<Store, String> {
             && ["", "node1"].iter().any(|node| Path::new(text).join(node).join(SHARDS_DIR).is_dir()) =>
         {
             warn(&format!(
-                "store {text} is the local directory ./{text}, which holds shards; it is in no cloud"
+                "store {text} is the local directory ./{text}, which holds backups; it is in no cloud"
             ));
             (directory(text)?, None)
         }

@@ -9,6 +9,7 @@ use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_core::units::Bytes;
+use farshore_sdk::__private::in_plain_words;
 use farshore_sdk::control::Maintenance;
 use farshore_sdk::health::Code;
 use farshore_sdk::{local_cluster, on_demand};
@@ -24,13 +25,14 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     let (dir, line) = (local_cluster::up(global.profile()).ok_or_else(elsewhere)?, Line::new(global));
     // Maintenance must run on a full disk too.
     let _ = std::fs::write(dir.join(RETRY_FILE), "");
-    let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far))).await?;
+    let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far, global))).await?;
     drop(line);
     if global.json {
         json::print(&done);
     }
-    print_info(global, &describe(&done));
+    print_info(global, &describe(&done, global));
     let report = local_cluster::report(&client, global.profile()).await?;
+    let report = if global.verbose == 0 { in_plain_words(report) } else { report };
     report.problems().iter().for_each(|problem| warn(global, &problem.text));
     if !done.errors.is_empty() {
         return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));
@@ -51,15 +53,16 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-fn describe(done: &Maintenance) -> String {
+fn describe(done: &Maintenance, global: &Global) -> String {
     let Maintenance { shards_bad, shards_rebuilt, packs_degraded, .. } = done;
-    let (scrubbed, freed) = (count(done.shards_scrubbed, "shard"), Bytes(done.bytes_freed));
-    let left = if *packs_degraded > 0 {
-        format!("; {} left to repair", count(*packs_degraded, "pack"))
-    } else {
-        String::new()
+    let scrubbed = count(done.shards_scrubbed, if global.verbose == 0 { "store file" } else { "shard" });
+    let freed = Bytes(done.bytes_freed);
+    let left = match (*packs_degraded, global.verbose) {
+        (0, _) => String::new(),
+        (_, 0) => "; some data is left to repair".into(),
+        (packs, _) => format!("; {} left to repair", count(packs, "pack")),
     };
-    format!("Scrubbed {scrubbed}, found {shards_bad} bad, rebuilt {shards_rebuilt}, freed {freed}{left}.")
+    format!("Verified {scrubbed}, found {shards_bad} bad, rebuilt {shards_rebuilt}, freed {freed}{left}.")
 }
 
 #[cfg(test)]

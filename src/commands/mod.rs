@@ -174,7 +174,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
             let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
                 exit.message +=
-                    "; if a majority of the voters is lost, --stale reads from any surviving replica";
+                    "; if most stores or machines are lost, --stale reads from those that are left";
             }
             Err(exit)
         }

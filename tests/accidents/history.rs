@@ -64,7 +64,7 @@ fn an_old_copy_of_the_directory_stops_and_is_recovered_in_place() {
     sh(work, "rm -r shore/nodes/a-x-2; cp -a old/nodes/a-x-2 shore/nodes");
     let up = Up::start(work, "shore", &["--recover"]);
     up.wait_until_healthy();
-    assert!(up.log().contains("resumed and not recovered"), "{}", up.log());
+    assert!(up.log().contains("no recovery is needed"), "{}", up.log());
     up.stop();
 
     sh(work, "rm -r shore; cp -a old shore");
@@ -139,13 +139,13 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
     failed(refused_up(work, &["shore", "--recover", "a/x=typo", "b/x=b"]), 13, "typo mounted");
     let up = Up::start(work, "shore", &["--recover", "--accept-less", "a/x=typo", "b/x=b"]);
     assert!(
-        up.log().contains("typo holds no shards, so the cluster's store a/x was not given"),
+        up.log().contains("typo holds no backups, so the cluster's store a/x was not given"),
         "{}",
         up.log()
     );
     let three = save(&up, work, "three");
     // The missed backups may share packs with this one.
-    failed(up.run(&["forget", &one, "--purge", "--prune"]), 0, "no pack is deleted");
+    failed(up.run(&["forget", &one, "--purge", "--prune"]), 0, "no data is deleted");
     up.stop();
 
     let stores = || from_stores(work, &["a", "b"]);

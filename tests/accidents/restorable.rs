@@ -62,8 +62,8 @@ fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
     };
     passed(backup(&[]));
     fs::rename(work.join("A"), work.join("A.away")).unwrap();
-    failed(backup(&[]), 14, "shards are unreachable on a-x-1, a-x-2");
-    failed(backup(&["--skip-if-unchanged"]), 14, "degraded");
+    failed(backup(&[]), 14, "data is unreachable on a/x");
+    failed(backup(&["--skip-if-unchanged"]), 14, "less redundancy");
     fs::rename(work.join("B"), work.join("B.away")).unwrap();
     failed(backup(&["--skip-if-unchanged"]), 1, "cannot be restored now");
 }
@@ -75,7 +75,7 @@ fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
     for store in ["A", "B"] {
         data_shards(&work.join(store)).iter().for_each(|shard| fs::remove_file(shard).unwrap());
     }
-    failed(up.run(&["backup", "src"]), 1, "shards are missing on");
+    failed(up.run(&["backup", "src"]), 1, "data is missing on");
     wait_for("the loss is known", || passed(up.run(&["cluster", "status"])).contains("DATA_UNREADABLE"));
     passed(up.run(&["backup", "src"]));
     assert_restores(&mut up.command(), &work.join("src"));

@@ -70,7 +70,7 @@ fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
     let is_found_and_rebuilt = || {
         failed(up.run(&["check"]), 15, "all still readable");
         wait_for("they are rebuilt", || {
-            String::from_utf8_lossy(&up.run(&["check"]).stdout).contains(" 0 degraded")
+            String::from_utf8_lossy(&up.run(&["check", "-v"]).stdout).contains(" 0 degraded")
         });
     };
     server.contents().objects.retain(|_, versions| {

@@ -57,7 +57,7 @@ fn a_drill_says_what_would_come_back() {
     let page = fs::read_to_string(report).unwrap();
     // Which path comes first depends on the tree nodes that lie in the two surviving shards.
     let rows = page.split_once("Paths that were not restored</h2>\n<table>\n<tr><th>").map(|(_, rows)| rows);
-    assert!(rows.is_some_and(|rows| rows.contains("<td>pack ")), "{page}");
+    assert!(rows.is_some_and(|rows| rows.contains("<td>stored data ")), "{page}");
     dev.fails(&["drill", "--lose", "region=mars"], 1, "unknown region mars");
     dev.fails(&["drill", "--lose", one.split_once('=').unwrap().1], 1, "write region=NAME");
     dev.stop();

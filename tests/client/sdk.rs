@@ -117,7 +117,9 @@ async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
             .contains("has not moved")
     );
     assert!(
-        refusal(Embedded::at(dir.join("new")).store("a/x", dir.join("a"))).await.contains("holds the shards")
+        refusal(Embedded::at(dir.join("new")).store("a/x", dir.join("a")))
+            .await
+            .contains("holds backups already")
     );
 
     fs::rename(dir.join("c"), dir.join("unplugged")).unwrap();

@@ -179,7 +179,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let mut first = String::new();
     std::io::BufRead::read_line(&mut std::io::BufReader::new(hung_up.stderr.take().unwrap()), &mut first)
         .unwrap();
-    assert!(first.contains("reading what 5 nodes hold"), "{first}");
+    assert!(first.contains("reading the list of backups from 5 places"), "{first}");
     hung_up.kill().unwrap();
     hung_up.wait().unwrap();
     let deadline = Instant::now() + Duration::from_secs(120);

@@ -62,7 +62,7 @@ fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn(
         assert_restores(&mut from_stores(work, &[a, b, "nas"]), &source);
         assert_eq!(passed(run(&[a, b], &["dump", "latest", source.join("note").to_str().unwrap()])), "first");
         assert!(passed(run(&[a], &["ls", "latest", "--store", b])).contains("sub/noise"));
-        assert!(passed(run(&[a, b], &["check", "--read-data"])).contains("2 degraded"));
+        assert!(passed(run(&[a, b], &["check", "--read-data", "-v"])).contains("2 degraded"));
         assert!(passed(run(&[a, b], &["find", "noi*"])).contains("sub/noise"));
         assert!(passed(run(&[a], &["snapshots"])).contains("source"));
         let advice = "1 more store is needed, out of: b/eu, home/nas";

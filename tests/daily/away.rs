@@ -82,7 +82,11 @@ fn with_disks_swapped() -> Home {
 fn a_removal_that_needs_the_absent_store_ends_and_continues_with_it() {
     let home = with_disks_swapped();
     assert!(home.ok(&["status"]).starts_with("Some of your data cannot be read"));
-    failed(home.run(&["restore", "latest", "--target", "none"]), 1, "others are unreachable in a/x; try");
+    failed(
+        home.run(&["restore", "latest", "--target", "none"]),
+        1,
+        "parts of it are unreachable in a/x; try",
+    );
     failed(home.run(&["setup", "--remove", "a/x", "c/x=./c"]), 13, "cannot be read");
     plug_in(&home, "a");
     assert!(home.ok(&["setup"]).contains("a/x is removed. You can delete"));

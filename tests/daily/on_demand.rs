@@ -94,10 +94,7 @@ fn a_node_whose_parent_has_ended_does_not_start() {
 #[test]
 fn a_limit_stays_saved_until_it_is_turned_off() {
     let home = Home::set_up(&[STORES[0], "--limit-upload=1K"]);
-    assert!(
-        home.ok(&["setup", "--limit-download=2"])
-            .contains("--limit-upload 00:00=1024B --limit-download 00:00=2048B")
-    );
+    assert!(home.ok(&["setup", "--limit-download=2"]).contains("--limit-upload 1K --limit-download 2K"));
     assert!(!home.ok(&["setup", "--limit-upload=off"]).contains("--limit-upload"));
 }
 

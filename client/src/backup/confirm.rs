@@ -30,10 +30,8 @@ pub(super) async fn restorable(run: &Run<'_>, id: SnapshotId, expected_absent: &
     let absent = Vec::from_iter(topology.nodes.iter().filter(is_absent));
     let why = if absent.is_empty() || !probe.lacking.is_empty() {
         format!(
-            "too few shards are left of {} of the snapshot's packs; {} (once the status shows DATA_UNREADABLE, a \
-             backup uploads their data again)",
-            probe.unreadable,
-            causes.join("; ")
+            "{} (once the status says that data cannot be read, a backup uploads it again)",
+            if causes.is_empty() { "too little of it is left".into() } else { causes.join("; ") }
         )
     } else {
         let regions = BTreeSet::from_iter(absent.iter().map(|node| node.region.as_str()));
@@ -61,12 +59,11 @@ async fn probe(catalogue: &dyn CatalogueApi, repo: RepoId, id: SnapshotId) -> Re
     Ok(catalogue.probe_snapshot(repo, id).await?.unwrap_or(first))
 }
 
-/// Names the nodes at fault, which the status may still show as up.
+/// Names the stores or nodes at fault, which the status may still show as up.
 fn causes(probe: &SnapshotProbe, topology: &Topology) -> Vec<String> {
     let cause = |what: &str, nodes: &[NodeId]| {
-        let mut names: Vec<String> = nodes.iter().map(|node| topology.name_of(*node)).collect();
-        names.sort();
-        (!names.is_empty()).then(|| format!("shards are {what} on {}", names.join(", ")))
+        let names = BTreeSet::from_iter(nodes.iter().map(|node| topology.place_of(*node)));
+        (!names.is_empty()).then(|| format!("data is {what} on {}", Vec::from_iter(names).join(", ")))
     };
     cause("unreachable", &probe.failed).into_iter().chain(cause("missing", &probe.lacking)).collect()
 }

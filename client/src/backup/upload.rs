@@ -282,17 +282,22 @@ impl Upload<'_> {
             return Error::Refused(why.clone());
         }
         let topology = &nodes.topology;
-        let idle = topology.nodes.iter().filter(|node| !node.state.takes_shards());
-        let mut missing: BTreeMap<String, String> =
-            idle.map(|node| (node.name.to_string(), node.state.as_str().into())).collect();
-        missing.extend(scattered.failed.iter().map(|(node, error)| (topology.name_of(*node), reason(error))));
-        let missing: Vec<String> = missing.iter().map(|(name, why)| format!("{name} ({why})")).collect();
-        Error::BelowFloor(format!(
-            "{held} of {} shards of a pack found a node ({scheme} code, {} further node(s) must be expendable); not available: {}",
-            scheme.n(),
-            nodes.policy.floor_nodes,
-            if missing.is_empty() { "none".into() } else { missing.join(", ") },
-        ))
+        let idle = topology
+            .nodes
+            .iter()
+            .filter(|node| !node.state.takes_shards() && node.state != NodeState::Retired);
+        let mut missing: BTreeMap<_, String> =
+            idle.map(|node| (node.id, node.state.as_str().into())).collect();
+        missing.extend(scattered.failed.iter().map(|(node, error)| (*node, reason(error))));
+        let mut missing =
+            Vec::from_iter(missing.iter().map(|(node, why)| format!("{} ({why})", topology.place_of(*node))));
+        missing.sort();
+        missing.dedup();
+        tracing::info!(held, %scheme, floor_nodes = nodes.policy.floor_nodes, "a pack is below the write floor");
+        Error::BelowFloor(match missing.is_empty() {
+            true => "the repository's policy needs more of them".into(),
+            false => format!("cannot write to {}", missing.join(", ")),
+        })
     }
 }
 

@@ -43,7 +43,7 @@ impl PackFacts {
         let used = used.stored();
         let Some(place) = place else { return Ok(Some(unknown(&used.id).to_string())) };
         if let Some(pack) = self.lost.get(&place.pack) {
-            return Ok(Some(format!("it is stored in pack {}, which cannot be read", pack.short())));
+            return Ok(Some(format!("its stored data {} cannot be read", pack.short())));
         }
         let len = self
             .lengths

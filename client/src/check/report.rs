@@ -92,15 +92,20 @@ impl Report {
         let lost = self.damaged.iter().filter(|pack| !pack.readable).count() as u64;
         let lost = lost.max(self.unreadable);
         if !self.broken.is_empty() || lost > 0 {
-            let broken = self.broken.len();
-            let what = format!("{broken} snapshots and {lost} packs cannot be read in full");
+            let what = match self.broken.len() {
+                0 => "some stored data cannot be read in full".into(),
+                1 => "1 snapshot cannot be read in full".into(),
+                broken => format!("{broken} snapshots cannot be read in full"),
+            };
             return Err(Error::CheckFailed(what));
         }
         match self.damaged.len() {
             0 => Ok(()),
-            damaged => Err(Error::CheckFailed(format!(
-                "{damaged} packs have bad, missing or unreachable shards, all still readable; the cluster repairs them, so check again later; `farshore status` names any store that fails"
-            ))),
+            _ => Err(Error::CheckFailed(
+                "some files in the stores are corrupt, missing or unreachable, but the backups are \
+                 all still readable; `farshore status` says what repair needs"
+                    .into(),
+            )),
         }
     }
 }

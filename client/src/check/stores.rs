@@ -8,7 +8,7 @@ use crate::progress::{Event, Progress};
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::NodeId;
 use farshore_core::topology::{Name, NodeState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name and listing of each storage node.
 pub(super) struct Listings(BTreeMap<NodeId, (Name, StoreListing)>);
@@ -17,14 +17,20 @@ impl Listings {
     /// Has every store listed, and names those that were not.
     pub(super) async fn take(context: &Context, progress: &dyn Progress) -> Result<Self> {
         let listings = context.api.list_stores(context.ring.keys().repo()).await?;
+        let mut unlisted = BTreeSet::new();
         for (node, listing) in listings.iter().filter(|(node, _)| node.state != NodeState::Retired) {
             let why = match listing {
                 StoreListing::Listed(_) => continue,
                 StoreListing::Failed(why) => why,
                 StoreListing::Unsupported => "it runs an older release, or is resyncing its catalogue",
             };
-            progress
-                .event(Event::Notice { text: &format!("node {} did not list its store: {why}", node.name) });
+            tracing::info!(node = %node.name, %why, "a node did not list its store");
+            unlisted.insert(node.region.to_string());
+        }
+        for label in unlisted {
+            let text =
+                format!("the files in {label} could not all be listed; see farshore status, or add -v");
+            progress.event(Event::Notice { text: &text });
         }
         Ok(Listings(listings.into_iter().map(|(node, listing)| (node.id, (node.name, listing))).collect()))
     }

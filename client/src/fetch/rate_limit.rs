@@ -55,13 +55,22 @@ impl FromStr for Limits {
     }
 }
 
+/// A size in the largest unit that divides it.
+fn exact_size(bytes: u64) -> String {
+    let power = (bytes.trailing_zeros() as usize / 10).min(3);
+    format!("{}{}", bytes >> (10 * power), ["B", "K", "M", "G"][power])
+}
+
 impl fmt::Display for Limits {
     /// Formats the limits so that they parse back to the same value.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, (at, rate)) in self.0.iter().enumerate() {
             let comma = if nth > 0 { "," } else { "" };
-            let rate = rate.map_or_else(|| "off".into(), |rate| format!("{rate}B"));
-            write!(f, "{comma}{:02}:{:02}={rate}", at / 60, at % 60)?;
+            let rate = rate.map_or_else(|| "off".into(), exact_size);
+            match self.0[..] {
+                [(0, _)] => f.write_str(&rate)?,
+                _ => write!(f, "{comma}{:02}:{:02}={rate}", at / 60, at % 60)?,
+            }
         }
         Ok(())
     }

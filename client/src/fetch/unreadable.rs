@@ -13,7 +13,7 @@ pub(super) fn describe(error: &GatherError, nodes: &[NodeRecord]) -> String {
 
 /// `None` if the details matter.
 fn summarize(error: &GatherError, nodes: &[NodeRecord]) -> Option<String> {
-    let GatherError::Unreadable { have, need, why, .. } = error else { return None };
+    let GatherError::Unreadable { why, .. } = error else { return None };
     let mut regions = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (_, id, error) in why {
         let fault = match error {
@@ -27,5 +27,5 @@ fn summarize(error: &GatherError, nodes: &[NodeRecord]) -> Option<String> {
     let faults =
         regions.into_iter().map(|(fault, at)| format!("{fault} in {}", Vec::from_iter(at).join(" and ")));
     let faults = faults.reduce(|all, next| format!("{all}, {next}"))?;
-    Some(format!("it needs {need} shards and has {have}; others are {faults}"))
+    Some(format!("parts of it are {faults}"))
 }

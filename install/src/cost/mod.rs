@@ -187,10 +187,10 @@ impl Estimate {
         let time = |time: Duration| span(time.as_millis() as u64);
         let is_guessed = self.stores.iter().any(|store| store.prices.is_borrowed());
         format!(
-            "Assumes {} stored as {k}+{}, a backup of {} every {}, a scrub of each shard every {}, and no \
+            "Assumes {} stored at {:.2}× its size, a backup of {} every {}, a full read every {}, and no \
              restore or repair. List prices in US dollars, {PRICES_DATE}.{}",
             Bytes(usage.stored),
-            n - k,
+            n as f64 / k as f64,
             Bytes(usage.backup),
             time(usage.every),
             time(self.model.scrub_interval()),
@@ -306,7 +306,7 @@ mod tests {
     fn one_store_is_estimated_and_borrowed_prices_are_named() {
         let stores = [store("b2/eu", Some("s3://b"), Some("https://s3.example"))];
         let text = estimate(&stores, REMOTE_TIMING, Usage::default()).unwrap().to_string();
-        assert!(text.contains("as S3") && text.contains("1+1") && text.contains("S3-compatible"), "{text}");
+        assert!(text.contains("as S3") && text.contains("2.00×") && text.contains("S3-compatible"), "{text}");
     }
 
     #[test]

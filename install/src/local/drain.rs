@@ -2,7 +2,6 @@
 
 use super::sheet;
 use crate::exit::{self, Exit};
-use crate::output::text::count;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
 use farshore_core::topology::Region;
@@ -80,7 +79,7 @@ pub async fn remove_leaving(
                 eprintln!("warning: {message}");
             }
             Ok(Removal::Begun) => {
-                println!("Moving the shards out of store {label}; backups go on.");
+                println!("Moving the data out of store {label}; backups go on.");
                 tokio::time::sleep(POLL).await;
             }
             waiting => {
@@ -91,15 +90,12 @@ pub async fn remove_leaving(
                     && unreadable > 0
                     && idle_polls >= if accepts_loss { STUCK_POLLS } else { UNREADABLE_POLLS }
                 {
-                    return Err(Exit::code(
-                        exit::UNAVAILABLE,
-                        describe_unreadable(label.as_str(), unreadable),
-                    ));
+                    return Err(Exit::code(exit::UNAVAILABLE, describe_unreadable(label.as_str())));
                 }
                 match waiting {
                     _ if idle_polls != STUCK_POLLS => {}
                     _ if unreadable > 0 => {
-                        eprintln!("warning: {}", describe_unreadable(label.as_str(), unreadable))
+                        eprintln!("warning: {}", describe_unreadable(label.as_str()))
                     }
                     Err(error) => eprintln!("warning: store {label} is not removed yet: {error}"),
                     Ok(_) => eprintln!(
@@ -114,12 +110,11 @@ pub async fn remove_leaving(
     Ok(())
 }
 
-fn describe_unreadable(label: &str, packs: u64) -> String {
+fn describe_unreadable(label: &str) -> String {
     format!(
-        "store {label} is not removed yet, because {} cannot be read. The removal continues once the missing \
+        "store {label} is not removed yet, because some data cannot be read. The removal continues once the missing \
          stores are back. If this one is gone for good and all others work, add --accept-loss \
-         (docs/runbooks/damaged-snapshots.md)",
-        count(packs, "pack")
+         (docs/runbooks/damaged-snapshots.md)"
     )
 }
 

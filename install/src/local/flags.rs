@@ -3,6 +3,7 @@
 use crate::args::{Global, SetupArgs};
 use crate::exit::Exit;
 use crate::monitor::notify::Target;
+use farshore_client::fetch::rate_limit::Limits;
 use farshore_sdk::up::state::State;
 
 /// Applies `--advertise`, `--notify` and `--set`.
@@ -43,7 +44,8 @@ pub(super) fn describe_limits(state: &State) -> Option<String> {
 /// The limits, written as flags.
 pub(super) fn limits(state: &State) -> Option<String> {
     let flags = [("upload", &state.limit_upload), ("download", &state.limit_download)];
-    let flags =
-        flags.into_iter().filter_map(|(name, saved)| Some(format!("--limit-{name} {}", saved.as_ref()?)));
+    let flags = flags.into_iter().filter_map(|(name, saved)| {
+        Some(format!("--limit-{name} {}", saved.as_ref()?.parse::<Limits>().ok()?))
+    });
     flags.reduce(|up, down| format!("{up} {down}"))
 }

@@ -69,7 +69,7 @@ async fn in_stores(stores: &[Store], wanted: &[usize], global: &Global) -> Resul
 async fn check_has_shards(store: &Store) -> Result<(), Exit> {
     let cause = match nodes_of(store).await {
         Ok(nodes) if !nodes.is_empty() => return Ok(()),
-        Ok(_) => format!("{} does not exist or holds no shards", store.address()),
+        Ok(_) => format!("{} does not exist or is not the top folder of a store", store.address()),
         Err(error) => error.message,
     };
     let advice = "Nothing was changed. If it is lost, leave it out; if it is new, give it a label";
@@ -81,7 +81,7 @@ fn without_label(store: &Store) -> Exit {
     let address = store.address();
     let message = format!(
         "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
-         changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
+         changed; give it with the label from the recovery sheet, as PROVIDER/PLACE={address}"
     );
     Exit::code(exit::UNAVAILABLE, message)
 }

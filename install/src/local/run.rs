@@ -119,10 +119,9 @@ pub fn run<'a>(
         }
         match ended {
             Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
-                "{why}. Start the current directory if you still have it. If another machine runs the cluster now, \
-             `farshore invite` there lets this one use it. Otherwise continue from the stores, which locks any \
-             other machine out, with: \
-             farshore {} --dir {} --recover",
+                "{why}. If this directory is an old copy, use the newer one with --dir. If another machine uses \
+                 the stores now, `farshore invite` there lets this one back up too. Otherwise continue from the \
+                 backups in the stores, which locks any other machine out, with: farshore {} --dir {} --recover",
                 if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
                 shell_quoted(&dir)
             ))),
@@ -269,10 +268,7 @@ async fn supervise(
         first_status.get_or_init(|| status);
         publish()?;
         if is_trial && !matches!(mode, Mode::Prepare { .. }) {
-            print_info(
-                global,
-                "The cluster in this directory has started, so it is resumed and not recovered.",
-            );
+            print_info(global, "This machine's setup still works, so no recovery is needed.");
         }
         Ok(client)
     };

@@ -47,7 +47,7 @@ impl Cost {
             0 => "`farshore cluster budget` sets prices and limits".into(),
             micros => format!("the cost is {}", money(micros)),
         };
-        format!("about {} between regions; {price}", Bytes(self.traffic_bytes))
+        format!("about {} between stores; {price}", Bytes(self.traffic_bytes))
     }
 }
 
@@ -72,12 +72,12 @@ pub fn describe_recoding(recoding: Option<&Recoding>) -> Vec<String> {
         ];
     };
     let needed = format!(
-        "The cluster will re-encode {} by itself.\nThat sends {}.",
+        "Maintenance will rewrite {} to protect it better.\nThat sends {}.",
         Bytes(automatic.bytes),
         automatic.traffic()
     );
     let optional = format!(
-        "Re-encoding {} would free {}, and waits until you ask: `farshore policy --survive default`.\nIt would send {}.",
+        "Optional, only to save space: `farshore policy --survive default` rewrites {} and frees {}.\nIt would send {}.",
         Bytes(on_request.bytes),
         Bytes(on_request.saved_bytes),
         on_request.traffic()

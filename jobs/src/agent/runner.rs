@@ -250,6 +250,6 @@ mod tests {
     #[test]
     fn limits_of_an_agent_hold_for_its_backups() {
         let cli = Cli::try_parse_from(["farshore", "--limit-upload", "2M", "agent", "status"]).unwrap();
-        assert!(variables(&cli.global).contains(&("FARSHORE_LIMIT_UPLOAD", Some("00:00=2097152B".into()))));
+        assert!(variables(&cli.global).contains(&("FARSHORE_LIMIT_UPLOAD", Some("2M".into()))));
     }
 }

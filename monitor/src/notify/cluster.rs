@@ -6,6 +6,7 @@ use crate::exit::{self, Exit};
 use crate::input::profile::connect;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
+use farshore_sdk::__private::in_plain_words;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Subject, jobs};
 use farshore_sdk::local_cluster;
@@ -61,7 +62,7 @@ impl Cluster {
     pub(super) async fn view(&mut self, jobs: &Jobs, hold: Duration) -> View {
         let limit = (hold / 4).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let report = within(limit, async {
-            local_cluster::report(&self.client().await?, self.global.profile()).await
+            local_cluster::report(&self.client().await?, self.global.profile()).await.map(in_plain_words)
         })
         .await;
         let mut view = View { report, jobs: None, scope: jobs.clone() };

@@ -252,7 +252,7 @@ pub(crate) async fn rebuild_history(
     let found = standing.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
     let (answering, eras): (Vec<NodeId>, Vec<u32>) = found.map(|(node, found)| (node, found.era)).unzip();
 
-    report(format!("reading what {} nodes hold of the catalogue's exports", answering.len()));
+    report(format!("reading the list of backups from {} places", answering.len()));
     let Inventory { sightings: stripes, mut doubts } = inventory::exports(context, &answering).await;
     // These nodes answered the operator's command just before this call.
     let named = nodes.iter().filter_map(|(node, _)| silent.get(node));
@@ -326,7 +326,7 @@ pub(crate) async fn rebuild_history(
     result.snapshots = finished_snapshots(&view)?;
     drop(view);
 
-    report("scanning for packs and shards that the catalogue does not list".into());
+    report("scanning for data that the catalogue does not list".into());
     let adopted = adopt::adopt(context, &store.catalogue, &answering).await?;
     (result.unknown_packs, result.adopted_packs) = (adopted.unknown, adopted.adopted);
     result.moved_shards = adopted.moved;

@@ -48,8 +48,8 @@ pub enum OfflineError {
     Mixed(ClusterId, ClusterId),
     /// No export has enough shards.
     #[error(
-        "the catalogue of cluster {cluster} cannot be read from these stores: give the shards of at least \
-         {more} more of its nodes, whichever they are"
+        "the catalogue of cluster {cluster} cannot be read from these stores: give more of its stores \
+         (at least {more} more of their data folders, whichever they are)"
     )]
     TooFew {
         /// The cluster that the shards belong to.
@@ -133,7 +133,8 @@ async fn open_among(
         }
     };
     doubts.extend(
-        (search.unread > 0).then(|| format!("{} stripes have no readable shard header", search.unread)),
+        (search.unread > 0)
+            .then(|| format!("{} pieces of stored data have no readable header", search.unread)),
     );
     doubts.append(&mut loaded.doubts);
     let Loaded { cluster, stripes, exports, newest, .. } = loaded;

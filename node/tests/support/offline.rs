@@ -37,7 +37,10 @@ async fn exports_are_found_without_the_headers_of_packs_even_if_their_size_misle
     // The first part of a newer export is as long as a full pack, and is passed over at first.
     stores.add_packs(3_601..3_602);
     stores.export(|part, _| part.len() > 12_500_000);
-    assert_eq!(open(&stores, 6).await, (3_602, vec!["1 stripes have no readable shard header".into()]));
+    assert_eq!(
+        open(&stores, 6).await,
+        (3_602, vec!["1 pieces of stored data have no readable header".into()])
+    );
 }
 
 #[tokio::test]

@@ -31,6 +31,7 @@ pub mod survival;
 mod away;
 mod certificates;
 mod outages;
+pub(crate) mod plain;
 pub(crate) mod refusals;
 #[cfg(any(test, feature = "testing"))]
 mod testing;

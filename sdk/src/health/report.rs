@@ -24,6 +24,8 @@ pub struct Report {
     findings: Vec<Finding>,
     /// The addresses of the stores that are away as expected. What follows from that is no finding.
     pub away: Vec<String>,
+    /// Whether its texts avoid the internal terms.
+    pub(crate) is_plain: bool,
 }
 
 /// Fetches the cluster's status and evaluates it.
@@ -38,8 +40,15 @@ pub fn report(status: ClusterStatus) -> Report {
 
 /// Evaluates a status and its details.
 pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
-    Report { status, details, machine: Machine::default(), findings: Vec::new(), away: Vec::new() }
-        .on_machine(Machine::default())
+    Report {
+        status,
+        details,
+        machine: Machine::default(),
+        findings: Vec::new(),
+        away: Vec::new(),
+        is_plain: false,
+    }
+    .on_machine(Machine::default())
 }
 
 impl Report {

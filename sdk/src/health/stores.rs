@@ -13,7 +13,8 @@ use crate::text::{count, period, span};
 use farshore_client::api::{NodeFacts, NodeStatus};
 use farshore_core::policy::compile;
 use farshore_core::topology::NodeState;
-use farshore_core::units::total;
+use farshore_core::units::{Bytes, total};
+use std::collections::BTreeSet;
 
 /// The codes of a node that does not work, the most telling first.
 pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
@@ -79,7 +80,11 @@ impl Report {
         if stores.is_empty() {
             return self.findings().to_vec();
         }
-        let others = self.findings().iter().filter_map(|finding| self.restate(finding));
+        let others = self
+            .findings()
+            .iter()
+            .filter_map(|finding| self.restate(finding))
+            .map(|finding| self.reword(finding));
         let mut problems: Vec<Finding> = stores
             .iter()
             .flat_map(StoreStatus::problems)
@@ -87,6 +92,12 @@ impl Report {
             .chain(self.machine().expiring_keys.clone())
             .collect();
         problems.dedup_by(|a, b| a.text == b.text);
+        let mut advised = BTreeSet::new();
+        for problem in &mut problems {
+            if self.is_plain && problem.subject == Subject::Cluster && !advised.insert(problem.next.clone()) {
+                problem.next.clear();
+            }
+        }
         problems
     }
 
@@ -188,8 +199,11 @@ impl StoreStatus<'_> {
     /// When it was listed and read, its locks, and shards that nothing explains.
     pub fn details(&self) -> Vec<String> {
         let facts: Vec<_> = self.nodes.iter().map(|node| self.report.facts(node)).collect();
-        let lines =
-            [Some(facts::describe_ages(&facts)), describe_locks(&facts), facts::describe_unexplained(&facts)];
+        let bytes = Bytes(total(self.facts().map(|facts| facts.unexplained_bytes)));
+        let unexplained = facts::describe_unexplained(&facts).map(|technical| {
+            self.report.wording(format!("{bytes} of no known backup, kept for 30 days"), technical)
+        });
+        let lines = [Some(facts::describe_ages(&facts)), describe_locks(&facts), unexplained];
         lines.into_iter().flatten().filter(|_| !self.is_down()).collect()
     }
 
@@ -240,7 +254,10 @@ impl StoreStatus<'_> {
         if let Some(code) = self.outage() {
             return Vec::from_iter((!self.is_away()).then(|| self.describe_outage(code)));
         }
-        let missing = count(total(self.facts().map(|facts| facts.missing_shards)), "shard");
+        let missing = count(
+            total(self.facts().map(|facts| facts.missing_shards)),
+            self.report.wording("file", "shard"),
+        );
         let lock_problem = self.facts().find_map(|facts| facts.lock_problem.as_deref()).unwrap_or_default();
         let end = self
             .facts()
@@ -316,7 +333,8 @@ impl StoreStatus<'_> {
         let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
         let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
             Some(ms @ 1..) => {
-                format!(" within {}, after which its shards are rebuilt in the others", period(ms))
+                let what = self.report.wording("data is", "shards are");
+                format!(" within {}, after which its {what} rebuilt in the others", period(ms))
             }
             _ => String::new(),
         };

@@ -58,21 +58,24 @@ impl Report {
             }
         } else if status.unreadable > 0 {
             let packs = count(status.packs, "pack");
-            (
-                Verdict::Unreadable,
-                format!("Some of your data cannot be read: {} of {packs}.", status.unreadable),
-            )
+            let extent = self.wording(String::new(), format!(": {} of {packs}", status.unreadable));
+            (Verdict::Unreadable, format!("Some of your data cannot be read{extent}."))
         } else if status.stale {
             (
                 Verdict::Unavailable,
-                "The cluster has no quorum, so it cannot confirm the state of your data.".into(),
+                self.wording(
+                    "Too few stores work to confirm the state of your data.",
+                    "The cluster has no quorum, so it cannot confirm the state of your data.",
+                )
+                .into(),
             )
         } else if self.has(Code::HistoryForked) {
             (Verdict::Forked, "The stores hold snapshots that this cluster does not know.".into())
         } else if self.has(Code::CertificateExpired) {
             (Verdict::Unavailable, "A certificate has expired, so backups and restores may fail.".into())
         } else if self.has(Code::ShardsMissing) {
-            (Verdict::AtRisk, "Your data may be at risk: shards are missing from a store.".into())
+            let what = self.wording("files", "shards");
+            (Verdict::AtRisk, format!("Your data may be at risk: {what} are missing from a store."))
         } else if status.packs == 0 {
             (Verdict::Empty, "Nothing is backed up yet.".into())
         } else if self.has_uncounted_outage() {
@@ -108,7 +111,8 @@ impl Report {
         } else if self.survival().data() == Some(true) {
             (Verdict::Safe, "Your data is safe: it survives the loss of any one provider.".into())
         } else if status.survives_region {
-            (Verdict::Safe, "Your data is safe: it survives the loss of any one region.".into())
+            let what = self.wording("store", "region");
+            (Verdict::Safe, format!("Your data is safe: it survives the loss of any one {what}."))
         } else {
             let fatal = status.fatal_regions.join(" or ");
             (Verdict::AtRisk, format!("Your data is readable, but would not survive the loss of {fatal}."))

@@ -128,10 +128,8 @@ async fn take_over(dir: &Path, member: Option<&Member>, node: &Node, progress: I
     let serving = async move { serve_node(&config, &env, true, std::future::pending()).await };
     let ended = scope.0.spawn(u64::from_le_bytes(random(&real::OsEntropy)), progress.observe(serving)).await;
     ended.map_err(Error::failure).flatten().map_err(|why| {
-        Error::failure(format!(
-            "node {} cannot take over its shards: {why}; run this command again",
-            node.name
-        ))
+        let place = member.map_or_else(|| node.name.to_string(), |member| format!("store {}", member.label));
+        Error::failure(format!("cannot take over {place}: {why}; run this command again"))
     })
 }
 

@@ -241,7 +241,7 @@ async fn load(
     }
     let found = probe::inspect(given).await?;
     if found.iter().all(Vec::is_empty) {
-        return Err(Error::failure("none of these stores holds shards, so there is nothing to recover"));
+        return Err(Error::failure("none of these stores holds backups, so there is nothing to recover"));
     }
     Ok((StoredCluster::open(found.concat(), request.history.clone()).await?, found))
 }
@@ -270,7 +270,7 @@ fn name_absent_stores(
     for label in absent.into_iter().map(|node| node.region).collect::<BTreeSet<_>>() {
         if let Some((_, store)) = unusable.iter().find(|(other, _)| *other == label) {
             return Err(Error::unavailable(format!(
-                "store {label} cannot be read or holds no shards: is {store} mounted and reachable? Nothing \
+                "store {label} cannot be read or holds no backups: is {store} mounted and reachable? Nothing \
                      was changed. If it is lost, give its successor a new label, or add --accept-less"
             )));
         }
@@ -278,7 +278,7 @@ fn name_absent_stores(
         let expected = known.iter().filter(|node| node.region == label && node.state != NodeState::Retired);
         let what = match labelled().find(|(_, nodes)| nodes.is_empty()) {
             Some(((_, store), _)) => {
-                format!("{store} holds no shards, so the cluster's store {label} was not given")
+                format!("{store} holds no backups, so the cluster's store {label} was not given")
             }
             // Its nodes are there, and have merely not stored anything yet.
             None if labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= expected.count() => continue,

@@ -41,7 +41,7 @@ pub(super) async fn run(state: &State) -> Result<(), Error> {
     let failed = |why| Error::failure(format!("cannot roll back: {why}; run this command again"));
     for store in rollback.run(&OsEntropy).await.map_err(failed)? {
         warn(&format!(
-            "{store} has no versions, so its later shards were moved to {ROLLED_BACK_DIR}/ in each node's directory"
+            "{store} has no versions, so its later files were moved to {ROLLED_BACK_DIR}/ in each of its folders"
         ));
     }
     Ok(())

@@ -77,7 +77,7 @@ pub async fn suggest(stores: &[Store]) {
             && has_older_shards(&bucket).await
         {
             return warn(&format!(
-                "{store} has older versions of shards: `farshore timeline` with these stores shows when \
+                "{store} has older versions of its files: `farshore timeline` with these stores shows when \
                  snapshots disappeared, and --as-of TIME reads the state before that"
             ));
         }

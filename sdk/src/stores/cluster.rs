@@ -5,7 +5,7 @@ use super::catalogue::ExportedCatalogue;
 use crate::activity;
 use crate::error::{Error, ErrorKind};
 use crate::process::warn;
-use crate::text::{ago, count};
+use crate::text::ago;
 use farshore_client::Client;
 use farshore_core::host::{Host, WallClock, real::SystemClock};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
@@ -126,12 +126,12 @@ impl StoredCluster {
         let found = self.offline.shortfall(repo, |node| self.store_of(node)).map_err(Error::failure)?;
         let candidates = Vec::from_iter(found.candidates.iter().map(String::as_str)).join(", ");
         let remedy = match found.needed {
-            0 => "no other store has their shards".into(),
+            0 => "no other store has it".into(),
             1 => format!("1 more store is needed, out of: {candidates}"),
             needed => format!("{needed} more stores are needed, out of: {candidates}"),
         };
-        let packs = count(found.packs, "pack");
-        let advice = format!("{} of {packs} cannot be read from these stores; {remedy}", found.unreadable);
+        let extent = if found.unreadable == found.packs { "the data" } else { "some data" };
+        let advice = format!("{extent} cannot be read from these stores; {remedy}");
         Ok((found.unreadable > 0).then_some((found, advice)))
     }
 

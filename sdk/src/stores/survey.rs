@@ -54,7 +54,7 @@ pub(super) fn report_failures(failures: &[String], is_fatal: bool) -> Result<(),
 }
 
 pub(super) fn no_shards(store: &Store) -> String {
-    format!("{store} does not exist or holds no shards")
+    format!("{store} does not exist or is not the top folder of a store")
 }
 
 pub(super) fn unreadable(store: &Store, why: &std::io::Error) -> Error {

@@ -86,7 +86,7 @@ async fn refuse_used(
         "If it was a store of this cluster, take it back with --recover and without --remove"
     };
     Err(Error::failure(format!(
-        "{store} holds the shards of a cluster already. {advice}; otherwise give another prefix or directory"
+        "{store} holds backups already. {advice}; otherwise give another prefix or directory"
     )))
 }
 

@@ -135,7 +135,7 @@ pub async fn confirm(dir: &Path, saved: &[Member], state: &mut State) -> Result<
 
 async fn test(dir: &Path, member: &Member, store: &Store) -> Result<(), Error> {
     if has_markers(dir, member, store).await? == Some(false) {
-        return Err(Error::failure(format!("{store} does not have this store's shards there")));
+        return Err(Error::failure(format!("{store} does not have this store's files there")));
     }
     probe::write_to(store, &[]).await
 }

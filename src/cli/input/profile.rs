@@ -128,6 +128,11 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
     exit
 }
 
+/// Whether text leaves out nodes, packs and shards: the user has named only stores, and has not given `-v`.
+pub fn is_plain(global: &Global) -> bool {
+    global.verbose == 0 && (!global.stores.is_empty() || local_cluster::up(global.profile()).is_some())
+}
+
 /// The name of the repository, from the flags or the environment, or else the only one in the stores.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
     let given = global.repo.as_ref().filter(|name| !name.is_empty());

@@ -130,6 +130,7 @@ async fn report(
     // already saved, so an error is ignored. A put-only key does not query the status.
     let now = if group.is_some() { load_report(client).await.ok() } else { None };
     let down = stores_left_out(client, now.as_ref(), summary.under_target, global).await;
+    let is_plain = !global.json && profile::is_plain(global);
     let now = now.as_ref().map(Report::status);
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !dry_run {
@@ -146,6 +147,7 @@ async fn report(
         freeze_error: freeze_error.as_deref(),
         policy,
         survives: match down[..] {
+            _ if is_plain => summary::survives_plainly(summary.under_target, policy, now),
             [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now),
             _ if summary.under_target == 0 => format!("the loss of {policy}"),
             _ => format!("fewer losses than it should without {}", down.join(" and ")),
@@ -156,7 +158,7 @@ async fn report(
     if global.json {
         json::print(&outcome.json((began_ms, ended_ms), missing_sources));
     } else if !global.quiet {
-        print!("{}", outcome.text());
+        print!("{}", outcome.text(is_plain));
     }
     outcome
         .encryption_warning()
@@ -164,17 +166,16 @@ async fn report(
         .chain(&outcome.collapse_warning())
         .for_each(|warning| terminal::warn(global, warning));
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
-        let next = match (&down[..], &now) {
-            ([_, ..], _) => format!("not working: {}; see farshore status", down.join(", ")),
+        let next = match now {
             _ if local_cluster::up(global.profile()).is_some() => "`farshore status` says what to do".into(),
-            (_, Some(status)) => until_full(status),
-            (_, None) => "repair will add the missing shards".into(),
+            Some(status) => until_full(status),
+            None => "repair will add the missing shards".into(),
         };
-        let text = format!(
-            "snapshot {} is saved, but {} of its packs are degraded; {next}",
-            snapshot.short(),
-            summary.under_target
-        );
+        let lack = match profile::is_plain(global) {
+            true => "has less redundancy than it should".into(),
+            false => format!("{} of its packs are degraded", summary.under_target),
+        };
+        let text = format!("snapshot {} is saved, but {lack}; {next}", snapshot.short());
         terminal::warn(global, &text);
     }
     // Unreadable files take precedence, because repair does not fix them.
@@ -213,13 +214,15 @@ async fn stores_left_out(
     let Ok(report) = local_cluster::report(client, global.profile()).await else { return Vec::new() };
     report.describe_only_copy().inspect(|text| terminal::warn(global, text));
     let problems = report.problems();
+    // The warning about a degraded snapshot ends with the same advice.
+    let next = if degraded == 0 { "; see farshore status" } else { "" };
     let mut left_out = Vec::new();
     for store in report.stores() {
         let subject = Subject::Store(store.info.label.clone());
         let cause = problems
             .iter()
             .find(|found| found.subject == subject && (store.is_down() || UNWRITABLE.contains(&found.code)));
-        cause.inspect(|cause| terminal::warn(global, &format!("{}; see farshore status", cause.text)));
+        cause.inspect(|cause| terminal::warn(global, &format!("{}{next}", cause.text)));
         left_out.extend((store.is_down() || cause.is_some()).then(|| store.info.address.clone()));
     }
     left_out

@@ -4,6 +4,7 @@ use super::disks::DiskJson;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
+use crate::output::text::count;
 use farshore_client::__private::COLLAPSED_TAG;
 use farshore_client::api::ClusterStatus;
 use farshore_client::vm::DiskReport;
@@ -162,7 +163,7 @@ impl Outcome<'_> {
     }
 
     /// The summary as text.
-    pub fn text(&self) -> String {
+    pub fn text(&self, is_plain: bool) -> String {
         let Outcome { summary, ref survives, dry_run, .. } = *self;
         let s = &summary.info.stats;
         let seconds = self.elapsed.as_secs_f64();
@@ -178,6 +179,7 @@ impl Outcome<'_> {
             }
             _ => String::new(),
         };
+        let scheme = if is_plain { String::new() } else { format!(" as {} shards", summary.scheme) };
         let end = match (summary.snapshot, dry_run) {
             (Some(id), _) => format!("{kind} snapshot {} saved{parent}; it survives {survives}", id.short()),
             (None, true) => format!("dry run ({kind}{parent}): nothing was stored"),
@@ -185,7 +187,7 @@ impl Outcome<'_> {
         };
         format!(
             "Files:   {:>8} new, {:>8} changed, {:>8} unmodified\nDirs:    {:>8} new, {:>8} changed, {:>8} unmodified\n\
-             Read {}, new {} in {} chunks, packed {}, sent {} as {} shards\n{skipped}\
+             Read {}, new {} in {} chunks, packed {}, sent {}{scheme}\n{skipped}\
              processed {} files, {} in {} ({rate}/s)\n{end}\n",
             s.files_new,
             s.files_changed,
@@ -198,7 +200,6 @@ impl Outcome<'_> {
             s.data_blobs + s.tree_blobs,
             Bytes(s.bytes_packed),
             Bytes(s.bytes_sent),
-            summary.scheme,
             s.total_files,
             Bytes(s.total_bytes),
             clock(seconds as u64),
@@ -225,6 +226,22 @@ pub fn survives(under_target: u32, new_degraded: u64, policy: Policy, now: Optio
         }
         _ if policy.floor_nodes == 1 => "the loss of one more node, until repair has caught up".into(),
         _ => format!("the loss of any {} more nodes, until repair has caught up", policy.floor_nodes),
+    }
+}
+
+/// Like [`survives`], on one machine, where a region is a store.
+pub(super) fn survives_plainly(under_target: u32, policy: Policy, now: Option<&ClusterStatus>) -> String {
+    let is_waiting = now.is_some_and(|status| {
+        !status.survives_region && status.nodes.iter().any(|n| is_away(n.node.state, n.silent_ms))
+    });
+    let condition = if is_waiting { " once all stores are back" } else { "" };
+    let domains = [(policy.providers, "provider"), (policy.regions, "store")];
+    let losses =
+        domains.into_iter().filter(|(lost, _)| *lost > 0).map(|(lost, what)| count(lost.into(), what));
+    match losses.reduce(|providers, stores| format!("{providers} + {stores}")) {
+        _ if under_target > 0 => "fewer losses than it should".into(),
+        Some(losses) => format!("the loss of {losses}{condition}"),
+        None => "damage within a store, but is not protected from the loss of one".into(),
     }
 }
 

@@ -12,9 +12,11 @@ use crate::output::progress::{Meter, Work};
 use crate::output::terminal::display_path;
 use crate::output::text::count;
 use compare::Comparison;
-use farshore_client::check::{self, Subset};
+use farshore_client::Client;
+use farshore_client::check::{self, Subset, Trouble};
 use farshore_core::id::PackNo;
 use farshore_core::units::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use summary::Summary;
 
@@ -46,10 +48,16 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     if global.json {
         json::print(&Summary::new(&report, against.as_ref()));
     } else if !global.quiet {
+        let is_plain = profile::is_plain(global);
+        let damage = if is_plain {
+            damaged_stores(&report, repository.client()).await
+        } else {
+            damaged_packs(&report)
+        };
         print!(
             "{}{}",
             against.as_ref().map_or_else(String::new, Comparison::text),
-            check_text(&report, options.read)
+            check_text(&report, &damage, options.read, is_plain)
         );
     }
     report.verdict().map_err(|error| with_next_step(error.into(), &report, global))?;
@@ -94,7 +102,44 @@ fn subset(args: &CheckArgs) -> Result<Subset, Exit> {
     Ok(Subset::From(PackNo(start), share))
 }
 
-fn check_text(report: &check::Report, read: Subset) -> String {
+fn damaged_packs(report: &check::Report) -> Vec<String> {
+    let mut lines = Vec::new();
+    for pack in &report.damaged {
+        let state = if pack.readable { "still readable" } else { "NOT READABLE" };
+        lines.push(format!("pack {}: {state}", pack.id.short()));
+        for shard in &pack.shards {
+            let node = if shard.node.is_empty() { "no node" } else { &shard.node };
+            lines.push(format!("  shard {} on {node}: {}", shard.index, shard.why));
+        }
+        lines.extend(pack.problems.iter().map(|why| format!("  {why}")));
+    }
+    lines
+}
+
+/// Counts the bad files of each store. Without the stores' labels, it lists the packs.
+async fn damaged_stores(report: &check::Report, client: &Client) -> Vec<String> {
+    if report.damaged.is_empty() {
+        return Vec::new();
+    }
+    let Ok(topology) = client.topology().await else { return damaged_packs(report) };
+    let mut files = BTreeMap::<(&str, &str), u64>::new();
+    for shard in report.damaged.iter().flat_map(|pack| &pack.shards) {
+        let trouble = match shard.trouble {
+            Trouble::Missing => "missing",
+            Trouble::Corrupt => "corrupt",
+            Trouble::Unreachable => "unreachable",
+        };
+        if let Some(node) = topology.nodes.iter().find(|node| node.name.as_str() == shard.node) {
+            *files.entry((node.region.as_str(), trouble)).or_default() += 1;
+        }
+    }
+    let lines = files
+        .into_iter()
+        .map(|((label, trouble), bad)| format!("store {label}: {} {trouble}", count(bad, "file")));
+    lines.chain(["with -v, the check lists the damage in detail".to_owned()]).collect()
+}
+
+fn check_text(report: &check::Report, damage: &[String], read: Subset, is_plain: bool) -> String {
     let mut out = String::new();
     let mut line = |text: String| {
         out += &text;
@@ -104,28 +149,21 @@ fn check_text(report: &check::Report, read: Subset) -> String {
         line(format!("snapshot {}: {} paths cannot be restored", snapshot.id.short(), snapshot.count));
         snapshot.problems.iter().for_each(|(path, why)| line(format!("  {}: {why}", display_path(path))));
     }
-    for pack in &report.damaged {
-        let state = if pack.readable { "still readable" } else { "NOT READABLE" };
-        line(format!("pack {}: {state}", pack.id.short()));
-        for s in &pack.shards {
-            line(format!(
-                "  shard {} on {}: {}",
-                s.index,
-                if s.node.is_empty() { "no node" } else { &s.node },
-                s.why
-            ));
-        }
-        pack.problems.iter().for_each(|why| line(format!("  {why}")));
-    }
+    damage.iter().cloned().for_each(&mut line);
+    let degraded = match (is_plain, report.under_target) {
+        (true, 0) => String::new(),
+        (true, _) => "; some data lacks full redundancy in these stores".into(),
+        (false, degraded) => format!("; {}, {degraded} degraded", count(report.packs, "pack")),
+    };
     line(format!(
-        "{}, {} and {} checked; {}, {} degraded",
+        "{}, {} and {} checked{degraded}",
         count(report.snapshots, "snapshot"),
         count(report.dirs, "directory"),
-        count(report.files, "file"),
-        count(report.packs, "pack"),
-        report.under_target
+        count(report.files, "file")
     ));
-    if read != Subset::Nothing {
+    if read != Subset::Nothing && is_plain {
+        line(format!("{} of {} read", Bytes(report.bytes), Bytes(report.pack_bytes)));
+    } else if read != Subset::Nothing {
         let (read, all) = (report.packs_read, report.packs);
         let (shards, chunks, bytes) = (report.shards, report.chunks, Bytes(report.bytes));
         line(format!("{read} of {all} packs read: {shards} shards, {chunks} chunks, {bytes}"));
@@ -147,7 +185,8 @@ mod tests {
     #[test]
     fn an_empty_subset_is_reported() {
         let report = check::Report { packs: 5, ..check::Report::default() };
-        assert!(check_text(&report, Subset::Part(3, 10)).contains("0 of 5 packs read"));
-        assert!(!check_text(&report, Subset::Nothing).contains("packs read"));
+        assert!(check_text(&report, &[], Subset::Part(3, 10), true).contains("\n0 B of "));
+        assert!(check_text(&report, &[], Subset::Part(3, 10), false).contains("0 of 5 packs read"));
+        assert!(!check_text(&report, &[], Subset::Nothing, false).contains("packs read"));
     }
 }

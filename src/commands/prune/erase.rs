@@ -56,7 +56,7 @@ fn print_text(done: &Erasure, holders: Holders, dry_run: bool, global: &Global) 
         (done.purged.len() as u64, "snapshot", format!("purged from the trash: {ids}")),
         (done.checkpoints, "checkpoint", "removed".into()),
         (done.rebundled, "snapshot", "moved to new bundles of small files".into()),
-        (done.packs_deleted, "pack", "deleted".into()),
+        (done.packs_deleted, "data block", "deleted".into()),
     ];
     for (number, noun, what) in counts.into_iter().filter(|(number, ..)| *number > 0) {
         print_info(global, &format!("{} {would}{what}", count(number, noun)));

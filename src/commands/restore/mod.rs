@@ -227,7 +227,7 @@ async fn restore(
     if global.json {
         json::print(&outcome.json());
     } else if !global.quiet {
-        print!("{}", outcome.text());
+        print!("{}", outcome.text(profile::is_plain(global)));
     }
     restore.warnings().iter().for_each(|text| warn(global, text));
     if step.is_none() {
@@ -244,8 +244,7 @@ async fn restore(
             snapshot.id.short()
         ))),
         _ if summary.unreadable_packs > 0 => {
-            let packs = count(summary.unreadable_packs, "pack");
-            Err(Exit::failure(format!("{packs} cannot be read right now: their data would not be restored")))
+            Err(Exit::failure("some data cannot be read right now, and would not be restored"))
         }
         _ if args.all
             && summary.bytes_kept > 0

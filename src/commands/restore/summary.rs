@@ -131,19 +131,19 @@ impl Outcome<'_> {
     }
 
     /// The summary as text.
-    pub fn text(&self) -> String {
+    pub fn text(&self, is_plain: bool) -> String {
         let Outcome { summary: s, verified, plan, .. } = self;
         let (verb, read) =
             if plan.is_some() { ("would be restored", "would read") } else { ("restored", "read") };
         let (bytes, sealed) = (Bytes(s.bytes), Bytes(s.bytes_planned));
+        let packs = if is_plain { String::new() } else { format!(" in {}", count(s.packs, "pack")) };
         let mut text = format!(
-            "{}, {}, {} ({bytes}) {verb} from snapshot {} in {}; {read} {sealed} in {}\n",
+            "{}, {}, {} ({bytes}) {verb} from snapshot {} in {}; {read} {sealed}{packs}\n",
             count(s.files, "file"),
             count(s.dirs, "directory"),
             count(s.others, "other"),
             self.snapshot.short(),
-            clock(self.elapsed.as_secs()),
-            count(s.packs, "pack")
+            clock(self.elapsed.as_secs())
         );
         if s.kept > 0 {
             text += &format!("unchanged: {} ({})\n", count(s.kept, "entry"), Bytes(s.bytes_kept));
@@ -157,7 +157,11 @@ impl Outcome<'_> {
                 &format!("{} ({}) read back, {} differ\n", count(v.files, "file"), Bytes(v.bytes), v.wrong);
         }
         if let Some(plan) = plan {
-            let mut table = Table::new([left("Region"), right("Would send"), right("Price")]);
+            let mut table = Table::new([
+                left(if is_plain { "Store" } else { "Region" }),
+                right("Would send"),
+                right("Price"),
+            ]);
             for from in &plan.sources {
                 let price =
                     from.price_micros.map_or_else(|| "-".into(), |micros| format!("{:.4}", price(micros)));
@@ -167,7 +171,7 @@ impl Outcome<'_> {
             if plan.sources.iter().all(|from| from.price_micros.is_none()) {
                 text += "For prices, give --near and set link prices with farshore cluster budget\n";
             }
-            if s.unreadable_packs > 0 {
+            if s.unreadable_packs > 0 && !is_plain {
                 text += &format!("{} CANNOT be read right now\n", count(s.unreadable_packs, "pack"));
             }
         }

@@ -12,7 +12,7 @@ pub(super) struct Entry {
 pub(super) const TABLE: [Entry; 48] = [
     Entry {
         code: Code::NoQuorum,
-        headline: "the cluster has lost its quorum",
+        headline: "too few stores or machines work",
         about: About {
             name: "NO_QUORUM",
             severity: Severity::Error,
@@ -56,7 +56,7 @@ pub(super) const TABLE: [Entry; 48] = [
     },
     Entry {
         code: Code::NodeDown,
-        headline: "a node is down",
+        headline: "a store or machine is down",
         about: About {
             name: "NODE_DOWN",
             severity: Severity::Warn,
@@ -74,7 +74,7 @@ pub(super) const TABLE: [Entry; 48] = [
     },
     Entry {
         code: Code::NodeLost,
-        headline: "a node or store is lost",
+        headline: "a store or machine is lost",
         about: About {
             name: "NODE_LOST",
             severity: Severity::Warn,
@@ -235,7 +235,7 @@ pub(super) const TABLE: [Entry; 48] = [
     },
     Entry {
         code: Code::NodeSlow,
-        headline: "a node or store is slow",
+        headline: "a store or machine is slow",
         about: About {
             name: "NODE_SLOW",
             severity: Severity::Warn,
@@ -254,7 +254,7 @@ pub(super) const TABLE: [Entry; 48] = [
     },
     Entry {
         code: Code::NodeFlapping,
-        headline: "a node or store keeps failing",
+        headline: "a store or machine keeps failing",
         about: About {
             name: "NODE_FLAPPING",
             severity: Severity::Warn,

@@ -1,0 +1,62 @@
+//! The findings in the words of a user who has named stores, and has never seen a pack or a shard.
+//! JSON and the `cluster` commands keep the technical wording.
+
+use super::codes::Code;
+use super::finding::Finding;
+use super::report::Report;
+use crate::text::period;
+
+/// Makes the verdict, the problems and the stores' details plain, if the whole cluster is on this machine.
+pub fn in_plain_words(mut report: Report) -> Report {
+    report.is_plain = !report.stores().is_empty();
+    report
+}
+
+impl Report {
+    /// Chooses between two wordings of one fact.
+    pub(super) fn wording<T>(&self, plain: T, technical: T) -> T {
+        if self.is_plain { plain } else { technical }
+    }
+
+    /// Rewords a finding that is not about one store.
+    pub(super) fn reword(&self, mut finding: Finding) -> Finding {
+        if !self.is_plain {
+            return finding;
+        }
+        finding.text = match finding.code {
+            Code::DataUnreadable => "the stores that work hold too little to restore some files".into(),
+            Code::NoSpare => "no redundancy is left for some data".into(),
+            Code::UnderTarget => "some data awaits repair".into(),
+            Code::LockTooFew => "the locked stores that answer could not restore everything".into(),
+            Code::ExportWeak => "the newest list of your backups is in too few stores".into(),
+            Code::ExportLate => format!(
+                "the stores' list of your backups is {} behind, so a recovery would miss the latest changes \
+                 (`farshore status -v` has details)",
+                period(self.status().unexported_ms)
+            ),
+            Code::QuorumAtRisk => "the loss of one store would stop backups".into(),
+            Code::RepairFailing => "repair keeps failing (`farshore status -v` has the error)".into(),
+            Code::ScrubPaused => {
+                "the background scrub is paused, so damage is found only when data is read".into()
+            }
+            _ => return finding,
+        };
+        if finding.code == Code::DataUnreadable && !finding.next.is_empty() {
+            finding.next = self.advice_for_unreadable().into();
+        }
+        finding
+    }
+
+    /// The next step if no store is known to be down.
+    fn advice_for_unreadable(&self) -> &'static str {
+        if self.status().stale {
+            "bring the missing stores back"
+        } else if self.protection().locking_nodes > 0 {
+            "no store is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
+        } else {
+            "no store is missing: run a new backup, which uploads what the sources still have; farshore \
+             check lists the affected files, and farshore repair snapshots --forget saves the others; the \
+             damaged data goes with the trash, or at once with farshore prune --erase"
+        }
+    }
+}
