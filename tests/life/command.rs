@@ -1,5 +1,6 @@
 //! Plays a life against the real command, with two stores, a bind mount and host names of its own.
-//! `FARSHORE_RELEASED` names another binary to use.
+//! `FARSHORE_RELEASED` names another binary to use. `FARSHORE_LIFE_TRANSCRIPT` names a file, to which all
+//! output but JSON is appended.
 
 use crate::world::{DEEP, DISK, Mishap, Product, Restored, SOURCES, Task, World, all_paths};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
@@ -7,11 +8,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
 
 const CLUSTER: &str = "/home/.local/share/farshore/cluster";
 const STATE: &str = "/home/.local/state/farshore/jobs/agent";
+
+/// The user of one machine reads none of these, nor their plurals.
+const INTERNAL_TERMS: [&str; 8] = ["node", "pack", "shard", "stripe", "region", "quorum", "voter", "floor"];
 
 pub struct Machine {
     dir: tempfile::TempDir,
@@ -62,7 +67,7 @@ impl Machine {
     fn start_second_machine(&mut self) {
         let name = format!("other{}", self.ids.len());
         let own = std::mem::replace(&mut self.user, name.clone());
-        let run = |line: &str| self.command(line).env("FARSHORE_PASSWORD", "another").output().unwrap();
+        let run = |line: &str| self.output(line, Some(("FARSHORE_PASSWORD", "another")));
         assert_eq!(run("setup --recover --machine=. ./A ./B").status.code(), Some(12));
         assert!(String::from_utf8_lossy(&run("setup a/x=./A b/x=./B").stderr).contains("--machine NAME"));
         assert!(run(&format!("setup a/x=./A b/x=./B --machine {name}")).status.success());
@@ -85,7 +90,38 @@ impl Machine {
     fn run(&self, line: &str) -> Output {
         let secret =
             if fs::exists(self.path("/key")).unwrap() { "FARSHORE_KEY_FILE" } else { "FARSHORE_PASSWORD" };
-        self.command(line).env(secret, self.path(&self.key)).output().unwrap()
+        self.output(line, Some((secret, self.path(&self.key).as_str())))
+    }
+
+    /// Runs a command, and checks the words of all that it prints for a person.
+    fn output(&self, line: &str, secret: Option<(&str, &str)>) -> Output {
+        let output = self.command(line).envs(secret).output().unwrap();
+        let mut text = String::new();
+        if !line.starts_with("--json") {
+            text.push_str(&String::from_utf8_lossy(&output.stdout));
+        }
+        text.extend(String::from_utf8_lossy(&output.stderr).lines().map(|said| prose(said) + "\n"));
+        let entry = format!("$ farshore {line}\n{text}[{}]\n\n", output.status);
+        if let Some(path) = std::env::var_os("FARSHORE_LIFE_TRANSCRIPT") {
+            // A single write keeps the entries of parallel lives apart.
+            File::options()
+                .create(true)
+                .append(true)
+                .open(path)
+                .unwrap()
+                .write_all(entry.as_bytes())
+                .unwrap();
+        }
+        if std::env::var_os("FARSHORE_RELEASED").is_none() {
+            assert_eq!(find_internal_term(&text), None, "{entry}");
+        }
+        output
+    }
+
+    /// The status as JSON. Its text is run too, so that its words are checked.
+    fn status(&self) -> Value {
+        self.ok("status");
+        self.json("status")
     }
 
     fn ok(&self, line: &str) -> Vec<u8> {
@@ -150,7 +186,7 @@ impl Machine {
 
     /// Outcome 6: the status names no backup that is gone, or that was saved after `end`.
     fn check_status(&self, end: jiff::Timestamp) {
-        let status = self.json("status");
+        let status = self.status();
         let is_readable =
             |time: &Value| time.as_str().is_none_or(|time| time.parse::<jiff::Timestamp>().unwrap() <= end);
         let is_right = |job: &Value| {
@@ -173,6 +209,31 @@ impl Drop for Machine {
         self.stop();
         let _ = unmount(self.path(DISK), UnmountFlags::DETACH);
     }
+}
+
+/// A line of standard error, or its message if it is JSON: the text form has the same warnings.
+fn prose(line: &str) -> String {
+    match serde_json::from_str::<Value>(line) {
+        Ok(json) => json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or_default().into(),
+        Err(_) => line.into(),
+    }
+}
+
+/// The first internal term, or erasure code such as `4+2`. A path counts as one word.
+fn find_internal_term(text: &str) -> Option<&str> {
+    let is_count = |text: &str| !text.starts_with('0') && text.parse::<u8>().is_ok();
+    let words = text.split(|c: char| !c.is_alphanumeric() && !"+/:".contains(c));
+    words.map(|word| word.trim_end_matches(':')).find(|word| {
+        INTERNAL_TERMS.contains(&word.to_lowercase().trim_end_matches('s'))
+            || word.split_once('+').is_some_and(|(data, parity)| is_count(data) && is_count(parity))
+    })
+}
+
+#[test]
+fn internal_terms_are_found_only_as_words() {
+    assert_eq!(find_internal_term("sent as 4+2."), Some("4+2"));
+    assert_eq!(find_internal_term("Packs: 3"), Some("Packs"));
+    assert_eq!(find_internal_term("packed an inode of /a/nodes/b at 10:15:30+10:00"), None);
 }
 
 fn name(job: &Task) -> &str {
@@ -210,7 +271,7 @@ impl Product for Machine {
     fn follow_advice(&mut self) -> Option<Task> {
         let mut tried = BTreeSet::new();
         loop {
-            let status = self.json("status");
+            let status = self.status();
             if status["verdict"].as_str().unwrap().starts_with("Your data survives the loss of any one store")
             {
                 return None;
@@ -347,7 +408,7 @@ impl Product for Machine {
         self.lay_out(fresh);
         self.rename_host();
         // Without the key, it installs no timer.
-        let output = self.command(&format!("setup --recover --yes --machine=. {stores}")).output().unwrap();
+        let output = self.output(&format!("setup --recover --yes --machine=. {stores}"), None);
         assert!(output.status.success(), "{output:?}");
         self.ok(&format!("schedule recover --no-timer --host=desk --old-home={old_home}"));
         let paused = self.are_paused();
