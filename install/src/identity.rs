@@ -165,10 +165,15 @@ impl Identity {
         self.installation.machine = host_name();
     }
 
+    /// The machine that this one may be, while that is in doubt.
+    pub fn former_machine(&self) -> Option<&str> {
+        Some(&self.former.as_deref().or(self.is_forked.then_some(self))?.installation.machine)
+    }
+
     /// The question to the user, if there is one.
     pub fn question(state: &Path) -> Option<Finding> {
         let own = Self::read(state)?;
-        let former = &own.former.as_deref().or(own.is_forked.then_some(&own))?.installation.machine;
+        let former = own.former_machine()?;
         let how =
             if own.former.is_some() { "under another name or on another disk" } else { "from an old image" };
         let what = format!("may be {former} {how}, or a clone of it; both histories are kept");

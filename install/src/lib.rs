@@ -7,6 +7,7 @@
 extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
+mod guide;
 mod machines;
 
 mod local;
@@ -25,6 +26,11 @@ use farshore_monitor::__private as monitor;
 pub mod __private {
     pub mod cost {
         pub use crate::cost::*;
+    }
+    pub mod guide {
+        pub use crate::guide::{
+            LOCK_OPTION, answers, offers_locks, parse_label, providers, suggest_label, test, test_keys,
+        };
     }
     pub mod identity {
         pub use crate::identity::{FILE, Identity};

@@ -43,3 +43,8 @@ pub async fn release(dir: &Path) -> bool {
     HELD.lock().await.remove(dir);
     on_demand::release(dir).await
 }
+
+/// Lets every cluster stop once it is idle.
+pub async fn clear() {
+    HELD.lock().await.clear();
+}

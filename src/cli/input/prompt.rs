@@ -91,10 +91,8 @@ pub async fn new_passphrase() -> Result<String, Exit> {
         if first.trim() != first {
             eprintln!("That passphrase starts or ends with a blank, which is part of it.");
         }
-        if zxcvbn::zxcvbn(&first, &["farshore", "backup"]).score() < zxcvbn::Score::Four {
-            eprintln!(
-                "That passphrase is weak: somebody with your stores could guess it. Take five random words."
-            );
+        if let Some(warning) = weakness(&first) {
+            eprintln!("{warning}");
             if is_possible() && !confirm("Use it anyway?", false).await? {
                 continue;
             }
@@ -104,6 +102,13 @@ pub async fn new_passphrase() -> Result<String, Exit> {
         }
         eprintln!("The two passphrases differ. Try again.");
     }
+}
+
+/// A warning if a new passphrase can be guessed.
+pub fn weakness(passphrase: &str) -> Option<&'static str> {
+    (zxcvbn::zxcvbn(passphrase, &["farshore", "backup"]).score() < zxcvbn::Score::Four).then_some(
+        "That passphrase is weak: somebody with your stores could guess it. Take five random words.",
+    )
 }
 
 /// After the first question, Ctrl-C no longer ends the process by itself. Slow steps between questions need this.

@@ -1,12 +1,12 @@
 //! Offers the usual changes on a machine that is set up. It only fills in the arguments of `setup`.
 
 use super::guide;
-use super::providers::{self, STORES};
 use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
+use crate::install::guide::providers::{self, STORES};
+use crate::install::guide::test_keys;
 use farshore_sdk::store::Store;
-use farshore_sdk::up::probe;
 use farshore_sdk::up::state::{Member, State};
 use std::collections::BTreeMap;
 
@@ -87,22 +87,20 @@ async fn ask_for_key(args: &mut SetupArgs, Member { label, store, .. }: &Member)
     // The file may also name the server, which the new key must not miss.
     if let Some(file) = &store.credentials {
         prompt::text(&format!("Put the new key into {}, and press Enter", file.display()), "").await?;
-        return test_key(store).await;
+        return test_key(store, &BTreeMap::new()).await;
     }
     let mut keys = BTreeMap::new();
     for (field, variable) in provider.fields.iter().filter_map(|field| Some((field, field.variable?))) {
         keys.insert(variable.into(), field.read(&guide::ask(field, "").await?)?);
     }
-    let with_keys = Store { variables: keys.clone(), ..store.clone() };
-    test_key(&store.updated(with_keys)).await?;
+    test_key(store, &keys).await?;
     args.labelled_stores.push(format!("{label}={store}"));
     args.keys.0.push(keys);
     Ok(())
 }
 
-async fn test_key(store: &Store) -> Result<(), Exit> {
-    let tested = prompt::interruptible(probe::test(store)).await;
-    tested.map_err(|exit| Exit::code(exit.code, format!("{}; nothing was changed", exit.message)))?;
+async fn test_key(store: &Store, keys: &BTreeMap<String, String>) -> Result<(), Exit> {
+    prompt::interruptible(test_keys(store, keys)).await?;
     eprintln!("The key opens the store.");
     Ok(())
 }

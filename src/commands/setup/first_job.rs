@@ -1,15 +1,14 @@
 //! Offers the first job at the end of the guide.
 
-use super::answers;
 use crate::args::{BackupFlags, Global, JobArgs, Setting, SettingKind};
 use crate::exit::{self, Exit};
 use crate::input::prompt;
+use crate::install::guide::answers;
 use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
 use crate::monitor::notify::{Message, Target, send};
 use farshore_client::__private::can_snapshot;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::PathBuf;
 
 const RETENTION: &str = "It keeps a snapshot for each of 7 days, 4 weeks and 12 months.";
@@ -69,7 +68,7 @@ async fn create(
     backup.0.extend(without_cache);
     let args = JobArgs {
         paths: vec![path],
-        at: Some(answers::time(at)),
+        at: Some(time(at)),
         backup,
         notify,
         keep_daily,
@@ -94,17 +93,25 @@ async fn ask_for_mail() -> Result<Vec<String>, Exit> {
         }
         server = prompt::text("Mail server, such as smtps://smtp.example.org", &server).await?;
         user = prompt::text("User there (or Enter for none)", &user).await?;
-        let mut url = server.clone();
-        if !user.is_empty() {
-            let password = prompt::hidden("Password (not shown)").await?;
-            let [user, password] = [&user, &password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-            url = server.replacen("://", &format!("://{user}:{password}@"), 1);
-        }
-        let text = format!("mailto:{address}?smtp={url}");
+        let password =
+            if user.is_empty() { String::new() } else { prompt::hidden("Password (not shown)").await? };
+        let text = answers::mail_target(&address, &server, &user, &password);
         let tried = async { send(&text.parse::<Target>()?, &Message::test()).await };
         match prompt::interruptible(async { Ok(tried.await) }).await? {
             Ok(()) => return Ok(vec![text]),
             Err(why) => eprintln!("The test message was not sent: {why}"),
         }
     }
+}
+
+/// Turns a time such as `2am` into `02:00`, and leaves other schedules as they are.
+fn time(typed: &str) -> String {
+    let compact = typed.replace([' ', '.'], "");
+    let time = ["%I%p", "%I:%M%p"].iter().find_map(|form| jiff::civil::Time::strptime(form, &compact).ok());
+    time.map_or(typed.into(), |time| time.strftime("%H:%M").to_string())
+}
+
+#[test]
+fn a_time_is_read_as_meant() {
+    assert_eq!(["2am", "12:30 a.m.", "9 PM", "daily"].map(time), ["02:00", "00:30", "21:00", "daily"]);
 }

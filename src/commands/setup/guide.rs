@@ -1,16 +1,15 @@
 //! Asks for the stores of `setup`, and tests each at once. A mistake costs no other answer.
 
-use super::providers::{Field, Provider, STORES};
 use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
-use crate::install::local::labels;
+use crate::install::guide::providers::{Field, Provider, STORES};
+use crate::install::guide::{LOCK_OPTION, offers_locks, parse_label, suggest_label, test};
 use crate::install::ssh::GivenNode;
 use crate::output::text::count;
 use farshore_core::topology::Region;
-use farshore_sdk::__private::machines;
-use farshore_sdk::store::{self, Store};
-use farshore_sdk::up::{label, probe};
+use farshore_sdk::store::Store;
+use farshore_sdk::up::label;
 
 const NEW: &str =
     "Farshore spreads each backup over several stores. With three at different providers, any one
@@ -80,14 +79,13 @@ pub(super) async fn ask_for_address(
 
 /// What to add to the address of a bucket that has Object Lock.
 async fn offer_lock(store: &Store) -> Result<&'static str, Exit> {
-    let Some(bucket) = store.versioned().await? else { return Ok("") };
-    if !prompt::interruptible(async { Ok(bucket.offers_locks().await) }).await? {
+    if !prompt::interruptible(offers_locks(store)).await? {
         return Ok("");
     }
     eprintln!("This bucket has Object Lock. Neither ransomware nor you can delete what is locked.");
     let is_wanted =
         prompt::confirm("Lock the backups until 30 days after they are forgotten?", false).await?;
-    Ok(if is_wanted { "&lock=30d" } else { "" })
+    Ok(if is_wanted { LOCK_OPTION } else { "" })
 }
 
 /// Offers the last answer again. A secret one stays if nothing is typed.
@@ -101,42 +99,17 @@ pub(super) async fn ask(field: &Field, last: &str) -> Result<String, Exit> {
     Ok(Some(typed.trim()).filter(|typed| !typed.is_empty()).unwrap_or(last).into())
 }
 
-async fn test(
-    provider: &Provider,
-    answers: &[String],
-    others: &[Store],
-    recovers: bool,
-) -> Result<(String, Store), Exit> {
-    let answers = provider.fields.iter().zip(answers).map(|(field, answer)| field.read(answer));
-    let (address, keys) = provider.store(&answers.collect::<Result<Vec<_>, _>>()?);
-    let (_, mut store) = store::parse(&address)?;
-    if !keys.is_empty() {
-        // This shell's other variables may be meant for another store.
-        store.variables.retain(|name, _| name.ends_with("_CA_BUNDLE"));
-        store.variables.extend(keys);
-    }
-    if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
-        return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
-    }
-    if !probe::test(&store).await? && recovers && machines::list(&store).await?.is_empty() {
-        return Err(Exit::failure("it holds no backups"));
-    }
-    Ok((address, store))
-}
-
 pub(super) async fn ask_for_label(store: &Store, given: &[String]) -> Result<Region, Exit> {
     if let Some(label) = label::of_bucket(store) {
         return Ok(label);
     }
-    let of_remote = store.rclone().and_then(|path| Some(format!("{}/main", path.split_once(':')?.0)));
-    let of_directory = || labels::of_directory(store, given).map(|label| label.to_string());
-    let mut text = of_remote.or_else(of_directory).unwrap_or_default();
+    let mut text = suggest_label(store, given);
     eprintln!("Its label is PROVIDER/PLACE. Stores with one provider, such as home, may be lost together.");
     loop {
         text = prompt::text("Label", &text).await?;
-        match text.parse() {
+        match parse_label(&text) {
             Ok(label) => return Ok(label),
-            Err(_) => eprintln!("A label has two words of letters, digits and dashes, such as home/usb."),
+            Err(exit) => eprintln!("{}", exit.message),
         }
     }
 }

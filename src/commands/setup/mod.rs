@@ -1,10 +1,8 @@
 //! `farshore setup`: creates a cluster over stores or machines, and its first repository.
 
-mod answers;
 mod changes;
 mod first_job;
 mod guide;
-mod providers;
 mod recover;
 
 use crate::args::{Global, MachinesArgs, SetupArgs};
@@ -37,6 +35,11 @@ use std::path::{Path, PathBuf};
 /// Runs `farshore setup`. After an interruption it can be run again.
 pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
+    if flags.keys_from_stdin {
+        // The parser's own error could quote a key.
+        args.keys.0 =
+            serde_json::from_reader(stdin()).map_err(|_| Exit::failure("cannot read the stores' keys"))?;
+    }
     let (before, roster) = (State::load(&args.dir)?, Roster::load(&args.dir)?);
     let mut repository = roster.repository.clone().unwrap_or(Settings::load(&args.dir)?.repository);
     if let Some(name) = global.repo.as_ref().filter(|_| global.repo_typed) {

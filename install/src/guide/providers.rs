@@ -5,7 +5,8 @@ use crate::exit::Exit;
 use std::collections::BTreeMap;
 
 /// A question about a store.
-pub(super) struct Field {
+#[non_exhaustive]
+pub struct Field {
     pub question: &'static str,
     /// The answer that is offered.
     pub initial: &'static str,
@@ -39,7 +40,8 @@ impl Field {
     }
 }
 
-pub(super) struct Provider {
+#[non_exhaustive]
+pub struct Provider {
     pub name: &'static str,
     /// What to prepare first.
     pub advice: &'static str,
@@ -63,7 +65,7 @@ const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY",
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
 const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
-pub(super) const STORES: [Provider; 12] = [
+pub const STORES: [Provider; 12] = [
     Provider {
         name: "A directory: a disk, or a mounted NAS",
         advice: "Mount it first. It should not be the disk that you back up.",
@@ -175,12 +177,16 @@ pub(super) const STORES: [Provider; 12] = [
 ];
 
 /// A provider that takes the same kind of key as the bucket at this URL.
-pub(super) fn of_bucket(url: &str) -> Option<&'static Provider> {
+pub fn of_bucket(url: &str) -> Option<&'static Provider> {
     let (scheme, _) = url.split_once("://")?;
     STORES.iter().find(|provider| provider.address.starts_with(scheme))
 }
 
 impl Provider {
+    pub fn is_s3(&self) -> bool {
+        self.address.starts_with("s3:")
+    }
+
     /// The store's address and its variables, given an answer for each field.
     pub fn store(&self, answers: &[String]) -> (String, BTreeMap<String, String>) {
         let fill =

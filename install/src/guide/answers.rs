@@ -1,6 +1,7 @@
 //! Reads what people type or paste at the guide's questions.
 
 use crate::exit::Exit;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Undoes the quotes and escapes of a shell.
 fn unquoted(typed: &str) -> String {
@@ -8,7 +9,7 @@ fn unquoted(typed: &str) -> String {
 }
 
 /// An absolute path. A mistyped relative one would be created on this machine's own disk.
-pub(super) fn path(typed: &str) -> Result<String, Exit> {
+pub fn path(typed: &str) -> Result<String, Exit> {
     let typed = unquoted(typed);
     let mut in_home = ["~", "$HOME", "${HOME}"].iter().filter_map(|home| typed.strip_prefix(home));
     let path = match in_home.find(|rest| rest.is_empty() || rest.starts_with('/')).zip(std::env::home_dir()) {
@@ -26,26 +27,26 @@ pub(super) fn path(typed: &str) -> Result<String, Exit> {
     }
 }
 
-/// Turns a time such as `2am` into `02:00`, and leaves other schedules as they are.
-pub(super) fn time(typed: &str) -> String {
-    let compact = typed.replace([' ', '.'], "");
-    let time = ["%I%p", "%I:%M%p"].iter().find_map(|form| jiff::civil::Time::strptime(form, &compact).ok());
-    time.map_or(typed.into(), |time| time.strftime("%H:%M").to_string())
-}
-
 /// A key, which may be pasted with the name of its variable.
-pub(super) fn key(typed: &str, variable: &str) -> String {
+pub fn key(typed: &str, variable: &str) -> String {
     let named = typed.split_once('=').filter(|(name, _)| name.trim().to_uppercase().ends_with(variable));
     unquoted(named.map_or(typed, |(_, value)| value))
 }
 
 /// One part of an address, such as a bucket, a region or a remote.
-pub(super) fn part(typed: &str, question: &str) -> Result<String, Exit> {
+pub fn part(typed: &str, question: &str) -> Result<String, Exit> {
     let part = unquoted(typed).trim_end_matches([':', '/']).to_owned();
     match part.contains([':', '/', '=', '?', '&']) {
         true => Err(Exit::failure(format!("give only this part, not a whole address: {question}"))),
         false => Ok(part),
     }
+}
+
+/// The value of `--notify` for mail through a server. `user` may be empty.
+pub fn mail_target(address: &str, server: &str, user: &str, password: &str) -> String {
+    let [name, password] = [user, password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    let login = if user.is_empty() { String::new() } else { format!("{name}:{password}@") };
+    format!("mailto:{address}?smtp={}", server.replacen("://", &format!("://{login}"), 1))
 }
 
 #[test]
@@ -59,7 +60,6 @@ fn an_answer_is_read_as_meant_or_refused() {
         [key("export A_KEY='k=='", "A_KEY"), key("a_key = k==", "A_KEY"), key("k==", "A_KEY")],
         ["k=="; 3]
     );
-    assert_eq!(["2am", "12:30 a.m.", "9 PM", "daily"].map(time), ["02:00", "00:30", "21:00", "daily"]);
     assert_eq!(part("nas:", "").unwrap(), "nas");
     assert!(part("s3://bucket/x", "").is_err());
 }

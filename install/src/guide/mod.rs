@@ -1,0 +1,66 @@
+//! What the guide on the terminal and the console ask about a store, and how they test the answers.
+
+pub mod providers;
+
+pub mod answers;
+
+use crate::exit::Exit;
+use crate::local::labels;
+use farshore_core::topology::Region;
+use farshore_sdk::__private::machines;
+use farshore_sdk::store::{self, Store};
+use farshore_sdk::up::{label, probe};
+use providers::Provider;
+use std::collections::BTreeMap;
+
+/// Added to the address of a bucket whose backups are to be locked.
+pub const LOCK_OPTION: &str = "&lock=30d";
+
+/// A store that has passed its test, and its address. With `recovers`, it must hold backups.
+pub async fn test(
+    provider: &Provider,
+    answers: &[String],
+    others: &[Store],
+    recovers: bool,
+) -> Result<(String, Store), Exit> {
+    let answers = provider.fields.iter().zip(answers).map(|(field, answer)| field.read(answer));
+    let (address, keys) = provider.store(&answers.collect::<Result<Vec<_>, _>>()?);
+    let (_, mut store) = store::parse(&address)?;
+    if !keys.is_empty() {
+        // This shell's other variables may be meant for another store.
+        store.variables.retain(|name, _| name.ends_with("_CA_BUNDLE"));
+        store.variables.extend(keys);
+    }
+    if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
+        return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
+    }
+    if !probe::test(&store).await? && recovers && machines::list(&store).await?.is_empty() {
+        return Err(Exit::failure("it holds no backups"));
+    }
+    Ok((address, store))
+}
+
+/// Whether the store is a bucket with Object Lock.
+pub async fn offers_locks(store: &Store) -> Result<bool, Exit> {
+    let Some(bucket) = store.versioned().await? else { return Ok(false) };
+    Ok(bucket.offers_locks().await)
+}
+
+/// Tests a store with new keys. Without any, it tests those that the store has.
+pub async fn test_keys(store: &Store, keys: &BTreeMap<String, String>) -> Result<(), Exit> {
+    let store = store.updated(Store { variables: keys.clone(), ..store.clone() });
+    let tested = probe::test(&store).await;
+    tested.map(drop).map_err(|exit| Exit::code(exit.code, format!("{}; nothing was changed", exit.message)))
+}
+
+/// A label for a new store beside the `given` ones. Empty if its address suggests none.
+pub fn suggest_label(store: &Store, given: &[String]) -> String {
+    let of_remote = store.rclone().and_then(|path| Some(format!("{}/main", path.split_once(':')?.0)));
+    let known = label::of_bucket(store).or_else(|| labels::of_directory(store, given));
+    known.map(|label| label.to_string()).or(of_remote).unwrap_or_default()
+}
+
+pub fn parse_label(text: &str) -> Result<Region, Exit> {
+    let advice = "A label has two words of letters, digits and dashes, such as home/usb.";
+    text.parse().map_err(|_| Exit::failure(advice))
+}
