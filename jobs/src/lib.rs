@@ -26,6 +26,7 @@ mod timer;
 mod view;
 
 mod file;
+mod systemd;
 
 mod agent;
 mod machines;
@@ -72,7 +73,10 @@ pub mod __private {
         pub use crate::recovery::{Choices, check_old_home, is_intact, note, resume, run, source};
     }
     pub mod save {
-        pub use crate::save::{new_name, save};
+        pub use crate::save::{new_name, save, set_targets};
+    }
+    pub mod systemd {
+        pub use crate::systemd::{Systemd, cron_variables, environment};
     }
     pub mod view {
         pub use crate::view::{JobView, findings, table};

@@ -137,6 +137,21 @@ fn make_flags_absolute(args: &mut JobArgs) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Replaces whom the jobs notify.
+pub async fn set_targets(file: &mut JobsFile, targets: &[Target], global: &Global) -> Result<(), Exit> {
+    let job = file
+        .config
+        .jobs
+        .first()
+        .ok_or_else(|| Exit::failure("jobs send the notifications, so create one first"))?;
+    let global = file.config.global(global, job);
+    let mut document = file.document()?;
+    edit::set_list(&mut document, "notify", &Vec::from_iter(targets.iter().map(Target::secret_text)));
+    file.write(&document)?;
+    record::update(file, &global).await;
+    announce(&file.config)
+}
+
 /// Returns the new targets.
 fn set_notifications(
     document: &mut DocumentMut,

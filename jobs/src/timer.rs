@@ -6,15 +6,14 @@ use crate::agent::config::ConfigFile;
 use crate::agent::state::{Heartbeat, Request, is_claimed};
 use crate::exit::Exit;
 use crate::file::suffix;
-use crate::install::local::unit::{quoted, variables};
+use crate::install::local::unit::quoted;
+use crate::systemd::{Systemd, cron_variables, environment};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::files::{self, shell_word};
-use farshore_sdk::{home, spawn};
+use farshore_sdk::files::shell_word;
+use farshore_sdk::spawn;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 /// The interval of the timer, if every scheduled time falls on it. Otherwise it is a minute.
@@ -22,8 +21,6 @@ const MINUTES: u64 = 5;
 /// How long a started unit may take to run the program. It may first wait for the network.
 const PROOF_WAIT: Duration = Duration::from_secs(150);
 const PROOF_POLL: Duration = Duration::from_millis(100);
-/// The agent finds its files and the local time by these.
-const VARIABLES: [&str; 5] = ["HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "TZ"];
 const HEADER: &str = "# Written by `farshore schedule`. Make your own changes with `systemctl edit`.";
 
 /// Installs and starts the units, or returns a line for the crontab.
@@ -31,13 +28,13 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     let (program, watches, minutes) =
         (spawn::program()?, config.jobs.iter().any(|job| job.watch.is_some()), interval(config));
     Heartbeat::expect(&config.state);
-    let Some(systemd) = Systemd::find(path).await? else {
+    let Some(systemd) = Systemd::find().await? else {
         let line = crontab_line(&program, path, (!watches).then_some(minutes), Environment::of_process());
         return Ok(vec![format!(
             "No systemd runs for this user. The jobs run once `crontab -e` has this line:\n  {line}"
         )]);
     };
-    let ([timer, once, agent], env) = (systemd.names(), Environment::of_process());
+    let ([timer, once, agent], env) = (names(path), Environment::of_process());
     let service = service(&program, path, watches, systemd.is_system, &env);
     let proven = if watches { agent.clone() } else { once.clone() };
     let started = if watches {
@@ -52,7 +49,7 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     };
     systemd.control(&["daemon-reload"]).await?;
     systemd.control(&["enable", "--now", &started]).await?;
-    systemd.prove(&proven, &config.state).await?;
+    prove(&systemd, &proven, &config.state).await?;
     let scope = if systemd.is_system { "system" } else { "user" };
     Ok([
         Some(format!("The {scope} unit {started} runs the jobs, and has passed a test start.")),
@@ -64,10 +61,10 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
 }
 
 pub(crate) async fn remove(path: &Path) -> Result<String, Exit> {
-    let Some(systemd) = Systemd::find(path).await? else {
+    let Some(systemd) = Systemd::find().await? else {
         return Ok("No job is left, so you can remove the line from your crontab.".into());
     };
-    let [timer, once, agent] = systemd.names();
+    let [timer, once, agent] = names(path);
     systemd.remove(&[&timer, &once, &agent]).await?;
     systemd.control(&["daemon-reload"]).await?;
     Ok("No job is left, so the timer is removed.".into())
@@ -75,7 +72,7 @@ pub(crate) async fn remove(path: &Path) -> Result<String, Exit> {
 
 /// The files of this user's units, whether they exist or not.
 pub(crate) fn unit_files(path: &Path) -> Result<[PathBuf; 3], Exit> {
-    Systemd::new(path).map(|systemd| systemd.names().map(|name| systemd.dir.join(name)))
+    Systemd::new().map(|systemd| names(path).map(|name| systemd.dir.join(name)))
 }
 
 fn interval(config: &ConfigFile) -> u64 {
@@ -84,115 +81,35 @@ fn interval(config: &ConfigFile) -> u64 {
     if times.all(|ms| ms.is_multiple_of(MINUTES * 60_000)) { MINUTES } else { 1 }
 }
 
-/// The service manager of the system for root, and otherwise the user's own.
-struct Systemd {
-    is_system: bool,
-    dir: PathBuf,
-    stem: String,
+/// The timer, its service, and the service that replaces both if a job watches for changes.
+fn names(jobs: &Path) -> [String; 3] {
+    [".timer", ".service", "-watch.service"].map(|end| format!("farshore-jobs{}{end}", suffix(jobs)))
 }
 
-impl Systemd {
-    fn new(jobs: &Path) -> Result<Self, Exit> {
-        let is_system = rustix::process::geteuid().is_root();
-        let dir =
-            if is_system { "/etc/systemd/system".into() } else { home::config_base()?.join("systemd/user") };
-        Ok(Systemd { is_system, dir, stem: format!("farshore-jobs{}", suffix(jobs)) })
+/// Starts the service once. SELinux, a sandbox or a home that is not mounted may keep it from running the
+/// program. It may go on with jobs that are due.
+async fn prove(systemd: &Systemd, service: &str, state: &Path) -> Result<(), Exit> {
+    let before = Heartbeat::read(state);
+    // An agent that is already at work answers this instead.
+    if is_claimed(state) {
+        Request::reload(state).submit()?;
     }
-
-    async fn find(jobs: &Path) -> Result<Option<Self>, Exit> {
-        let systemd = Systemd::new(jobs)?;
-        // In a chroot, systemctl succeeds and prints nothing.
-        let answers =
-            systemd.control(&["show", "--property=Version"]).await.is_ok_and(|version| !version.is_empty());
-        Ok(answers.then_some(systemd))
-    }
-
-    /// The timer, its service, and the service that replaces both if a job watches for changes.
-    fn names(&self) -> [String; 3] {
-        [".timer", ".service", "-watch.service"].map(|end| format!("{}{end}", self.stem))
-    }
-
-    async fn control(&self, args: &[&str]) -> Result<String, Exit> {
-        run("systemctl", &[&[if self.is_system { "--system" } else { "--user" }], args].concat()).await
-    }
-
-    /// Starts the service once. SELinux, a sandbox or a home that is not mounted may keep it from running the
-    /// program. It may go on with jobs that are due.
-    async fn prove(&self, service: &str, state: &Path) -> Result<(), Exit> {
-        let before = Heartbeat::read(state);
-        // An agent that is already at work answers this instead.
-        if is_claimed(state) {
-            Request::reload(state).submit()?;
+    let called = async {
+        while Heartbeat::read(state) == before {
+            sleep(PROOF_POLL).await;
         }
-        let called = async {
-            while Heartbeat::read(state) == before {
-                sleep(PROOF_POLL).await;
-            }
-        };
-        let scope = if self.is_system { "" } else { " --user" };
-        let failed =
-            |why: &str| Exit::failure(format!("{service} {why}; see systemctl{scope} status {service}"));
-        let start = ["start", service];
-        tokio::select! {
-            called = timeout(PROOF_WAIT, called) => called.map_err(|_| failed("was started, but has not run this program")),
-            started = self.control(&start) => match started {
-                // A job has failed, which the job's own history shows.
-                Err(_) if Heartbeat::read(state) != before => Ok(()),
-                started => started.map(drop).map_err(|exit| failed(&format!("cannot run ({})", exit.message))),
-            },
-        }
+    };
+    let scope = if systemd.is_system { "" } else { " --user" };
+    let failed = |why: &str| Exit::failure(format!("{service} {why}; see systemctl{scope} status {service}"));
+    let start = ["start", service];
+    tokio::select! {
+        called = timeout(PROOF_WAIT, called) => called.map_err(|_| failed("was started, but has not run this program")),
+        started = systemd.control(&start) => match started {
+            // A job has failed, which the job's own history shows.
+            Err(_) if Heartbeat::read(state) != before => Ok(()),
+            started => started.map(drop).map_err(|exit| failed(&format!("cannot run ({})", exit.message))),
+        },
     }
-
-    /// A proxy's URL may hold a password.
-    fn write(&self, name: &str, text: &str) -> Result<(), Exit> {
-        files::make_dir(&self.dir)
-            .and_then(|()| files::update(&self.dir.join(name), text, text.contains('@')))
-    }
-
-    async fn remove(&self, names: &[&str]) -> Result<(), Exit> {
-        for name in names {
-            let path = self.dir.join(name);
-            if path.exists() {
-                self.control(&["disable", "--now", name]).await?;
-                // It fails for a unit that is not loaded.
-                let _ = self.control(&["reset-failed", name]).await;
-                std::fs::remove_file(&path)
-                    .map_err(|why| Exit::failure(format!("cannot remove {}: {why}", path.display())))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// A user's units stop at logout, unless that user lingers.
-    async fn linger(&self) -> Option<String> {
-        let uid = rustix::process::geteuid().as_raw().to_string();
-        if self.is_system
-            || run("loginctl", &["show-user", "--property=Linger", "--value", &uid])
-                .await
-                .is_ok_and(|is| is == "yes")
-        {
-            return None;
-        }
-        Some(match run("loginctl", &["--no-ask-password", "enable-linger"]).await {
-            Ok(_) => "They also run while you are logged out; `loginctl disable-linger` undoes that.".into(),
-            Err(_) => format!(
-                "They run ONLY WHILE YOU ARE LOGGED IN, until you run: sudo loginctl enable-linger {uid}"
-            ),
-        })
-    }
-}
-
-async fn run(program: &str, args: &[&str]) -> Result<String, Exit> {
-    let failed = |why: &str| Exit::failure(format!("`{program} {}` failed: {}", args.join(" "), why.trim()));
-    let output = Command::new(program)
-        .args(args)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await
-        .map_err(|why| failed(&why.to_string()))?;
-    let [out, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    if output.status.success() { Ok(out.trim().into()) } else { Err(failed(&errors)) }
 }
 
 /// Without `minutes`, the agent runs from each boot on.
@@ -200,21 +117,13 @@ fn crontab_line(program: &Path, jobs: &Path, minutes: Option<u64>, env: Environm
     let (when, how) = minutes.map_or(("@reboot".into(), "2>/dev/null"), |minutes| {
         (format!("*/{minutes} * * * *"), "--once --quiet")
     });
-    let mut set = spawn::inherited(&env);
-    // The cluster has saved its own, and cron limits the length of a line.
-    set.remove("PATH");
-    set.extend(env.0.into_iter().filter(|(name, _)| VARIABLES[1..].contains(&name.as_str())));
-    let variables: String =
-        set.iter().map(|(name, value)| format!("{name}={} ", shell_word(value))).collect();
+    let variables = cron_variables(env);
     format!("{when} {variables}{} agent run --config {} {how}", shell_word(program), shell_word(jobs))
         .replace('%', r"\%")
 }
 
 fn service(program: &Path, jobs: &Path, watches: bool, is_system: bool, env: &Environment) -> String {
-    let set = |name: &&str| {
-        Some(format!("Environment={}\n", quoted(Path::new(&format!("{name}={}", env.get(name)?)))))
-    };
-    let variables = variables(env) + &VARIABLES.iter().filter_map(set).collect::<String>();
+    let variables = environment(env);
     let start =
         format!("ExecStart={} agent run --config {}", quoted(program), quoted(jobs).replace('$', "$$"));
     let target = if is_system { "multi-user" } else { "default" };
