@@ -8,15 +8,31 @@ use crate::jobs::control::Notes;
 use crate::tasks::Tasks;
 use farshore_client::list::{LATEST, pick};
 use farshore_client::{Client, Repository, Secret, Snapshot};
+use farshore_sdk::home::Defaults;
+use farshore_sdk::store::Store;
+use farshore_sdk::{local_cluster, on_demand};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{OnceCell, watch};
 
 /// A secret, and other interpretations of its source.
 type Secrets = (Secret, Vec<Secret>);
 
+/// What the user has typed for later requests. No page shows its secrets.
+#[derive(Default)]
+pub struct Typed {
+    pub repository: Option<String>,
+    pub passphrase: Option<String>,
+    /// The tested stores for a setup and for a recovery, each with its argument for `setup`.
+    pub stores: [Vec<(String, Store)>; 2],
+}
+
 pub struct Console {
     pub global: Global,
-    pub tasks: Tasks,
+    pub tasks: Arc<Tasks>,
+    pub typed: watch::Sender<Typed>,
+    /// The last setup that had ended when this was created.
+    setup: Option<u64>,
     /// What the user should know about the job that was saved last.
     pub job_notes: watch::Sender<Notes>,
     /// From the flags or the environment.
@@ -32,19 +48,84 @@ pub struct Console {
 impl Console {
     /// Reads the local files that the flags name, so that a mistake in them is reported at once.
     pub fn new(global: &Global) -> std::result::Result<Self, Exit> {
-        if global.stores.is_empty() {
+        let secrets = secret::is_given(global).then(|| secret::candidates(global)).transpose()?;
+        let console = Self::of(global.clone(), secrets, Arc::default());
+        if global.stores.is_empty() && console.is_set_up() {
             profile::read_profile(global)?;
         }
-        Ok(Console {
-            global: global.clone(),
-            tasks: Tasks::default(),
+        Ok(console)
+    }
+
+    fn of(global: Global, secrets: Option<Secrets>, tasks: Arc<Tasks>) -> Self {
+        Console {
+            global,
+            setup: tasks.last_ended_setup(),
+            tasks,
+            typed: watch::Sender::default(),
             job_notes: watch::Sender::default(),
-            secrets: secret::is_given(global).then(|| secret::candidates(global)).transpose()?,
+            secrets,
             client: OnceCell::new(),
             repository: OnceCell::new(),
             listing: watch::Sender::default(),
             heads: watch::Sender::default(),
-        })
+        }
+    }
+
+    /// A successor that connects again, with the user's present defaults.
+    pub fn disconnected(&self) -> Self {
+        let mut global = self.global.clone();
+        if (global.profile.is_none() || global.is_default_profile)
+            && let Ok(Some(defaults)) = Defaults::load()
+        {
+            global.repo =
+                global.repo.filter(|_| global.given.iter().any(|given| given.long.starts_with("repo")));
+            profile::apply_defaults(defaults, &mut global);
+        }
+        let new = Self::of(global, self.secrets.clone(), self.tasks.clone());
+        Console { typed: self.typed.clone(), job_notes: self.job_notes.clone(), ..new }
+    }
+
+    /// Whether a setup may have changed the cluster's addresses or keys.
+    pub fn is_outdated(&self) -> bool {
+        self.setup != self.tasks.last_ended_setup()
+    }
+
+    pub fn is_set_up(&self) -> bool {
+        let is_there =
+            |profile: &Path| !self.global.is_default_profile || !matches!(profile.try_exists(), Ok(false));
+        !self.global.stores.is_empty() || self.global.profile().is_some_and(is_there)
+    }
+
+    /// The directory of the cluster, if that is the one that a plain `farshore setup` changes.
+    pub fn own_cluster(&self) -> Option<PathBuf> {
+        let is_default = |dir: &PathBuf| local_cluster::default_dir().is_ok_and(|default| default == *dir);
+        let dir = local_cluster::up(self.global.profile()).filter(is_default)?;
+        (on_demand::is_enabled(&dir) && self.check_writable().is_ok()).then_some(dir)
+    }
+
+    pub fn check_writable(&self) -> Result<()> {
+        if !self.global.stores.is_empty() || self.global.stale {
+            return Err(Failure::invalid("with --store or --stale the console only reads"));
+        }
+        Ok(())
+    }
+
+    /// The flags, with any repository and passphrase that were typed in place of theirs.
+    pub fn with_typed(&self) -> Global {
+        let typed = self.typed.borrow();
+        let global = self.global.clone();
+        match typed.passphrase.clone() {
+            None => global,
+            password => Global {
+                repo: typed.repository.clone().or(global.repo),
+                password,
+                password_file: None,
+                password_command: None,
+                key_file: None,
+                recovery_key_file: None,
+                ..global
+            },
+        }
     }
 
     /// The connection. A failed attempt is repeated by the next call.
@@ -58,8 +139,10 @@ impl Console {
         if !self.global.stores.is_empty() {
             self.client().await?;
         }
-        match (profile::repo_name(&self.global), &self.secrets) {
-            (Ok(name), Some(secrets)) => self.unlock(name, secrets.clone()).await,
+        let global = self.with_typed();
+        let typed = self.typed.borrow().passphrase.as_deref().map(interpretations);
+        match (profile::repo_name(&global), typed.or_else(|| self.secrets.clone())) {
+            (Ok(name), Some(secrets)) => self.unlock(name, secrets).await,
             _ => self.repository.get().ok_or_else(|| Failure::locked("")),
         }
     }
@@ -69,8 +152,19 @@ impl Console {
         self.repository.get().map(|repository| repository.name().as_str())
     }
 
-    /// Opens a repository, unless one is open.
-    pub async fn unlock(&self, name: &str, secrets: Secrets) -> Result<&Repository> {
+    /// Opens a repository with a typed passphrase and remembers both, unless one is open.
+    pub async fn log_in(&self, name: &str, passphrase: &str) -> Result<()> {
+        if self.opened().is_none() {
+            self.unlock(name, interpretations(passphrase)).await?;
+            self.typed.send_modify(|typed| {
+                typed.repository = Some(name.into());
+                typed.passphrase = Some(passphrase.into());
+            });
+        }
+        Ok(())
+    }
+
+    async fn unlock(&self, name: &str, secrets: Secrets) -> Result<&Repository> {
         let open = async {
             let client = self.client().await?;
             let sealed = client.find_repository(name).await.map_err(|e| locked_or_down(e.into()))?;
@@ -102,6 +196,12 @@ impl Console {
             _ => Ok(pick(&self.snapshots().await?, name)?.clone()),
         }
     }
+}
+
+/// A pasted passphrase may bring spaces that its file did not count.
+fn interpretations(typed: &str) -> Secrets {
+    let trimmed = Some(typed.trim()).filter(|trimmed| *trimmed != typed).map(Secret::passphrase);
+    (Secret::passphrase(typed), Vec::from_iter(trimmed))
 }
 
 fn locked_or_down(exit: Exit) -> Failure {

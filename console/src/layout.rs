@@ -5,7 +5,7 @@ use crate::widgets::{Icon, icon};
 use maud::{DOCTYPE, Markup, html};
 
 /// The entries of the navigation: route, label and icon.
-const SECTIONS: [(&str, &str, Icon); 7] = [
+const SECTIONS: [(&str, &str, Icon); 8] = [
     ("", "Overview", Icon::Shield),
     ("jobs", "Jobs", Icon::Calendar),
     ("snapshots", "Snapshots", Icon::Layers),
@@ -13,7 +13,11 @@ const SECTIONS: [(&str, &str, Icon); 7] = [
     ("versions", "Versions", Icon::History),
     ("changes", "Changes", Icon::Compare),
     ("drills", "Drills", Icon::Target),
+    ("settings", "Settings", Icon::Sliders),
 ];
+
+/// The section of the pages that have no navigation.
+pub const SETUP: &str = "setup";
 
 pub struct Page {
     /// The route of the navigation entry that it belongs to.
@@ -64,7 +68,7 @@ impl Page {
         html! {
             header.bar {
                 a.brand href="./" { img src="./icon.svg" alt="" width="26" height="26"; "Farshore" }
-                nav aria-label="Sections" {
+                nav aria-label="Sections" hidden[self.section == SETUP] {
                     @for (route, label, symbol) in SECTIONS {
                         a href=(Link::to(route)) aria-current=[(route == self.section).then_some("page")] {
                             (icon(symbol)) span { (label) }

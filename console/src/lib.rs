@@ -7,11 +7,16 @@
 #![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
 
 // Top-down: a module uses only those below it.
+mod service;
+
 mod server;
 
+mod current;
 mod routes;
 
 mod pages;
+
+mod command;
 
 mod console;
 mod layout;
@@ -22,6 +27,8 @@ mod widgets;
 mod failure;
 mod guard;
 mod query;
+
+mod login;
 
 use farshore_cli::__private::{args, exit, input, output};
 use farshore_install::__private as install;
@@ -35,5 +42,8 @@ pub mod __private {
     }
     pub mod server {
         pub use crate::server::Server;
+    }
+    pub mod service {
+        pub use crate::service::{address, install, uninstall};
     }
 }

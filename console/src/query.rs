@@ -57,6 +57,16 @@ impl Query {
         self.text(name).trim().parse().unwrap_or(0)
     }
 
+    /// The values of all names that start with `prefix`.
+    pub fn all(&self, prefix: &str) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().filter(|(name, _)| name.starts_with(prefix.as_bytes())).map(|(_, value)| &value[..])
+    }
+
+    /// A link to a route with only these parameters. Others may be secret.
+    pub fn select(&self, route: &'static str, names: &[&str]) -> Link {
+        names.iter().fold(Link::to(route), |link, name| link.with(name, self.bytes(name)))
+    }
+
     /// A link to a route with these parameters.
     pub fn link(&self, route: &'static str) -> Link {
         Link { route, query: self.clone() }

@@ -5,7 +5,9 @@ use crate::failure::{Failure, Result};
 use crate::layout::Page;
 use crate::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
 use crate::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
+use crate::pages::{findings, notifications, restore_all, settings, setup, store_form, trash};
 use crate::query::{Link, Query};
+use crate::tasks::Kind;
 use crate::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -49,7 +51,17 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
     if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == route) {
         return Ok(([(header::CONTENT_TYPE, *kind)], *content).into_response());
     }
+    // Any other page would start the cluster that the setup has stopped.
+    if let Some(setup) =
+        console.tasks.running().iter().find(|task| task.kind == Kind::Setup && route != "task")
+    {
+        return Ok(redirect(task::link("task", setup)));
+    }
     let page = match route {
+        "task" => task::page(console, query)?,
+        "setup" => setup::page(console, query, ""),
+        "store" => store_form::page(console, query, "")?,
+        _ if !console.is_set_up() => setup::welcome(),
         "" => overview::page(console, query).await,
         "jobs" => jobs::page(console, query)?,
         "job" => job::page(console, query)?,
@@ -63,7 +75,11 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "versions" => versions::page(console, query).await?,
         "changes" => changes::page(console, query).await?,
         "drills" => drills::page(console, query).await?,
-        "task" => task::page(console, query)?,
+        "restore-all" => restore_all::page(console).await?,
+        "forget-snapshot" => trash::confirm(console, query).await?,
+        "settings" => settings::stores(console),
+        "sheet" => settings::sheet(console, query)?,
+        "notifications" => notifications::page(console, query, "")?,
         "outage" => return Ok(fragment(outage::fragment(console, query).await)),
         "size" => return Ok(fragment(size_chart::fragment(console).await)),
         "complete" => return Ok(fragment(Ok(completion::fragment(query).await))),
@@ -85,6 +101,22 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         "resume-job" => job_actions::set_paused(console, form, false),
         "cancel-job" => job_actions::cancel(console, form).await,
         "delete-job" => job_actions::delete(console, form).await,
+        "accept-gaps" => job_actions::accept(console, form).await,
+        "setup" => setup::submit(console, form),
+        "recover" => setup::recover(console, form),
+        "drop-store" => Ok(setup::drop_store(console, form)),
+        "store" => Box::pin(store_form::submit(console, form)).await,
+        "notifications" => Box::pin(notifications::add(console, form)).await,
+        "drop-target" => Box::pin(notifications::remove(console, form)).await,
+        "test-targets" => notifications::test(console),
+        "forget-snapshot" => trash::forget(console, form).await,
+        "undelete" => trash::undelete(console, form).await,
+        "restore-all" => restore_all::start(console, form).await,
+        "recover-jobs" => restore_all::recover_jobs(console, form).await,
+        "maintain" => findings::maintain(console),
+        "finish-setup" => findings::finish_setup(console),
+        "install-timer" => findings::install_timer(console, form),
+        "identify" => findings::identify(console, form),
         "cancel" => task::cancel(console, form),
         _ => Err(no_such_page()),
     }
@@ -109,17 +141,22 @@ fn fragment(rendered: Result<Markup>) -> Response {
 }
 
 fn failed(console: &Console, route: &str, query: &Query, failure: &Failure) -> Response {
-    let page = if failure.is_locked {
-        unlock::page(console, route, query, &failure.message)
-    } else if route == "save-job" {
-        job_form::render(console, query, &failure.message)
-    } else {
+    let error = &failure.message;
+    let form = match route {
+        _ if failure.is_locked => Some(unlock::page(console, route, query, error)),
+        "save-job" => Some(job_form::render(console, query, error)),
+        "setup" => Some(setup::page(console, query, error)),
+        "store" => store_form::page(console, query, error).ok(),
+        "notifications" => notifications::page(console, query, error).ok(),
+        _ => None,
+    };
+    let page = form.unwrap_or_else(|| {
         let hint = html! { (sentence(&failure.message)) br; a href="./" { "Go to the overview" } };
         Page::new(
             "error",
             failure.title(),
             html! { section.card.failed { (empty(Icon::Alert, failure.title(), hint)) } },
         )
-    };
+    });
     (failure.status, Html(page.render(console.opened()).into_string())).into_response()
 }

@@ -2,6 +2,7 @@
 
 use crate::args::Global;
 use crate::console::Console;
+use crate::current::Current;
 use crate::exit::Exit;
 use crate::guard::{self, Guard};
 use crate::monitor::http::is_loopback;
@@ -20,37 +21,36 @@ pub struct Server {
     listener: TcpListener,
     addr: SocketAddr,
     guard: Guard,
-    console: Arc<Console>,
+    current: Arc<Current>,
 }
 
 impl Server {
     /// Checks the flags and binds the port. The cluster is not contacted yet, because the console
     /// must also start while it is down.
-    pub async fn bind(listen: &str, global: &Global) -> Result<Self, Exit> {
-        if !is_loopback(listen) {
-            return Err(Exit::failure(format!(
-                "--listen {listen}: give a loopback address, such as 127.0.0.1:8400; from another machine, use ssh -L"
-            )));
-        }
-        let console = Arc::new(Console::new(global)?);
-        let failed = |e| Exit::failure(format!("cannot listen on {listen}: {e}"));
-        let listener = TcpListener::bind(listen).await.map_err(failed)?;
-        Ok(Server { addr: listener.local_addr().map_err(failed)?, listener, guard: Guard::new(), console })
+    pub async fn bind(listen: &str, is_service: bool, global: &Global) -> Result<Self, Exit> {
+        check_loopback(listen)?;
+        let current = Arc::new(Current::new(global)?);
+        let listener = listen_on(listen).await?;
+        let guard = if is_service { Guard::Password } else { Guard::with_new_token() };
+        Ok(Server { addr: listener.local_addr().map_err(Exit::failure)?, listener, guard, current })
     }
 
-    /// The address of the overview, with the token.
+    /// The address of the overview, with any token.
     pub fn url(&self) -> String {
-        format!("http://{}/{}/", self.addr, self.guard.token())
+        format!("http://{}{}", self.addr, self.guard.root())
     }
 
     /// Serves requests until the future is dropped.
     pub fn run(self) -> LocalBoxFuture<'static, Result<(), Exit>> {
         Box::pin(async move {
-            let Server { listener, guard, console, .. } = self;
-            tokio::spawn(open_early(console.clone()));
+            let Server { listener, guard, current, .. } = self;
+            match guard {
+                Guard::Token(_) => tokio::spawn(open_early(current.get().await)),
+                Guard::Password => tokio::spawn(current.clone().release_when_idle()),
+            };
             let answer = move |request: Request| async move {
                 let response = match guard.admit(&request) {
-                    Ok(route) => routes::answer(&console, &route, request).await,
+                    Ok(route) => routes::answer(&*current.get().await, &route, request).await,
                     Err(refusal) => refusal.into(),
                 };
                 guard::with_policies(response)
@@ -62,9 +62,21 @@ impl Server {
     }
 }
 
+pub(crate) fn check_loopback(listen: &str) -> Result<(), Exit> {
+    let advice = "give a loopback address, such as 127.0.0.1:8400; from another machine, use ssh -L";
+    is_loopback(listen).then_some(()).ok_or_else(|| Exit::failure(format!("--listen {listen}: {advice}")))
+}
+
+pub(crate) async fn listen_on(listen: &str) -> Result<TcpListener, Exit> {
+    let failed =
+        |why| Exit::failure(format!("cannot listen on {listen}: {why}; choose another port with --listen"));
+    TcpListener::bind(listen).await.map_err(failed)
+}
+
 /// Opens the repository before the first page needs it, and warns if the given secret fails.
 async fn open_early(console: Arc<Console>) {
-    if let Err(failure) = console.repository().await
+    if console.is_set_up()
+        && let Err(failure) = console.repository().await
         && !failure.message.is_empty()
     {
         terminal::warn(&console.global, &format!("only the overview is available: {}", failure.message));

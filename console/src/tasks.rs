@@ -1,4 +1,4 @@
-//! Restores and drills that run in the background, independent of the page that started them.
+//! Restores, drills and commands that run in the background, independent of the page that started them.
 
 use crate::failure::{Failure, Result};
 use crate::monitor::drill::Drill;
@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::Summary;
 use farshore_core::host::{WallClock, real::SystemClock};
+use maud::Markup;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::Notify;
@@ -16,16 +17,27 @@ const RUNNING_MAX: usize = 4;
 const REMEMBERED_MAX: usize = 50;
 /// Failed paths, and notices, that a task lists.
 const MESSAGES_MAX: usize = 100;
+/// Lines of a command that are kept.
+const LINES_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Restore,
     Drill,
+    /// A run of `farshore setup`, which needs the cluster to itself.
+    Setup,
+    /// Any other command.
+    Command,
 }
 
 pub enum Outcome {
     Restored(Summary),
     Drilled(Box<Drill>),
+    /// The end of a command, with the buttons that lead on.
+    Exited {
+        is_ok: bool,
+        next: Markup,
+    },
     Failed(String),
     Cancelled,
 }
@@ -38,6 +50,8 @@ pub struct Counts {
     /// The first failed paths, each with its cause.
     pub problems: Vec<(Vec<u8>, String)>,
     pub notices: Vec<String>,
+    /// The last lines that a command has printed.
+    pub lines: VecDeque<String>,
 }
 
 pub struct Task {
@@ -61,6 +75,14 @@ impl Task {
     /// `None` while it runs.
     pub fn outcome(&self) -> Option<&Outcome> {
         self.outcome.get()
+    }
+
+    pub fn print(&self, line: String) {
+        let lines = &mut lock(&self.counts).lines;
+        lines.push_back(line);
+        if lines.len() > LINES_MAX {
+            lines.pop_front();
+        }
     }
 
     pub fn cancel(&self) {
@@ -87,9 +109,13 @@ impl Progress for Task {
     }
 }
 
-/// The remembered tasks, newest first.
 #[derive(Default)]
-pub struct Tasks(Mutex<VecDeque<Arc<Task>>>);
+pub struct Tasks {
+    /// Newest first.
+    remembered: Mutex<VecDeque<Arc<Task>>>,
+    /// Each running download holds a clone.
+    pub downloads: Arc<()>,
+}
 
 impl Tasks {
     /// Starts `work`, which reports its progress to the task. Returns the task's id.
@@ -103,9 +129,16 @@ impl Tasks {
     where
         F: Future<Output = farshore_client::Result<Outcome>> + Send + 'static,
     {
-        let mut tasks = lock(&self.0);
-        if tasks.iter().filter(|task| task.outcome().is_none()).count() >= RUNNING_MAX {
-            let why = format!("{RUNNING_MAX} restores or drills are running: wait for one, or cancel it");
+        let mut tasks = lock(&self.remembered);
+        let running = Vec::from_iter(tasks.iter().filter(|task| task.outcome().is_none()));
+        if let Some(other) = running
+            .first()
+            .filter(|other| running.len() >= RUNNING_MAX || [kind, other.kind].contains(&Kind::Setup))
+        {
+            let why = format!(
+                "other work is running ({}): wait for it, or cancel it on the overview",
+                other.subject
+            );
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, why));
         }
         let (id, began_ms) = (tasks.front().map_or(1, |task| task.id + 1), SystemClock.now_ms());
@@ -130,14 +163,24 @@ impl Tasks {
     }
 
     pub fn get(&self, id: u64) -> Result<Arc<Task>> {
-        let found = lock(&self.0).iter().find(|task| task.id == id).cloned();
-        found.ok_or_else(|| {
-            Failure::new(StatusCode::NOT_FOUND, "the console remembers no such restore or drill")
-        })
+        let found = lock(&self.remembered).iter().find(|task| task.id == id).cloned();
+        found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "the console remembers no such task"))
+    }
+
+    pub fn running(&self) -> Vec<Arc<Task>> {
+        lock(&self.remembered).iter().filter(|task| task.outcome().is_none()).cloned().collect()
+    }
+
+    pub fn is_busy(&self) -> bool {
+        Arc::strong_count(&self.downloads) > 1 || !self.running().is_empty()
+    }
+
+    pub fn last_ended_setup(&self) -> Option<u64> {
+        self.of_kind(Kind::Setup).iter().find(|task| task.outcome().is_some()).map(|task| task.id)
     }
 
     pub fn of_kind(&self, kind: Kind) -> Vec<Arc<Task>> {
-        lock(&self.0).iter().filter(|task| task.kind == kind).cloned().collect()
+        lock(&self.remembered).iter().filter(|task| task.kind == kind).cloned().collect()
     }
 }
 

@@ -26,6 +26,7 @@ pub enum Icon {
     Lock,
     Search,
     Shield,
+    Sliders,
     Target,
     Usage,
 }
@@ -46,6 +47,7 @@ pub fn icon(icon: Icon) -> Markup {
         Icon::Lock => "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
         Icon::Search => "M17 10.5a6.5 6.5 0 1 1-13 0 6.5 6.5 0 0 1 13 0M15.5 15.5 20 20",
         Icon::Shield => "m12 3 8 3v6c0 4.5-3.5 7.5-8 9-4.5-1.5-8-4.5-8-9V6z",
+        Icon::Sliders => "M4 7h16M4 17h16M9 4v6M15 14v6",
         Icon::Target => "M21 12a9 9 0 1 1-18 0 9 9 0 0 1 18 0M16 12a4 4 0 1 1-8 0 4 4 0 0 1 8 0",
         Icon::Usage => "M4 6h16M4 12h10M4 18h5",
     };
@@ -128,13 +130,38 @@ pub fn banner(severity: Severity, title: &str, detail: Markup) -> Markup {
     }
 }
 
+/// Why the last attempt with a form has failed, if there was one.
+pub fn alert(error: &str) -> Markup {
+    html! { @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } } }
+}
+
+/// A line of text in a form.
+pub fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+    html! { label { (label) input name=(name) value=(value) autocapitalize="off" spellcheck="false"; @if !hint.is_empty() { small.dim { (hint) } } } }
+}
+
+/// It never has a value, and the browser does not fill in the console's own password.
+pub fn secret_field(label: &str, name: &str) -> Markup {
+    html! { label { (label) input type="password" name=(name) autocomplete="new-password"; } }
+}
+
+/// A button that opens a page.
+pub fn link_button(link: &Link, label: &str) -> Markup {
+    html! { a.button href=(link) { (label) } }
+}
+
+/// A button that changes something.
+pub fn post_button(link: &Link, label: &str) -> Markup {
+    link.form("post", "", html! { button { (label) } })
+}
+
 /// What a list shows instead of rows.
 pub fn empty(symbol: Icon, title: &str, hint: Markup) -> Markup {
     html! { div.empty { (icon(symbol)) h2 { (title) } p { (hint) } } }
 }
 
 pub fn no_snapshots() -> Markup {
-    let hint = html! { "Make the first one with " code { "farshore backup PATH" } "." };
+    let hint = html! { a href="./jobs" { "Run a job" } " to make the first one." };
     html! { section.card { (empty(Icon::Layers, "No snapshots yet", hint)) } }
 }
 

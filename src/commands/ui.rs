@@ -2,6 +2,7 @@
 
 use crate::args::{Global, UiArgs};
 use crate::console::server::Server;
+use crate::console::service;
 use crate::exit::{self, Exit};
 use crate::input::signals;
 use crate::output::json;
@@ -10,12 +11,22 @@ use serde::Serialize;
 
 /// Runs `farshore ui`.
 pub async fn run(args: UiArgs, global: &Global) -> Result<u8, Exit> {
-    let server = Server::bind(&args.listen, global).await?;
+    if args.install || args.uninstall {
+        let notes = if args.install {
+            service::install(&args.listen, global).await
+        } else {
+            service::uninstall().await
+        };
+        notes?.print(global);
+        return Ok(exit::OK);
+    }
+    let listen = if args.service { service::address(&args.listen) } else { args.listen };
+    let server = Server::bind(&listen, args.service, global).await?;
     if global.json {
         json::print(&Listening { url: server.url() });
     } else {
         println!("{}", server.url());
-        if !global.quiet {
+        if !global.quiet && !args.service {
             eprintln!("Open this URL in a browser. It gives access to your backups, so keep it private.");
             eprintln!("Ctrl-C stops the console.");
         }

@@ -1,7 +1,10 @@
 //! The web console's guards and downloads over plain HTTP, and `farshore versions`. The tests in a
 //! browser are in `tests/console/`.
 
-use crate::harness::{Dev, farshore, temp_dir};
+use crate::harness::home::{Home, STORES};
+use crate::harness::{Dev, farshore, temp_dir, wait_for, wait_up_to};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use farshore_sdk::on_demand::is_running;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -20,7 +23,11 @@ impl Console {
     }
 
     pub fn of_command(command: &mut std::process::Command) -> Self {
-        let mut process = command.args(["ui", "-q"]).stdout(Stdio::piped()).spawn().unwrap();
+        Console::with_flags(command, &[])
+    }
+
+    fn with_flags(command: &mut std::process::Command, flags: &[&str]) -> Self {
+        let mut process = command.args(["ui", "-q"]).args(flags).stdout(Stdio::piped()).spawn().unwrap();
         let mut url = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut url).unwrap();
         let (addr, token) = url.strip_prefix("http://").unwrap().trim_end().split_once('/').unwrap();
@@ -118,4 +125,37 @@ fn the_console_serves_only_its_own_pages_and_versions_are_folded() {
     let (_, page) = console.ask(&format!("GET /TOKEN/files?path={encoded}"), "Host: ADDR");
     let page = String::from_utf8(page).unwrap();
     assert!(page.contains("&lt;b&gt;") && !page.contains("<b>") && !page.contains(&console.token));
+}
+
+#[test]
+fn the_service_needs_its_password_and_keeps_no_cluster_running() {
+    let home = Home::set_up(&STORES);
+    let listen = format!("--listen={}", ::farshore::free_port().unwrap().local_addr().unwrap());
+    let install = || {
+        let said = home.ok(&["ui", "--install", &listen]);
+        let login = format!("me:{}", said.split_whitespace().next_back().unwrap());
+        format!("Host: ADDR\r\nAuthorization: Basic {}", BASE64_STANDARD.encode(login))
+    };
+    let old = install();
+    let console = Console::with_flags(&mut home.command(), &["--service", &listen]);
+    let login = install();
+    for (request, headers, status) in [
+        ("GET /jobs", login.clone(), 200),
+        ("GET /jobs", old, 401),
+        ("GET /jobs", "Host: ADDR".into(), 401),
+        ("GET /jobs", "Host: ADDR\r\nAuthorization: Basic =".into(), 401),
+        ("GET /jobs", login.replacen("ADDR", "example.org", 1), 403),
+        ("GET /jobs", format!("{login}\r\nSec-Fetch-Site: same-site"), 403),
+        ("POST /maintain", format!("{login}\r\nOrigin: http://127.0.0.1:1"), 403),
+    ] {
+        let (head, _) = console.ask(request, &headers);
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{request} {headers}: {head}");
+    }
+    let is_connected =
+        || String::from_utf8(console.ask("GET /", &login).1).unwrap().contains("stores working");
+    wait_for("a page starts the cluster", is_connected);
+    wait_up_to(180, "the cluster stops", || !is_running(&home.cluster()));
+    wait_for("a page starts it again", is_connected);
+    home.ok(&["ui", "--uninstall"]);
+    assert!(console.ask("GET /", &login).0.starts_with("HTTP/1.1 401"));
 }

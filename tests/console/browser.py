@@ -309,7 +309,7 @@ class JobsTour(Visitor):
         self.look("jobs")
         self.click("Overview")
         expect(self.page.locator("#findings")).to_contain_text(cause)
-        self.click("read its log")
+        self.click("Read its log")
         expect(self.page.locator("#log")).to_contain_text(cause)
 
     def pause_cancel_and_delete(self):

@@ -21,7 +21,7 @@ const DEPENDENCIES: [(&str, &str); 15] = [
     ("monitor/src", "core proto bucket node client sdk cli"),
     ("install/src", "core proto bucket node client sdk cli monitor"),
     ("jobs/src", "core proto bucket client sdk cli monitor install"),
-    ("console/src", "core proto client sdk cli monitor install jobs"),
+    ("console/src", "core proto bucket client sdk cli monitor install jobs"),
     ("src/operator", "core proto bucket node client sdk cli monitor install"),
     ("src", "core proto bucket node client sdk cli monitor install jobs console operator"),
 ];

@@ -27,7 +27,9 @@ function update(page) {
     if (shown.get(fresh.id) === fresh.innerHTML) continue;
     shown.set(fresh.id, fresh.innerHTML);
     const part = document.getElementById(fresh.id);
+    const open = [...part.querySelectorAll("details")].map((details) => details.open);
     part.replaceChildren(...fresh.childNodes);
+    part.querySelectorAll("details").forEach((details, at) => (details.open = open[at]));
     loadDeferred(part);
   }
   if (focused && document.activeElement.id !== focused) {
@@ -45,6 +47,7 @@ async function refresh() {
     document.getElementById("offline").hidden = text !== null;
     main.classList.toggle("stale", text === null);
     if (text === null) continue;
+    if (response.redirected) return location.reload();
     const page = parse(text);
     update(page);
     pause = page.querySelector("main").dataset.refresh;
@@ -91,5 +94,6 @@ document.addEventListener("keydown", (event) => {
 });
 
 if (document.getElementById("paths")) completePaths(...["paths", "suggestions"].map((id) => document.getElementById(id)));
+document.getElementById("print")?.addEventListener("click", () => print());
 loadDeferred(main);
 refresh();

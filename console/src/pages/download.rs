@@ -34,8 +34,10 @@ pub async fn start(console: &Console, query: &Query) -> Result<Response> {
     let length = at.entry.as_ref().filter(|_| !dump.is_archive()).map(|entry| size(&entry.node));
 
     let ((reader, mut writer), notices) = (tokio::io::duplex(BUFFER_BYTES), Notices(console.global.clone()));
+    let running = console.tasks.downloads.clone();
     // If the browser goes away, the reader is dropped and the next write ends the dump.
-    let writing = tokio::spawn(async move { dump.run(archive, &mut writer, &notices).await.map(drop) });
+    let writing =
+        tokio::spawn(async move { dump.run(archive, &mut writer, &notices).await.map(|_| drop(running)) });
     let mut body = Box::pin(blocks(reader, writing));
     // An error before the first byte can still be shown as a page.
     let first = body.next().await.transpose().map_err(Failure::from)?;

@@ -26,7 +26,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
         (console.snapshot(&query.text("snapshot")).await?, console.client().await?.topology().await?);
     let fields = html! {
         h2 { "Prove that a restore works" }
-        p.dim { "A drill downloads, decodes and verifies files as a restore does, but writes nothing. The nodes that it treats as lost keep running." }
+        p.dim { "A drill downloads, decodes and verifies files as a restore does, but writes nothing. What it treats as lost is not touched." }
         div.columns {
             (snapshot_menu("snapshot", "Snapshot", &snapshots, &chosen))
             (loss_menu(&topology.nodes))
@@ -40,7 +40,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let body = html! {
         h1 { "Drills" }
         (Link::to("drills").form("post", "card stack", fields))
-        (task::history("Drills", &console.tasks.of_kind(Kind::Drill)))
+        (task::history("Drills since the console started", &console.tasks.of_kind(Kind::Drill)))
     };
     Ok(Page::new("drills", "Drills", body))
 }

@@ -32,7 +32,8 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let body = html! {
         (at.header(console, "Files", "files"))
         section.card { (toolbar(&at)) (content) }
-        (super::task::history("Restores", &console.tasks.of_kind(Kind::Restore)))
+        @if console.check_writable().is_ok() { p.dim { "After a loss, you can " a href="./restore-all" { "restore everything" } " at once." } }
+        (super::task::history("Restores since the console started", &console.tasks.of_kind(Kind::Restore)))
     };
     Ok(Page::new("files", visible(at.path()), body))
 }
@@ -87,27 +88,32 @@ async fn directory(at: &Location<'_>, pager: Pager) -> Result<Markup> {
         } @else if page.total == 0 {
             (empty(Icon::Folder, "This folder is empty", html! {}))
         } @else {
-            (table(page.entries.iter().map(|entry| (&at.snapshot, entry, file_name(&entry.path)))))
+            @let rows = table(page.entries.iter().map(|entry| (&at.snapshot, entry, file_name(&entry.path))), true);
+            (at.link("restore").with("some", "1").form("get", "choices", html! { (rows) div { button { "Restore the selected…" } } }))
             (pager.render(&at.link("files"), page.total, "entry"))
         }
     })
 }
 
 /// A table of entries, each with its snapshot and the label to show.
-pub fn table<'a>(rows: impl Iterator<Item = (&'a Snapshot, &'a ListedEntry, &'a [u8])>) -> Markup {
+pub fn table<'a>(
+    rows: impl Iterator<Item = (&'a Snapshot, &'a ListedEntry, &'a [u8])>,
+    are_choices: bool,
+) -> Markup {
     html! {
         table.entries {
             thead { tr { th { "Name" } th.number { "Size" } th.wide { "Modified" } th {} } }
-            tbody { @for (snapshot, entry, label) in rows { (row(snapshot, entry, label)) } }
+            tbody { @for (at, (snapshot, entry, label)) in rows.enumerate() { (row(snapshot, entry, label, are_choices.then_some(at))) } }
         }
     }
 }
 
-fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8]) -> Markup {
+fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<usize>) -> Markup {
     let (path, shown) = (&entry.path, visible(label));
     html! {
         tr {
             td {
+                @if let Some(at) = choice { (super::restore::checkbox(at, label)) }
                 a.entry href=(link_to("files", snapshot, path)) { (entry_icon(&entry.node)) (name(label)) }
                 @if let Node::Symlink { target } = &entry.node { span.dim { " → " (name(target)) } }
             }

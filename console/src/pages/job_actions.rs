@@ -2,7 +2,7 @@
 
 use super::jobs::link;
 use crate::console::Console;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
@@ -59,10 +59,16 @@ pub async fn cancel(console: &Console, form: &Query) -> Result<Link> {
     Ok(link("job", job.name.as_str()))
 }
 
+/// Counts the gaps of the last backup as normal, and runs the job again.
+pub async fn accept(console: &Console, form: &Query) -> Result<Link> {
+    let mut file = writable(console)?;
+    let job = file.config.job(&form.text("job"))?.clone();
+    control::accept(&mut file, &job, &[])?;
+    super::job::start(console, form).await
+}
+
 /// The file of jobs, for a change.
 pub(super) fn writable(console: &Console) -> Result<JobsFile> {
-    if !console.global.stores.is_empty() || console.global.stale {
-        return Err(Failure::invalid("with --store or --stale the console only reads"));
-    }
+    console.check_writable()?;
     Ok(JobsFile::read(None)?)
 }

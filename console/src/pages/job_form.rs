@@ -14,7 +14,7 @@ use crate::jobs::file::JobsFile;
 use crate::jobs::save::{new_name, save};
 use crate::layout::Page;
 use crate::query::{Link, Query};
-use crate::widgets::sentence;
+use crate::widgets::alert;
 use maud::html;
 use std::path::PathBuf;
 
@@ -26,6 +26,15 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let values = match query.has("job") {
         true => values_of(editable(config.job(&query.text("job"))?)?),
         false => Link::to("").with("at", "daily").with("--keep-daily", "7").with("--keep-monthly", "12"),
+    };
+    let values = match query.has("first") {
+        true => values
+            .with("first", "1")
+            .with("paths", "~/")
+            .with("at", "02:30")
+            .with("--keep-weekly", "4")
+            .with("exclude", expand("~/.cache").display().to_string()),
+        false => values,
     };
     Ok(render(console, values.query(), ""))
 }
@@ -58,10 +67,10 @@ fn values_of(job: &Job) -> Link {
 pub fn render(console: &Console, values: &Query, error: &str) -> Page {
     let job = values.text("job");
     let title = if job.is_empty() { "New job".into() } else { format!("Edit job {job}") };
-    let has_secret =
-        secret::is_given(&console.global) || JobsFile::read(None).is_ok_and(|file| file.config.has_secret());
+    let has_secret = secret::is_given(&console.with_typed())
+        || JobsFile::read(None).is_ok_and(|file| file.config.has_secret());
     let fields = html! {
-        @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } }
+        (alert(error))
         div.columns {
             label { "Paths to back up, one a line" textarea #paths name="paths" rows="4" required placeholder="~/documents" { (values.text("paths")) } }
             label { "Patterns to leave out, one a line" textarea name="exclude" rows="4" placeholder="*.tmp" { (values.text("exclude")) } }
@@ -83,7 +92,7 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
     Page::new(
         "jobs",
         &title,
-        html! { h1 { (title) } (link("save-job", &job).form("post", "card stack", fields)) },
+        html! { h1 { (title) } (values.select("save-job", &["job", "first"]).form("post", "card stack", fields)) },
     )
 }
 
@@ -99,16 +108,14 @@ pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
     });
     // Another file belongs to an agent that the user has set up.
     args.no_timer = !file.is_usual();
-    let password =
-        form.has("passphrase").then(|| form.text("passphrase")).or(console.global.password.clone());
-    let global = Global {
-        password,
-        repo_typed: console.global.repo_typed && !form.has("job"),
-        ..console.global.clone()
-    };
+    let mut global = Global { repo: console.global.repo.clone(), ..console.with_typed() };
+    global.password = form.has("passphrase").then(|| form.text("passphrase")).or(global.password);
+    global.repo_typed &= !form.has("job");
     let (name, notes) = Box::pin(save(&mut file, args, &global, false)).await?;
     console.job_notes.send_replace(notes);
-    Ok(link("job", name.as_str()).with("saved", "1"))
+    let next =
+        if form.has("first") { form.select("notifications", &["first"]) } else { link("job", name.as_str()) };
+    Ok(next.with("saved", "1"))
 }
 
 fn arguments(form: &Query) -> Result<JobArgs> {

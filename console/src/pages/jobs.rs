@@ -20,7 +20,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         div #jobs data-live { (card(&JobView::all(&file, &console.global))) }
         p.dim {
             "The jobs are in " code { (name(file.path.as_os_str().as_encoded_bytes())) } ". "
-            code { "farshore schedule" } " also sets hooks and notifications."
+            code { "farshore schedule" } " also sets hooks."
         }
     };
     Ok(Page::new("jobs", "Jobs", body).refreshed(Some(REFRESH_MS)))

@@ -24,13 +24,16 @@ pub fn selection(query: &Query) -> Gone {
 /// The card of the overview. A prediction scans all packs, so it is loaded again only when the
 /// number of working nodes changes.
 pub fn placeholder(report: &Report, query: &Query) -> Markup {
-    let outage = asked(&selection(query));
+    let outage = match query.has("region") && !report.stores().is_empty() {
+        true => format!("store {}", query.text("region")),
+        false => asked(&selection(query)),
+    };
     let working = report.members().filter(|n| n.node.state.answers()).count();
     html! {
         @if !outage.is_empty() {
             section.card {
                 div.heading { h2 { "If " (outage) " were lost" } a #clear-outage href="./" { "Close" } }
-                (deferred(&query.link("outage").with("working", working.to_string()), "Checking every pack…"))
+                (deferred(&query.link("outage").with("working", working.to_string()), "Checking all data…"))
             }
         }
     }

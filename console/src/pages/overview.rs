@@ -1,11 +1,10 @@
 //! The overview: whether the data is safe, and what needs attention. It needs no passphrase.
 
-use super::{outage, topology};
+use super::{findings, outage, task, topology};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::MachineBackup;
-use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::output::text::{ago, span};
 use crate::query::{Link, Query};
@@ -17,7 +16,6 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
-use farshore_sdk::health::{Code, Finding};
 use farshore_sdk::health::{Severity, jobs, repair};
 use maud::{Markup, html};
 use std::time::Duration;
@@ -41,6 +39,9 @@ pub async fn page(console: &Console, query: &Query) -> Page {
                 title,
                 html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " looks for the cause." },
             );
+            if console.own_cluster().is_some() {
+                parts[1] = html! { div.row { a.button href="./settings" { "Check the stores" } a.button href="./setup?recover=1" { "Recover from the stores…" } } };
+            }
             parts
         }
     };
@@ -64,11 +65,11 @@ fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
     // Catalogue time stands still while nothing is written.
     let now = report.status().catalogue_ms.max(SystemClock.now_ms());
     let activity = html! {
-        div.columns { (repair_card(report)) (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
+        div.columns { @if report.stores().is_empty() { (repair_card(report)) } (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
     };
     [
         verdict(all),
-        findings(all),
+        html! { (task::history("Running now", &console.tasks.running())) (findings::card(console, all)) },
         jobs_card(console, all, now),
         topology::render(report, query),
         outage::placeholder(report, query),
@@ -83,44 +84,10 @@ fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup 
             (up) " of " (counted(report.members().count() as u64, "node")) " up in "
             (counted(report.regions().len() as u64, "region"))
         }
-        @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " of shards" }
+        @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " stored" }
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
     banner(*severity, verdict, detail)
-}
-
-fn findings(all: &Assessment) -> Markup {
-    html! {
-        @if !all.findings.is_empty() {
-            section.card {
-                h2 { "Needs attention" }
-                ul.findings {
-                    @for problem in &all.findings {
-                        li {
-                            @let about = problem.code.about();
-                            span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
-                            div {
-                                p { (name(&problem.text)) }
-                                @if let Some(log) = log_link(problem, &all.own_jobs) { p.dim { "Next: " a href=(log) { "read its log" } } }
-                                @else if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// The log of a failed run, if the job is this machine's.
-fn log_link(finding: &Finding, jobs: &[JobView]) -> Option<Link> {
-    let job = jobs.iter().find(|job| job.findings.contains(finding))?;
-    let run = match finding.code {
-        Code::JobFailed => job.last_run.as_ref(),
-        Code::DrillFailed => job.last_drill.as_ref(),
-        _ => None,
-    };
-    Some(super::jobs::link("job", &job.name).with("run", run?.number.to_string()))
 }
 
 fn repair_card(report: &Report) -> Markup {
@@ -181,7 +148,7 @@ fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
                 p.dim { (source) " " a #run-drill href="./drills" { "Run another" } "." }
             } @else {
                 p.figure { "None recorded" }
-                p.dim { "A drill proves that a restore works without a region. " a #run-drill href="./drills" { "Run one" } "." }
+                p.dim { "A drill proves that a restore works after a loss. " a #run-drill href="./drills" { "Run one" } "." }
             }
         }
     }
@@ -213,7 +180,7 @@ fn machine_row(backup: &MachineBackup, now: u64) -> Markup {
     html! {
         tr {
             td {
-                (name(&backup.machine)) br;
+                (name(backup.named_machine().unwrap_or("-"))) br;
                 span.dim { @if let Some(job) = &backup.job { (name(job)) " " } "in " (name(&backup.repository)) }
             }
             td { span class={ "pill " (tone) } { (backup.state) } }

@@ -10,8 +10,9 @@ use crate::tasks::{Kind, Outcome, Task};
 use crate::widgets::{counted, name, number, sentence, size, visible};
 use farshore_client::Restore;
 use farshore_client::files::nowhere::Nowhere;
+use farshore_client::pattern::Pattern;
 use farshore_client::progress::{Event, Progress};
-use farshore_client::restore::{Options, Overwrite, Summary};
+use farshore_client::restore::{Options, Overwrite, Select, Summary};
 use maud::{Markup, html};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -24,10 +25,11 @@ const LISTED_MAX: usize = 200;
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let at = Location::resolve(console, query).await?;
+    let chosen = chosen(query)?;
     let preview = if query.has("target") { Some(preview(&at, query).await) } else { None };
     let body = html! {
         (at.header(console, "Restore", "restore"))
-        (form(&at, query))
+        (form(&at, &chosen, query))
         @match preview {
             Some(Ok(preview)) => (preview),
             Some(Err(failure)) => p.notice.error role="alert" { (sentence(&failure.message)) },
@@ -40,32 +42,56 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let (at, target) = (Location::resolve(console, form).await?, target(form)?);
     let subject = format!("{} to {}", visible(at.path()), visible(target.as_os_str().as_bytes()));
-    let restore = restore(&at, &target, form);
+    let restore = restore(&at, &target, form)?;
     let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };
     let id = console.tasks.start(Kind::Restore, subject, form.number("bytes"), work)?;
     Ok(Link::to("task").with("id", id.to_string()))
 }
 
-fn form(at: &Location, query: &Query) -> Markup {
+/// Chooses an entry of a folder. Its name is encoded, because a browser would alter some bytes.
+pub(super) fn checkbox(at: usize, entry: &[u8]) -> Markup {
+    let value = Link::to("").with("name", entry);
+    html! { input.choice type="checkbox" name={ "choice" (at) } value=(value.query()) aria-label={ "Select " (visible(entry)) }; }
+}
+
+/// The names from the checkboxes, or from `only`, where slashes part them. Empty for the whole folder.
+fn chosen(query: &Query) -> Result<Vec<Vec<u8>>> {
+    let checked = query.all("choice").map(|value| Query::parse(value).bytes("name").to_vec());
+    let carried = query.bytes("only").split(|byte| *byte == b'/').map(Vec::from);
+    let names = Vec::from_iter(checked.chain(carried).filter(|name| !name.is_empty()));
+    if names.is_empty() && query.has("some") {
+        return Err(Failure::invalid("nothing is selected; go back, and tick the files to restore"));
+    }
+    Ok(names)
+}
+
+fn selection(query: &Query) -> Result<Select> {
+    let include = chosen(query)?.iter().map(|name| Pattern::exactly(&[b"/", &name[..]].concat())).collect();
+    Ok(Select { include, ..Select::default() })
+}
+
+fn form(at: &Location, chosen: &[Vec<u8>], query: &Query) -> Markup {
+    let own = at.link("restore").with("only", chosen.join(&b'/'));
     let path = at.path();
     let origin = if at.is_dir() { path } else { &path[..path.len() - file_name(path).len()] };
     let fields = html! {
+        @if !chosen.is_empty() { p { "Selected:" @for entry in chosen { " " span.pill { (name(entry)) } } } }
         label {
             "Directory on this machine"
             input name="target" value=(query.text("target")) placeholder="~/restored" required autofocus[!query.has("target")];
         }
         p.dim {
-            @if at.is_dir() { "The contents of the folder go" } @else { "The file goes" }
+            @if !chosen.is_empty() { "They go" } @else if at.is_dir() { "The contents of the folder go" } @else { "The file goes" }
             " directly into it. It is created if needed, and nothing in it is deleted. "
-            a href=(at.link("restore").with("target", origin)) { "Use the original location" } "."
+            a href=(own.clone().with("target", origin)) { "Use the original location" } "."
         }
         label.check { input type="checkbox" name="keep" value="1" checked[query.has("keep")]; "Keep files that exist already" }
         div { button.primary[!query.has("target")] { "Preview" } }
     };
-    at.link("restore").form("get", "card stack", fields)
+    own.form("get", "card stack", fields)
 }
 
-fn target(query: &Query) -> Result<PathBuf> {
+pub(super) fn target(query: &Query) -> Result<PathBuf> {
     let typed = Path::new(OsStr::from_bytes(query.bytes("target")));
     // Spaces around a pasted path are dropped, unless a directory of that name exists.
     let typed =
@@ -80,9 +106,11 @@ fn target(query: &Query) -> Result<PathBuf> {
     }
 }
 
-fn restore(at: &Location, target: &Path, query: &Query) -> Restore {
+fn restore(at: &Location, target: &Path, query: &Query) -> Result<Restore> {
+    let select = selection(query)?;
     let overwrite = if query.has("keep") { Overwrite::Never } else { Overwrite::Always };
-    Restore::new(at.repository, &at.snapshot, target).path(OsStr::from_bytes(at.path())).overwrite(overwrite)
+    let restore = Restore::new(at.repository, &at.snapshot, target).path(OsStr::from_bytes(at.path()));
+    Ok(restore.overwrite(overwrite).options(|options, _| options.select = select))
 }
 
 /// Collects the paths that a dry run would write and that exist in the target.
@@ -111,14 +139,19 @@ async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
     let summary = match std::fs::metadata(&target) {
         // A dry run would create the directory.
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let options = Options { root: Some(at.path().into()), dry_run: true, ..Options::default() };
+            let options = Options {
+                root: Some(at.path().into()),
+                select: selection(query)?,
+                dry_run: true,
+                ..Options::default()
+            };
             at.repository.restore(&at.snapshot, &options, &Nowhere, &*overwrites).await?
         }
         Ok(existing) if !existing.is_dir() => {
             return Err(Failure::invalid(format!("{} is not a directory", target.display())));
         }
         _ => {
-            let dry_run = restore(at, &target, query).options(|options, _| options.dry_run = true);
+            let dry_run = restore(at, &target, query)?.options(|options, _| options.dry_run = true);
             dry_run.progress(overwrites.clone()).run().await?
         }
     };

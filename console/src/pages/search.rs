@@ -42,7 +42,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
                     (empty(Icon::Search, "Nothing found in this folder", html! { a href=(everywhere) { "Search all jobs and snapshots" } " to find a deleted file." }))
                 }
             } @else {
-                (table(pager.slice(&matches).map(|(path, (snapshot, entry))| (*snapshot, entry, &path[skipped..]))))
+                (table(pager.slice(&matches).map(|(path, (snapshot, entry))| (*snapshot, entry, &path[skipped..])), false))
                 (pager.render(&query.link("search"), matches.len() as u64, "result"))
             }
         }

@@ -23,7 +23,7 @@ pub async fn fragment(console: &Console) -> Result<Markup> {
     let first_ms = added.first().map_or(now_ms, |(time_ms, _)| *time_ms);
     let line = outline(&added, stored.bytes, first_ms, now_ms);
     Ok(html! {
-        p.figure { (size(stored.bytes)) small { " of packs, " (size(stored.shard_bytes)) " with parity" } }
+        p.figure { (size(stored.bytes)) small { " of data, " (size(stored.shard_bytes)) " with parity" } }
         svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label="Stored size over time" {
             path.area d={ (line) "V" (HEIGHT) "H" (WIDTH) "Z" } {}
             path.line d=(line) {}

@@ -10,7 +10,7 @@ use crate::output::text::span;
 use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::widgets::{
-    Icon, Pager, counted, deferred, empty, icon, name, no_snapshots, number, sentence, size,
+    Icon, Pager, counted, deferred, empty, icon, name, no_snapshots, number, post_button, sentence, size,
 };
 use farshore_client::__private::job_of;
 use farshore_client::Snapshot;
@@ -45,7 +45,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
             @if !listing.snapshots.is_empty() {
                 div.columns {
                     section.card { h2 { "Timeline by host" } (timeline::render(&listing.snapshots, now_ms)) }
-                    section.card { h2 { "Stored size" } (deferred(&Link::to("size"), "Adding up the packs…")) }
+                    section.card { h2 { "Stored size" } (deferred(&Link::to("size"), "Adding up the sizes…")) }
                 }
             }
             (list(&listing.snapshots, &trash.snapshots, &retention, query))
@@ -71,11 +71,11 @@ fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Qu
             }
             p.dim {
                 @if in_trash {
-                    "Forgotten snapshots stay here for " (span(retention.settings.trash_ms())) ". " code { "farshore undelete ID" } " brings one back."
+                    "Forgotten snapshots stay here for " (span(retention.settings.trash_ms())) "."
                 } @else if let Some(policy) = &retention.kept.policy {
                     "Retention policy: " (name(policy))
                 } @else {
-                    "Each job applies its own rules after a backup. Other snapshots stay until " code { "farshore forget" } " removes them."
+                    "Each job applies its own rules after a backup. Other snapshots stay until you forget them."
                 }
             }
             @if rows.is_empty() {
@@ -109,7 +109,13 @@ fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
             td.number { (size(info.stats.total_bytes)) div.dim { (counted(info.stats.total_files, "file")) } }
             td.number.wide { (size(info.stats.bytes_packed)) }
             td { (status(snapshot, retention)) }
-            td.actions { @if is_kept { a href=(Link::to("changes").with("to", snapshot.id.to_string())) { "Changes" } } }
+            td.actions {
+                @let id = snapshot.id.to_string();
+                @if is_kept {
+                    a href=(Link::to("changes").with("to", &id)) { "Changes" } " · "
+                    a href=(Link::to("forget-snapshot").with("snapshot", &id)) { "Forget…" }
+                } @else { (post_button(&Link::to("undelete").with("snapshot", &id), "Undelete")) }
+            }
         }
     }
 }

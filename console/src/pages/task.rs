@@ -1,8 +1,8 @@
-//! The progress and the result of a restore or a drill.
+//! The progress and the result of a task.
 
 use crate::console::Console;
 use crate::failure::Result;
-use crate::layout::Page;
+use crate::layout::{Page, SETUP};
 use crate::monitor::drill::Drill;
 use crate::output::zone;
 use crate::query::{Link, Query};
@@ -17,9 +17,15 @@ const REFRESH_MS: u32 = 500;
 pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let task = console.tasks.get(query.number("id"))?;
     let (outcome, counts) = (task.outcome(), task.counts());
-    let (section, noun) = if task.kind == Kind::Drill { ("drills", "drill") } else { ("files", "restore") };
+    let (section, noun) = match task.kind {
+        Kind::Drill => ("drills", "The drill"),
+        Kind::Restore => ("files", "The restore"),
+        Kind::Setup => (SETUP, "This step"),
+        Kind::Command => ("", "This step"),
+    };
+    let is_command = matches!(task.kind, Kind::Setup | Kind::Command);
     let (severity, state) = state(outcome);
-    let title = format!("The {noun} {state}.");
+    let title = format!("{noun} {state}.");
     let body = html! {
         div #state data-live aria-live="polite" {
             @match severity {
@@ -29,13 +35,17 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         }
         div #result data-live {
             @match outcome {
-                Some(outcome) => (result(outcome)),
+                Some(Outcome::Cancelled) if is_command => p.dim { "It may be partly done. Repeat it to finish it. " a href="./" { "Go to the overview" } "." },
+                Some(outcome) => (result(outcome, &counts)),
+                None if is_command => p.dim { "With much data this takes long. It continues if you close this page." },
                 None => (progress(&task, &counts)),
             }
             (messages(&counts))
+            (output(&counts, outcome))
         }
         div #controls data-live {
             @if outcome.is_none() { (link("cancel", &task).form("post", "", html! { button { "Cancel" } })) }
+            @if let Some(Outcome::Exited { next, .. }) = outcome { div.row { (next) } }
         }
     };
     Ok(Page::new(section, title.trim_end_matches('.'), body)
@@ -53,7 +63,7 @@ pub fn history(title: &str, tasks: &[Arc<Task>]) -> Markup {
     html! {
         @if !tasks.is_empty() {
             section.card {
-                h2 { (title) " since the console started" }
+                h2 { (title) }
                 table { tbody {
                     @for task in tasks {
                         @let (severity, state) = state(task.outcome());
@@ -69,7 +79,7 @@ pub fn history(title: &str, tasks: &[Arc<Task>]) -> Markup {
     }
 }
 
-fn link(route: &'static str, task: &Task) -> Link {
+pub fn link(route: &'static str, task: &Task) -> Link {
     Link::to(route).with("id", task.id.to_string())
 }
 
@@ -80,7 +90,10 @@ fn state(outcome: Option<&Outcome>) -> (Option<Severity>, &'static str) {
         Some(Outcome::Restored(summary)) if summary.problems == 0 => (Some(Severity::Ok), "is complete"),
         Some(Outcome::Restored(_)) => (Some(Severity::Error), "is incomplete"),
         Some(Outcome::Drilled(drill)) if drill.report.passed() => (Some(Severity::Ok), "passed"),
-        Some(Outcome::Drilled(_) | Outcome::Failed(_)) => (Some(Severity::Error), "failed"),
+        Some(Outcome::Exited { is_ok: true, .. }) => (Some(Severity::Ok), "is complete"),
+        Some(Outcome::Drilled(_) | Outcome::Exited { .. } | Outcome::Failed(_)) => {
+            (Some(Severity::Error), "failed")
+        }
         Some(Outcome::Cancelled) => (Some(Severity::Warn), "was cancelled"),
     }
 }
@@ -96,7 +109,7 @@ fn progress(task: &Task, counts: &Counts) -> Markup {
     }
 }
 
-fn result(outcome: &Outcome) -> Markup {
+fn result(outcome: &Outcome, counts: &Counts) -> Markup {
     html! {
         @match outcome {
             Outcome::Restored(summary) => section.card { dl {
@@ -106,6 +119,7 @@ fn result(outcome: &Outcome) -> Markup {
                 @if summary.attributes_lost > 0 { dt { "Not set" } dd { (counted(summary.attributes_lost, "attribute")) } }
             } },
             Outcome::Drilled(drill) => (report(drill)),
+            Outcome::Exited { is_ok, .. } => { @if let Some(why) = counts.lines.back().filter(|_| !is_ok) { p.notice.error { (sentence(why)) } } },
             Outcome::Failed(why) => p.notice.error { (sentence(why)) },
             Outcome::Cancelled => p.dim { "No file is left half written, and the repository is unchanged." },
         }
@@ -127,7 +141,7 @@ fn report(drill: &Drill) -> Markup {
                 }
             }
             section.card.usage {
-                h2 { "Read from each region" }
+                h2 { "Where it was read from" }
                 @for from in sources {
                     div.heading {
                         (name(from.region.as_str()))
@@ -138,6 +152,13 @@ fn report(drill: &Drill) -> Markup {
             }
         }
     }
+}
+
+/// The last line of a failed command is its error, which [`result`] shows.
+fn output(counts: &Counts, outcome: Option<&Outcome>) -> Markup {
+    let has_error = matches!(outcome, Some(Outcome::Exited { is_ok: false, .. }));
+    let shown = counts.lines.len().saturating_sub(has_error.into());
+    html! { @if shown > 0 { section.card { pre.output { @for line in counts.lines.range(..shown) { (line) "\n" } } } } }
 }
 
 fn messages(counts: &Counts) -> Markup {

@@ -19,6 +19,7 @@ pub fn render(report: &Report, query: &Query) -> Markup {
         providers.entry(nodes[0].node.region.provider()).or_default().push((region, nodes));
     }
     let stores = report.stores();
+    let place = if stores.is_empty() { "region" } else { "store" };
     if !stores.is_empty() {
         providers.retain(|_, regions| {
             regions.iter().any(|(region, _)| stores.iter().any(|store| store.info.label == *region))
@@ -26,14 +27,14 @@ pub fn render(report: &Report, query: &Query) -> Markup {
     }
     html! {
         section.card {
-            div.heading { h2 { "Where your data is" } span.dim { "Select a provider or region to see what its loss would do." } }
+            div.heading { h2 { "Where your data is" } span.dim { "Select a provider or " (place) " to see what its loss would do." } }
             div.providers {
                 @for (provider, regions) in providers {
                     div.provider.chosen[query.text("provider") == provider] {
-                        (choice(query, "provider", provider, provider))
+                        (choice(query, "provider", "provider", provider, provider))
                         @for (region, nodes) in regions {
                             div.region.chosen[query.text("region") == region] {
-                                (choice(query, "region", region, region.split_once('/').map_or(region, |(_, own)| own)))
+                                (choice(query, "region", place, region, region.split_once('/').map_or(region, |(_, own)| own)))
                                 @for store in stores.iter().filter(|store| store.info.label == region) { (store_tile(store)) }
                                 @if stores.is_empty() { @for node in nodes { (tile(report, node)) } }
                             }
@@ -46,12 +47,12 @@ pub fn render(report: &Report, query: &Query) -> Markup {
 }
 
 /// A link that selects a failure domain, or clears the selection if it is this one.
-fn choice(query: &Query, kind: &str, value: &str, label: &str) -> Markup {
+fn choice(query: &Query, kind: &str, noun: &str, value: &str, label: &str) -> Markup {
     let is_chosen = query.text(kind) == value;
     let href = if is_chosen { "./".into() } else { format!("{}#outage", Link::to("").with(kind, value)) };
     html! {
-        a.domain id={ (kind) "-" (value) } href=(href) aria-label={ "What if " (kind) " " (value) " is lost?" } {
-            (name(label)) small { @if is_chosen { "assumed lost" } @else { (kind) } }
+        a.domain id={ (kind) "-" (value) } href=(href) aria-label={ "What if " (noun) " " (value) " is lost?" } {
+            (name(label)) small { @if is_chosen { "assumed lost" } @else { (noun) } }
         }
     }
 }

@@ -5,13 +5,22 @@ use crate::failure::Result;
 use crate::input::profile::repo_name;
 use crate::layout::Page;
 use crate::query::{Link, Query};
-use crate::widgets::{Icon, icon, sentence};
-use farshore_client::Secret;
+use crate::widgets::{Icon, alert, icon};
 use maud::html;
 
 /// The pages that unlocking can return to.
-const RETURNS: [&str; 8] =
-    ["snapshots", "files", "search", "usage", "restore", "versions", "changes", "drills"];
+const RETURNS: [&str; 10] = [
+    "snapshots",
+    "files",
+    "search",
+    "usage",
+    "restore",
+    "versions",
+    "changes",
+    "drills",
+    "restore-all",
+    "forget-snapshot",
+];
 
 fn return_route(name: &str) -> &'static str {
     RETURNS.into_iter().find(|route| *route == name).unwrap_or(RETURNS[0])
@@ -29,7 +38,7 @@ pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page 
         (icon(Icon::Lock))
         h1 { "Unlock the repository" }
         p.dim { "Names and contents are encrypted. The passphrase stays on this machine." }
-        @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } }
+        (alert(error))
         label { "Repository" input name="repository" value=(repository) required autofocus[repository.is_empty()]; }
         label { "Passphrase" input type="password" name="passphrase" required autofocus[!repository.is_empty()]; }
         button.primary { "Unlock" }
@@ -39,11 +48,6 @@ pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page 
 }
 
 pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
-    let typed = form.text("passphrase");
-    // A pasted passphrase may bring spaces that its file did not count.
-    let trimmed = Some(typed.trim()).filter(|trimmed| *trimmed != typed).map(Secret::passphrase);
-    console
-        .unlock(form.text("repository").trim(), (Secret::passphrase(typed.as_str()), Vec::from_iter(trimmed)))
-        .await?;
+    console.log_in(form.text("repository").trim(), &form.text("passphrase")).await?;
     Ok(Query::parse(form.bytes("parameters")).link(return_route(&form.text("route"))))
 }

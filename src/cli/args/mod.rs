@@ -418,7 +418,8 @@ pub enum Command {
     /// on the other pages.
     #[command(after_help = "Examples:
   farshore ui
-  farshore ui --listen 127.0.0.1:8400")]
+  farshore ui --listen 127.0.0.1:8400
+  farshore ui --install")]
     Ui(UiArgs),
     /// Restore a snapshot, part of one, or all of a machine
     ///

@@ -7,4 +7,15 @@ pub struct UiArgs {
     /// Loopback address to listen on; port 0 selects a free one
     #[arg(long, default_value = "127.0.0.1:0", value_name = "HOST:PORT")]
     pub listen: String,
+    /// Install the console as a service of this user, and print its new password
+    ///
+    /// Its address can be bookmarked. It is http://127.0.0.1:8400/ unless --listen gives another port.
+    #[arg(long, group = "action")]
+    pub install: bool,
+    /// Remove that service and its password
+    #[arg(long, group = "action")]
+    pub uninstall: bool,
+    /// Run as that service does: ask for its password, and let the cluster stop while nobody looks
+    #[arg(long, group = "action")]
+    pub service: bool,
 }

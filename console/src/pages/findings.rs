@@ -1,0 +1,157 @@
+//! What needs attention, each with its next step as a button.
+
+use super::jobs::link;
+use super::store_form::{self, Purpose};
+use crate::args::Keys;
+use crate::command::Command;
+use crate::console::Console;
+use crate::failure::{Failure, Result};
+use crate::install::identity::Identity;
+use crate::jobs::agent::state::Run;
+use crate::jobs::assessment::Assessment;
+use crate::jobs::file::JobsFile;
+use crate::jobs::view::JobView;
+use crate::query::{Link, Query};
+use crate::widgets::{link_button, name, post_button, sentence};
+use farshore_sdk::health::{Code, Finding, Severity, Subject};
+use farshore_sdk::up::state::State;
+use maud::{Markup, html};
+
+pub fn card(console: &Console, all: &Assessment) -> Markup {
+    let state = store_form::state(console).ok();
+    html! {
+        @if !all.findings.is_empty() {
+            section.card {
+                h2 { "Needs attention" }
+                ul.findings { @for finding in &all.findings { (row(finding, all, state.as_ref())) } }
+            }
+        }
+    }
+}
+
+fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
+    let about = finding.code.about();
+    let buttons =
+        match all.own_jobs.iter().find(|job| job.findings.contains(finding) || is_about(finding, job)) {
+            Some(job) => of_job(finding.code, job),
+            None => of_machine(finding.code, &all.own_jobs).or_else(|| of_stores(finding, state?)),
+        };
+    html! {
+        li {
+            span {
+                @if all.report.stores().is_empty() { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
+                @else { span class={ "pill " (about.severity.word()) } title=(about.name) { @if about.severity == Severity::Error { "Urgent" } @else { "Warning" } } }
+            }
+            div {
+                p { (name(sentence(&finding.text))) }
+                @match buttons {
+                    _ if finding.next.is_empty() => {},
+                    Some(buttons) => { div.row { (buttons) } details.dim { summary { "More advice" } (name(sentence(&finding.next))) } },
+                    None => p.dim { "Next: " (name(&finding.next)) },
+                }
+            }
+        }
+    }
+}
+
+fn is_about(finding: &Finding, job: &JobView) -> bool {
+    finding.subject == Subject::job(&job.cluster_name, &job.repository)
+}
+
+fn of_job(code: Code, job: &JobView) -> Option<Markup> {
+    let post = |route, label| post_button(&link(route, &job.name), label);
+    let log =
+        |run: &Run| link_button(&link("job", &job.name).with("run", run.number.to_string()), "Read its log");
+    Some(match code {
+        Code::JobFailed => {
+            html! { @if let Some(run) = &job.last_run { (log(run)) } (post("run-job", "Run it again")) }
+        }
+        Code::DrillFailed => log(job.last_drill.as_ref()?),
+        Code::JobIncomplete => {
+            html! { (post("run-job", "Run it again")) (post("accept-gaps", "Count this as normal")) }
+        }
+        Code::JobPaused if is_held(job) => link_button(&Link::to("restore-all"), "Restore the files…"),
+        Code::JobPaused => post("resume-job", "Resume it"),
+        Code::JobNew | Code::RpoMissed if !job.paused => post("run-job", "Run it now"),
+        Code::JobStalled => post("cancel-job", "Cancel the run"),
+        Code::TimerSilent => post("install-timer", "Install the timer again"),
+        Code::ConfigInvalid => post_button(&Link::to("recover-jobs"), "Bring back the jobs"),
+        Code::SourceEncrypted | Code::SourceCollapsed => {
+            let snapshot = job.last_run.as_ref()?.snapshot_id.as_ref()?;
+            link_button(&Link::to("changes").with("to", snapshot), "See the changes")
+        }
+        _ => return None,
+    })
+}
+
+/// Whether a recovery has paused the job.
+fn is_held(job: &JobView) -> bool {
+    JobsFile::read(None).is_ok_and(|JobsFile { config, .. }| {
+        config.job(&job.name).is_ok_and(|job| config.state_of(job).describe_hold().is_some())
+    })
+}
+
+fn of_machine(code: Code, jobs: &[JobView]) -> Option<Markup> {
+    Some(match code {
+        Code::TimerSilent => {
+            post_button(&link("install-timer", &jobs.first()?.name), "Install the timer again")
+        }
+        Code::NotifyFailed => link_button(&Link::to("notifications"), "Check the notifications"),
+        Code::BackupForgotten => link_button(&Link::to("snapshots").with("trash", "1"), "Open the trash"),
+        Code::MachineUnconfirmed => html! {
+            (post_button(&Link::to("identify").with("same", "1"), "It is the same machine"))
+            (post_button(&Link::to("identify"), "It is another machine"))
+        },
+        _ => return None,
+    })
+}
+
+fn of_stores(finding: &Finding, state: &State) -> Option<Markup> {
+    let repair = post_button(&Link::to("maintain"), "Check and repair now");
+    let add = link_button(&Purpose::Add.link(""), "Add a store…");
+    if let Subject::Store(label) = &finding.subject {
+        let member = state.staying().find(|member| member.label.as_str() == label)?;
+        return Some(html! { (repair) (store_form::buttons(member)) });
+    }
+    Some(match finding.code {
+        Code::MaintenanceLate => repair,
+        Code::QuorumAtRisk => add,
+        Code::StoresShared => link_button(&Link::to("settings"), "Change the stores"),
+        Code::NoSpare
+        | Code::UnderTarget
+        | Code::RegionFatal
+        | Code::ExportLate
+        | Code::ExportWeak
+        | Code::RepairFailing => {
+            html! { @if !state.lacks_store() { (repair) } (add) }
+        }
+        _ => return None,
+    })
+}
+
+pub fn maintain(console: &Console) -> Result<Link> {
+    start(console, Command::new("Checking and repairing the stores", &["maintain"]))
+}
+
+pub fn finish_setup(console: &Console) -> Result<Link> {
+    store_form::state(console)?;
+    start(console, Command::new("Finishing the last change", &["setup"]).stores(Vec::new(), Keys::default()))
+}
+
+pub fn install_timer(console: &Console, form: &Query) -> Result<Link> {
+    start(console, Command::new("Installing the timer", &["schedule"]).flag("--name", form.text("job")))
+}
+
+pub fn identify(console: &Console, form: &Query) -> Result<Link> {
+    let identity = Identity::read(&JobsFile::read(None)?.config.state);
+    let former = identity
+        .as_ref()
+        .and_then(Identity::former_machine)
+        .ok_or_else(|| Failure::invalid("this question is answered already"))?;
+    let answer = if form.has("same") { format!("--same-as={former}") } else { "--new".into() };
+    start(console, Command::new("Saving which machine this is", &["schedule", "identity", &answer]))
+}
+
+fn start(console: &Console, command: Command) -> Result<Link> {
+    command.start(console, link_button(&Link::to(""), "Go to the overview"), &Link::to(""))
+}

@@ -1,0 +1,53 @@
+//! Restores the last state of a whole machine.
+
+use super::restore::target;
+use crate::command::Command;
+use crate::console::Console;
+use crate::failure::Result;
+use crate::layout::Page;
+use crate::query::{Link, Query};
+use crate::widgets::{field, link_button, visible};
+use maud::html;
+use std::collections::BTreeSet;
+
+pub async fn page(console: &Console) -> Result<Page> {
+    let history = console.repository().await?.history().await?;
+    let machines = BTreeSet::from_iter(history.saved.iter().map(|saved| &saved.machine));
+    let files = html! {
+        p { "This brings back the last state of every job and manual backup. Nothing is deleted." }
+        @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }
+        (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again"))
+        label.check { input type="checkbox" name="overwrite" value="1" required; "Files that exist there may be overwritten" }
+        div { button.primary { "Restore everything" } }
+    };
+    let jobs = html! {
+        h2 { "Are jobs missing, or has your user name changed?" }
+        p.dim { "Do this before the restore. It brings back the lost machine's jobs, and moves its home folder to yours." }
+        (field("The old home folder", "old_home", "", "Optional, such as /home/anna"))
+        div { button { "Bring back the jobs" } }
+    };
+    let body = html! {
+        h1 { "Restore everything" }
+        (Link::to("restore-all").form("post", "card stack", files))
+        (Link::to("recover-jobs").form("post", "card stack", jobs))
+    };
+    Ok(Page::new("files", "Restore everything", body))
+}
+
+pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+    console.repository().await?;
+    let target = target(form)?;
+    Command::new(format!("Restoring everything to {}", target.display()), &["restore", "--all"])
+        .flag("--target", target)
+        .flag("--host", form.text("host"))
+        .flag("--overwrite", if form.has("overwrite") { "" } else { "never" })
+        .start(console, link_button(&Link::to(""), "Go to the overview"), &Link::to("restore-all"))
+}
+
+pub async fn recover_jobs(console: &Console, form: &Query) -> Result<Link> {
+    console.repository().await?;
+    let back = Link::to("restore-all");
+    Command::new("Bringing back the jobs", &["schedule", "recover"])
+        .flag("--old-home", form.text("old_home").trim())
+        .start(console, link_button(&back, "Next: restore the files"), &back)
+}
