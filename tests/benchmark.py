@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Benchmarks Farshore and prints the Markdown tables of docs/explanation/performance.md.
+"""Benchmarks Farshore and prints the Markdown tables of docs/performance.md.
 
     sudo tests/benchmark.py --baseline OLD/farshore     # every section
     tests/benchmark.py --only local --sets tiny --part 0.1

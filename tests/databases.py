@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/how-to/databases.md against Debian's SQLite and MariaDB.
+"""Runs the commands of docs/recipes/databases.md against Debian's SQLite and MariaDB.
 
     tests/databases.py target/debug/farshore
 
@@ -24,7 +24,7 @@ from pathlib import Path
 from account import Account, running
 from runner import wait_for
 
-PAGE = Path(__file__).resolve().parent.parent / "docs/how-to/databases.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs/recipes/databases.md"
 # Enough for many commits to fall into one dump.
 ACCOUNTS = 200_000
 TABLES = """

@@ -21,7 +21,7 @@ INSTALL = f"{PIP} install --no-deps --only-binary=:all: --upgrade --root-user-ac
 DOWNLOAD = f"{PIP} download --no-deps --only-binary=:all:"
 OLD = "numpy==2.1.3 botocore==1.35.0 django==4.2 tzdata==2023.3 pillow==11.0.0"
 NEW = "numpy==2.2.6 botocore==1.38.0 django==5.2 tzdata==2025.2 pillow==11.3.0"
-DOCS = f"cp -r {REPO}/docs/how-to ."
+DOCS = f"cp -r {REPO}/docs/one-machine ."
 # scikit-image ships photographs as sample data.
 PHOTOS = "mkdir photos && cp ../images/skimage/data/*.{jpg,png} photos"
 ZSTD = f"cp -r $(ls -d {Path.home()}/.cargo/registry/src/*/zstd-sys-*/zstd/lib | tail -1)/* ."
@@ -36,11 +36,11 @@ def encrypt(which="cat", then='rm "$f"'):
 CASES = [
     ("Upgrade of five Python packages", False, f"{INSTALL} -t . {OLD}", f"{INSTALL} -t . {NEW}"),
     ("New folder of photos", False, DOCS, PHOTOS),
-    ("Documents deleted, photos added", False, DOCS, f"rm -r how-to && {PHOTOS}"),
+    ("Documents deleted, photos added", False, DOCS, f"rm -r one-machine && {PHOTOS}"),
     ("Photos moved", False, PHOTOS, "mv photos album"),
     ("New folder of archives", False, DOCS, f"{DOWNLOAD} -d wheels {OLD}"),
     ("Archives replaced", False, f"{DOWNLOAD} {OLD}", f"rm *.whl && {DOWNLOAD} {NEW}"),
-    ("Every file compressed with gzip or xz", False, DOCS, "gzip how-to/[a-c]* && xz how-to/*.md"),
+    ("Every file compressed with gzip or xz", False, DOCS, "gzip one-machine/[a-c]* && xz one-machine/*.md"),
     ("C source tree rebuilt", False, f"{ZSTD} && {BUILD}", BUILD.replace("-g", "-g -gz -O1")),
     ("Git checkout and repack", False, f"git -c init.defaultBranch=main clone -q {REPO} . && git checkout -q 00c9d9a", "git checkout -q 793b38a && git gc -q"),
     ("Encrypted files encrypted again", False, f"{DOCS} && {encrypt()}", encrypt()),

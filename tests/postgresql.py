@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/how-to/postgresql.md against Debian's PostgreSQL.
+"""Runs the commands of docs/recipes/postgresql.md against Debian's PostgreSQL.
 
     tests/postgresql.py target/debug/farshore
 
@@ -106,7 +106,7 @@ def exercise(cluster, page):
 
 
 def main(program):
-    page = (ROOT / "docs/how-to/postgresql.md").read_text()
+    page = (ROOT / "docs/recipes/postgresql.md").read_text()
     with tempfile.TemporaryDirectory(prefix="postgresql-") as name:
         # The checkout may be closed to `postgres`.
         program = shutil.copy(program, Path(name, "farshore"))

@@ -181,7 +181,7 @@ impl Error {
         Error::Corrupt { what: what.into(), why: why.to_string() }
     }
 
-    /// Returns the command line's exit code; see docs/reference/exit-codes.md.
+    /// Returns the command line's exit code; see docs/reference/conventions.md.
     pub fn exit_code(&self) -> u8 {
         match self {
             Error::RepositoryMissing(_) => 10,

@@ -95,7 +95,7 @@ fn check_none_is_absent(report: &Report, nodes: &[NodeRecord]) -> Result<()> {
     }
     Err(Error::Invalid(format!(
         "nothing was changed, because stores in {} do not answer and may still have the data; bring them back, \
-         or if they are gone for good, give them up as docs/runbooks/damaged-snapshots.md says",
+         or if they are gone for good, give them up as docs/one-machine/trouble.md says",
         Vec::from_iter(regions).join(", ")
     )))
 }

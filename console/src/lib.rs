@@ -2,6 +2,14 @@
 //!
 //! A request passes the `guard`, and `routes` sends it to one of the `pages`. Pages are rendered
 //! here, by templates that escape all text. The one script only refreshes parts of them.
+//!
+//! There is no JavaScript build and no second API to keep stable.
+//!
+//! - **Paths are bytes.** Links percent-encode them. Browsers alter line breaks and invalid UTF-8 in form
+//!   fields, so a form carries its parameters in one field that is already encoded.
+//! - **The content security policy allows no inline style,** so bars and charts are SVG.
+//! - **A download that fails aborts its connection.** The browser then reports a failure instead of
+//!   keeping a truncated archive.
 
 #![doc(hidden)]
 #![expect(clippy::disallowed_methods, reason = "the command uses the real host")]

@@ -51,7 +51,7 @@ fn names() -> String {
     Defect::all().map(Defect::name).collect::<Vec<_>>().join(", ")
 }
 
-/// Defines each mutant: variant, name, violated invariant (see `docs/explanation/guarantees.md`)
+/// Defines each mutant: variant, name, violated invariant (see `docs/guarantees.md`)
 /// and description.
 macro_rules! mutants {
     ($($variant:ident, $name:literal, $attacks:literal, $statement:literal;)+) => {

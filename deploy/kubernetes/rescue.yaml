@@ -1,5 +1,5 @@
 # Runs one recovery command for the stopped node farshore-0, with its volume, keys and address.
-# This pod is not part of the deployment; see docs/runbooks/containers.md.
+# This pod is not part of the deployment; see docs/cluster/without-ssh.md.
 #
 #   kubectl -n farshore scale statefulset farshore --replicas 0
 #   kubectl apply -f deploy/kubernetes/rescue.yaml

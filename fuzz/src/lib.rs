@@ -2,7 +2,7 @@
 //! files. A target accepts any input and panics if a decoder violates a property. Rejecting an
 //! input is always allowed.
 //!
-//! The same targets serve two runs (docs/development/fuzzing.md): a bounded one in `cargo test`,
+//! The same targets serve two runs (docs/development/testing.md): a bounded one in `cargo test`,
 //! and one that is guided by coverage and goes on for as long as it is let, `tests/libfuzzer.rs`.
 
 pub mod cluster;

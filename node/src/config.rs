@@ -250,26 +250,26 @@ struct RawConfig {
     /// Default: required for a storage node.
     capacity: Option<String>,
     /// Holds the node, and therefore the cluster, at this feature level. See
-    /// [Upgrade](../how-to/upgrade.md).
+    /// [Upgrade](../install.md).
     /// Default: the highest level of this release.
     feature_level_max: Option<u32>,
     /// `host:port` of the HTTP interface. On a loopback address it is open to every local user;
-    /// elsewhere it requires a certificate of the cluster. See [Monitor](../how-to/monitor.md).
+    /// elsewhere it requires a certificate of the cluster. See [Monitor](../cluster/monitor.md).
     /// Default: none.
     http: Option<String>,
     /// Clients that are administrators from the start. The node obeys only them while it has no
     /// catalogue. If the list is empty, every client is an administrator until the first grant. See
-    /// [Access control](../how-to/access-control.md).
+    /// [Access control](../cluster/clients.md).
     /// Default: `[]`.
     #[serde(default)]
     admins: Vec<String>,
     /// Where the cluster reports its problems and those of all jobs. Use the same targets on every
-    /// node. See [Notifications](../how-to/notifications.md).
+    /// node. See [Notifications](../one-machine/watch.md).
     /// Default: `[]`.
     #[serde(default)]
     notify: Vec<String>,
     /// Optional. Stores the shards in a bucket instead of `data_dir`. The bucket's credentials
-    /// never go in this file. See [Object storage](../how-to/object-storage.md).
+    /// never go in this file. See [Object storage](../one-machine/providers.md).
     store: Option<RawStore>,
     /// The PEM files of the node's identity.
     credentials: RawCredentials,
@@ -283,7 +283,7 @@ struct RawConfig {
     #[serde(default)]
     raft: RawRaft,
     /// Read caches of the storage engines. Write buffers take additional memory. See
-    /// [Performance](../explanation/performance.md).
+    /// [Performance](../performance.md).
     #[serde(default)]
     cache: RawCache,
 }
@@ -301,7 +301,7 @@ enum Role {
 #[serde(deny_unknown_fields)]
 struct RawStore {
     /// `s3://bucket/prefix`, `az://container/prefix`, `gs://bucket/prefix` or `rclone:REMOTE:PATH`.
-    /// See [Addresses](addresses.md).
+    /// See [Addresses](conventions.md#addresses).
     url: String,
     /// The bucket's server, such as `https://minio.example:9000`.
     /// Default: the provider's.
@@ -316,7 +316,7 @@ struct RawStore {
     /// Default: the bucket's.
     class: Option<String>,
     /// Locks the shards with S3 Object Lock for this period after they were last needed, such as `30d`.
-    /// `off` ends that, and deletes what was locked in time. See [Ransomware](../how-to/ransomware.md).
+    /// `off` ends that, and deletes what was locked in time. See [Ransomware](../one-machine/ransomware.md).
     /// Default: none.
     lock: Option<String>,
     /// Allows an endpoint without TLS.
@@ -383,7 +383,7 @@ struct RawTiming {
     compact_below: Option<u8>,
     /// Minimum interval between exports of the catalogue to the shard stores. Changes older than
     /// about this survive the loss of every replica. `0s` disables exports. See [Rebuild the
-    /// catalogue](../runbooks/rebuild-catalogue.md).
+    /// catalogue](../cluster/lost-catalogue.md).
     /// Default: `"10s"`.
     export_every: Option<String>,
     /// A backup, lock, `forget` or other change succeeds only once an export in the stores covers it.
@@ -413,7 +413,7 @@ struct RawRaft {
     election_min: Option<String>,
     /// Upper bound of the random election timeout. Must exceed `election_min`. Voters trust an
     /// unreachable leader for this long, then wait the random timeout before an election. See
-    /// [Performance](../explanation/performance.md).
+    /// [Consensus](../design/consensus.md).
     /// Default: `"2s"`.
     election_max: Option<String>,
     /// The log is compacted after this many entries, or at 1 GiB if that comes first. It keeps

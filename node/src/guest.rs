@@ -2,6 +2,17 @@
 //!
 //! A guest's directory is that of a node whose replica was discarded. Started alone or by an earlier release,
 //! it resyncs the catalogue.
+//!
+//! A new node begins with a replica, as do those of earlier releases. At its next start, the leader
+//! removes it from the Raft membership, and it deletes the replica. That happens only while all voters
+//! run. If it is interrupted, the next start finishes it.
+//!
+//! A guest restarts and copies the catalogue when it has to take a vote, for example from a store that is
+//! being removed. When a node on another machine joins, all guests do so, one after the other. A store
+//! that is only away keeps its vote.
+//!
+//! Copying a large catalogue takes minutes, and the cluster does not stop until that is done. After a
+//! recovery, commands wait for the copy too, because the stores take no shards until then.
 
 use crate::catalogue::Catalogue;
 use crate::identity::Claim;

@@ -67,7 +67,7 @@ pub enum StartError {
     /// The cluster knows this node, but its data directory is empty.
     #[error(
         "the cluster knows this node but its data directory is empty: is a disk not mounted? If it is lost, join as a \
-         new node with a new key (docs/runbooks/lost-disk.md)"
+         new node with a new key (docs/cluster/outages.md)"
     )]
     Emptied,
     /// The local replica records this node as retired.
@@ -86,7 +86,7 @@ pub enum StartError {
     #[error(
         "there are {0} shards here and no catalogue: if the cluster is running, resync this node with `farshore node \
          rejoin`; if every node has lost the catalogue, run `farshore cluster rebuild-catalogue` \
-         (docs/runbooks/rebuild-catalogue.md)"
+         (docs/cluster/lost-catalogue.md)"
     )]
     NoReplica(u64),
     /// A recovery was started in an empty data directory.

@@ -1,5 +1,23 @@
-//! List prices of object storage in US dollars: one US region, first tier, no free tier. The sources
-//! are in docs/explanation/costs.md.
+//! List prices of object storage in US dollars: one US region, first tier, no free tier.
+//!
+//! The standard classes of S3, Azure and Google are from the providers' price pages.
+//!
+//! R2's prices are from its own page. The following are second-hand:
+//!
+//! - B2: its page [as quoted on 2026-09-07](https://github.com/robhunter/agentdeals/issues/1431).
+//! - Wasabi: [API Evangelist](https://github.com/api-evangelist/wasabi), in effect since 2026-07-01.
+//! - S3's classes: [Usage.ai](https://www.usage.ai/blogs/aws/storage-cost/glacier-deep-archive-pricing/),
+//!   2026-06-05, and [Infracost](https://github.com/infracost/infracost) for requests.
+//! - Azure's classes: Microsoft's
+//!   [sample prices](https://learn.microsoft.com/azure/storage/blobs/blob-storage-estimate-costs),
+//!   2024-07-26.
+//! - Google's classes: [API Evangelist](https://github.com/api-evangelist/gcp-cloud-storage), 2026-09-20.
+//!   Their request prices are unconfirmed.
+//!
+//! The estimate bills every request at the class's price, every upload for at least the minimum days, and
+//! retrieval under egress. `INTELLIGENT_TIERING` and other S3-compatible endpoints are priced as S3.
+//! Directories and rclone's remotes count as free. `plan` takes its storage and egress prices from the
+//! site file.
 
 use farshore_core::reliability::economy::YEAR_DAYS;
 use farshore_node::disk::provider::{BucketOptions, Provider};

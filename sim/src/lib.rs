@@ -4,6 +4,21 @@
 //!
 //! Each module uses only those listed below it. The `farshore-sim` binary (`src/bin`) also replaces
 //! the process's clock and randomness, which a library must not do.
+//!
+//! A crash ends all of a process's tasks. Power loss also keeps only a random prefix of unflushed
+//! batches, and random unsynced pages and directory entries. A sync covers only what was written before
+//! it was called. A node that exits is restarted, as a service manager would do.
+//!
+//! A refusal is accepted only while a fault explains it, and wrong data never is. Unreachable machines
+//! are no excuse while enough others remain. A node that exits with a healthy disk fails the run. A
+//! client is restarted with a current profile when all nodes in its profile are retired.
+//!
+//! Determinism needs ordered collections and `biased` selects. Libraries such as rustls also seed
+//! themselves from the kernel, so `farshore-sim` exports its own `getrandom`, `getentropy`,
+//! `clock_gettime` and `syscall`, which works only on x86-64 and ARM64 Linux. It disables address
+//! randomisation, and runs each seed in its own process, because libraries keep global state. It is a
+//! separate program, so that no test code stands between a real backup and the kernel's entropy. Library
+//! tests lack all this, and are not repeatable event by event. Mutual TLS stays on in a simulation.
 
 pub mod fleet;
 

@@ -180,7 +180,7 @@ async fn refuse_taken(client: &Client, args: &InviteMachineArgs, global: &Global
     let name = &args.name;
     let clients = client.operator()?.clients().await?;
     if clients.is_empty() {
-        return Err(Exit::failure("this cluster has no roles yet; see docs/how-to/access-control.md"));
+        return Err(Exit::failure("this cluster has no roles yet; see docs/cluster/clients.md"));
     }
     let mut namesakes = clients.iter().filter(|known| known.name == *name);
     if args.operator {

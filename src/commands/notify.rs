@@ -56,7 +56,7 @@ fn targets(args: &NotifyTestArgs) -> Result<Vec<Target>, Exit> {
 fn at_least_one(targets: Vec<Target>, file: &Path) -> Result<Vec<Target>, Exit> {
     if targets.is_empty() {
         let file = file.display();
-        return Err(Exit::failure(format!("{file} has no notify targets; see docs/how-to/notifications.md")));
+        return Err(Exit::failure(format!("{file} has no notify targets; see docs/one-machine/watch.md")));
     }
     Ok(targets)
 }

@@ -1,5 +1,5 @@
 //! A cluster of several machines comes back from its data directories after every key is lost, as
-//! docs/runbooks/lost-keys.md describes.
+//! docs/cluster/lost-catalogue.md describes.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::runner::{failed, passed};

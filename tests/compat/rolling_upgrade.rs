@@ -23,7 +23,7 @@ fn round_trip(client: impl Fn() -> Command, env: &BTreeMap<String, String>, work
     assert_same(&source, &target, &[]);
 }
 
-/// The steps of "Upgrade" in `docs/how-to/upgrade.md`.
+/// The steps of "Upgrade" in `docs/install.md`.
 fn upgrade(dev: &mut Dev, name: &str) {
     dev.signal(name, Signal::TERM);
     let log = dev.dir().join("dev.log");

@@ -125,7 +125,7 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
         shell.envs([("A", site.locked(0)), ("B", site.locked(1)), ("WHEN", when.into())]);
         shell
     };
-    let page = include_str!("../../docs/runbooks/after-ransomware.md");
+    let page = include_str!("../../docs/one-machine/ransomware.md");
     let blocks: Vec<&str> =
         page.split("```sh anywhere").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     let [timeline, restore, recover, back_up] = blocks[..] else { panic!("{blocks:?}") };

@@ -80,7 +80,7 @@ lvm_faults() {
 # runbook HEADING: runs the commands of that section, with this machine's stores and UUIDs.
 runbook() {
   # shellcheck disable=SC2016
-  sed -n "/^## $1/,/^## /p" /vault/empty-disk.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
+  sed -n "/^## $1/,/^## /p" /vault/server.md | sed -n '/^```sh/,/^```/p' | grep -v '^```' |
     sed "s#/media/usb#/vault/a#; s#/media/nas#/vault/b#; s#NEW_DISK#/dev/vda#; s/BOOT_UUID/${boot:-}/; s/ROOT_UUID/${root:-}/" >~/section
   # shellcheck source=/dev/null
   . ~/section

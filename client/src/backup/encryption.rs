@@ -3,6 +3,10 @@
 //! A file is *scrambled* if its start does not compress and has no known format. That sets it apart
 //! from a photo or an archive. The alarm needs both a gain of scrambled files and a loss of others,
 //! so that renamed files count, and additions alone do not.
+//!
+//! A backup examines the first 4 KiB of each file that it reads. Before it warns, it downloads the first
+//! chunk of up to 24 replaced files, to see whether they looked the same. A put-only key cannot do that,
+//! and stays quiet if its previous backup also added that much incompressible data.
 
 use super::parent::{self, ParentSnapshot};
 use super::{Context, Options, Run};

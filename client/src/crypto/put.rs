@@ -1,5 +1,21 @@
 //! Put-only (append-only) keys. They produce the same chunk ids and boundaries as full keys, but
-//! seal to the newest epoch's public key and cannot read the repository. See decision 0015.
+//! seal to the newest epoch's public key and cannot read the repository.
+//!
+//! **Sealing.** A run generates an ephemeral key and derives its sealing keys by key agreement. Every
+//! chunk and description carries the run's public key, from which readers derive and cache the same keys.
+//! The server wipes them when the run ends.
+//!
+//! This costs 32 bytes per chunk, or 0.003% at 1 MiB. A catalogue table of run keys would save that, but
+//! packs would not be self-contained, and nodes and compaction would have to track runs.
+//!
+//! **Unchanged files.** A run caches its snapshot's tree chunks in a local file, which the next run uses
+//! as its parent. Without the cache, everything is read again and deduplicated. The cache is encrypted
+//! under a key derived from the put keys, so the file alone reveals nothing.
+//!
+//! **Key substitution.** Rotation wraps a slot for its public key, which nodes can see. A node could
+//! therefore wrap its own keys for a server and read later backups. To prevent this, every such wrapping
+//! includes a value derived from the slot's secret, shared only with holders of the root key. Likewise, a
+//! run's key agreement includes the id key, so nodes cannot forge chunks or descriptions.
 
 use super::exchange::agree;
 use super::keys::{EpochKeys, RepoKeys, Run};

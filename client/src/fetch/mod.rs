@@ -1,5 +1,15 @@
 //! Reads chunks by id: locate → plan → gather → decrypt. Restore, listing, check and backup (for
 //! the parent's trees) all use it. Only the deep check reads shards any other way.
+//!
+//! A hedge decodes a slow shard from others, which only adds load if the line is full. So a read from a
+//! remote store is compared with the recent reads from other nodes, after at least 1.5 seconds. It is
+//! cancelled and decoded instead if the rest of it would take four times as long as starting again
+//! elsewhere, or twice as long early in a whole pack. Its node is then avoided for a minute. A read is
+//! also hedged if nothing arrives for ten seconds. No hedge that costs more egress starts within the
+//! first ten seconds.
+//!
+//! Decoding a part of a pack downloads the same range of k shards. While a store is absent or avoided, a
+//! single file can thus cost k times its size. A restore reuses those ranges for the files that follow.
 
 pub mod avoid;
 pub mod cost;

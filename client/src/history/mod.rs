@@ -3,6 +3,41 @@
 //! This file sorts snapshots into machines and series. `layer` says what one snapshot knows of a path, and
 //! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, and `state`
 //! what a restore gives. None of them does I/O, apart from reading trees through a `ChunkSource`.
+//!
+//! A *series* is the snapshots of one job on one machine, or the manual backups of one set of paths. A
+//! job has an `id`, which a new name or new paths do not change.
+//!
+//! A machine keeps the host name that it had when its first job ran. Its *installation* is a random
+//! number in the jobs' state directory. Retention never weighs one installation's snapshots against
+//! another's, unless the second has taken over from the first.
+//!
+//! | Event | Result |
+//! |---|---|
+//! | The host name changes, and the timer calls before the next boot | The same machine |
+//! | `setup --recover` or `schedule recover` | A new installation takes over |
+//! | A new host name after a boot, a new `/etc/machine-id`, or a copied state directory | A new installation, and a question |
+//! | An installation backs up after it was taken over | It keeps its snapshots |
+//! | An exact clone or an old image runs a job | Its count of runs gives it away. All earlier snapshots stay for 30 more days, and the job's retention raises the same question |
+//!
+//! A *gap* is a path that a snapshot should have looked at, and could not:
+//!
+//! - It was unreadable, even if that is accepted.
+//! - A file system was mounted there before, and is not now. If at least half its files and bytes are
+//!   still there, its data counts as moved.
+//! - It is a job's path, and was missing or empty. So is the directory before a wildcard in a
+//!   `--files-from` list, and any directory in a list of up to 64 literal paths. Any other directory that
+//!   empties without having been a mount point has seen a deletion.
+//! - It belongs to a recovered job that still waits for its files.
+//!
+//! A snapshot has *collapsed* if it is empty, has lost over half its size and at least 1 MiB, or has lost
+//! over nine tenths and at least 16 KiB. What it no longer looks at does not count, nor does a failed run
+//! before it. It gets the tag `farshore:collapsed`.
+//!
+//! Up to feature level 12, a snapshot records no installation, mounts or exclusions. It belongs to the
+//! first installation that continues its host name and job. Its excludes are taken from its record of
+//! jobs. If it lacks a folder that another job covers, that folder counts as excluded. A mount that had
+//! gone looks like a deletion, and is noticed only as a collapse. Paths that its job had dropped are only
+//! named.
 
 mod holds;
 mod jobs;

@@ -2,6 +2,16 @@
 //!
 //! A path is part of the machine if the newest snapshot of a series asks for it. It then comes from the newest
 //! snapshot that looked at it, of whatever series. All lists here are newest first.
+//!
+//! - What a newer snapshot excludes comes back only if a job that still exists covers it. Manual backups
+//!   can also split a tree, if one names a folder that the other excludes.
+//! - A removed job, or a path that a job has dropped, is restored where no newer snapshot covers its
+//!   place. The list of snapshots marks it. A path that has left a `--files-from` list is only named.
+//! - A job's `before` hook may create or mount its path. Another snapshot that has no data there has not
+//!   seen a deletion.
+//! - Hard links between files from different snapshots become copies.
+//! - Streams and virtual disks have no place in the tree, so each series of them is restored by itself.
+//!   If two have one name, the older goes into a directory named after its snapshot.
 
 use super::jobs::RecordedJob;
 use super::layer::{Cause, Layer, Lost, Role, View};

@@ -1,7 +1,6 @@
 //! Backs up the disks of a running QEMU machine, or an NBD export, by their changed blocks.
 //!
 //! The flow for a machine: clean up → select the disks → prepare → freeze → back up → clean up.
-//! docs/explanation/changed-blocks.md says why a bitmap can be trusted.
 //!
 //! ```no_run
 //! # async fn run(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -13,6 +12,36 @@
 //! let saved = source.back_up(&Access::Whole(repository), &options, None, std::sync::Arc::new(Silent)).await?;
 //! # Ok(()) }
 //! ```
+//!
+//! One QMP transaction does three things for every disk:
+//!
+//! 1. It copies the previous backup's bitmap. The original keeps recording, so a failed backup loses
+//!    nothing.
+//! 2. It starts a new bitmap with a random id.
+//! 3. It starts a job that copies each block to a scratch overlay before the guest overwrites it. QEMU
+//!    calls this image fleecing.
+//!
+//! The guest's file systems are frozen only around this transaction. Farshore then reads the overlays
+//! over NBD, four chunks at a time. Without its job an overlay would show newer writes, so the snapshot
+//! is committed only if all jobs still run after the last read. The old bitmaps are removed after the
+//! commit.
+//!
+//! A backup reads all allocated data, and says why, unless all of this holds:
+//!
+//! - The parent snapshot names the bitmap. It does not if the latest snapshot was forgotten, or if the
+//!   disk was replaced by an older copy.
+//! - The bitmap is recording and consistent. QEMU marks it inconsistent after a crash.
+//! - The disk has the parent's size, and the parent has fixed chunks.
+//! - The last chunk that had data and is marked clean still equals the parent's. This costs one chunk of
+//!   reading. It detects a disk that was shrunk and grown back, which clears blocks without marking them.
+//!
+//! Farshore cannot tell if somebody clears its bitmap, or disables it for a while. Nor can a bitmap see a
+//! change below the disk's top node, such as a write to its backing file. `--force` finds all of these.
+//!
+//! With `--bitmap`, you clear or replace the bitmap, and NBD does not tell when you did. Farshore assumes
+//! that this can happen after any run, even a failed one. It records the start of each run in
+//! `~/.local/state/farshore/bitmaps/`, and uses the bitmap only if the parent comes from the last run
+//! that began. The checks of the size and of one clean chunk apply too.
 
 mod drives;
 mod export;

@@ -6,6 +6,15 @@
 //!
 //! Each part is a live set of its own, and the snapshot needs their union. A bitmap cannot start
 //! with the magic, so a node that knows no manifests refuses one.
+//!
+//! A live set must fit one Raft entry of 4 MiB, and a full backup does not shrink it, because known
+//! chunks keep their ordinals. So a client splits one above 256 KiB into ranges of 4,194,304 ordinals, of
+//! at most about 512 KiB each. It commits a manifest of their hashes, with up to 131,071 parts, and then
+//! sends those that the cluster lacks. The client thus keeps no state, and snapshots share equal parts.
+//!
+//! A part is checked and counts as live from its own commit on, like a checkpoint, so the safety argument
+//! of garbage collection is unchanged. Parts are reference-counted, and a session holds one until a
+//! snapshot adopts it.
 
 use crate::id::{LivePartId, hash_parts};
 

@@ -88,7 +88,7 @@ pub fn coalesce(batch: Vec<KvOp>) -> Result<Changes, KvError> {
     Ok(last)
 }
 
-/// What a store is for; each kind has its engine (docs/decisions/0001).
+/// What a store is for; each kind has its engine (docs/design/consensus.md).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum KvRole {
     /// Raft log, vote and catalogue: must never be lost.

@@ -10,6 +10,27 @@
 //! says otherwise. Small probabilities use only `exp_m1`, `ln_1p` and sums of positive terms, so
 //! 1e-30 is as precise as 0.3. Failure rates are assumptions, so always show a result with its
 //! inputs.
+//!
+//! | Model | Id | Figure and method |
+//! |---|---|---|
+//! | Exact | D1 | Storage overhead, n/k |
+//! | | D2 | Nodes that may fail besides the worst choice of regions |
+//! | | R1 | Repair traffic, at one partial sum per region |
+//! | Binomial model | D3 | More than m independent losses within one repair window |
+//! | Markov model | D8 | Loss from node, burst, region and provider failures. A state lists each region's losses; solved after Grassmann, Taksar and Heyman (1985) |
+//! | Region-loss bound | D9 | One region too many is lost before the first is rebuilt. No scheme on as many regions with that tolerance does better |
+//! | Outage model | D14 | Unavailability, summed over region and node outages |
+//! | Bandwidth model | T1 | Restore time: the slowest of links and disks, plus round trips |
+//! | | T2 | Recovery point: the backup interval plus one run |
+//! | | T5 | Rebuild time: detection time plus bytes over rate |
+//! | Cost model | C1 | Annual bytes stored, written, restored and repaired, times prices |
+//! | | C3 | Losing a region: egress for all data once |
+//! | Size model | M1 | Catalogue size: chunks times row size |
+//!
+//! Loss probabilities are per stripe and year. The binomial model ignores region loss, so it is
+//! optimistic. The Markov model assumes that repair never queues behind other stripes and never relocates
+//! a dead region's shards. Near the region-loss bound, more parity barely helps: rebuild regions faster,
+//! or survive one more.
 
 pub mod region;
 

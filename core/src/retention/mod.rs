@@ -8,6 +8,22 @@
 //! - The last verified snapshot of a group is kept.
 //! - Locked snapshots are kept.
 //! - The checkpoint of an interrupted backup is kept.
+//!
+//! Durations count back from the newest snapshot. Months overflow as in restic: one month before March 31
+//! is March 3. Farshore uses that snapshot's UTC offset throughout, so it can differ from restic by an
+//! hour across a daylight-saving change.
+//!
+//! - **Snapshots with the same date count as one**, so a rewrite displaces neither its original nor older
+//!   snapshots.
+//! - **Imports keep their history.** What is imported or copied without the `admin` role is dated on the
+//!   day of the import. So if a snapshot's original `Time` is over a day before its date, the rules run a
+//!   second time for its group, on the original times.
+//! - **Suspect snapshots** use up no count, so weeks of backups of an empty mount displace nothing. A
+//!   snapshot is suspect if its client's clock was over a day ahead or a month behind, or if its size is
+//!   under half or over four times the median of the last five trusted ones. Changes below 1 MiB are not
+//!   suspect, unless the snapshot is empty. `forget` names every suspect, and keeps those that the rules
+//!   would keep anyway. It also keeps the first of consecutive suspects for 30 days, to show when the
+//!   trouble began. A new size that lasts 30 days counts as normal.
 
 mod calendar;
 mod history;

@@ -1,8 +1,16 @@
-//! Shares one line among all transfers of a process (docs/explanation/transfers.md).
+//! Shares one line among all transfers of a process.
 //!
 //! A request waits in its store's [`Queue`] for a [`Slot`]. While it runs, the transport reports its bytes to
 //! a [`Meter`], which applies the rate limits and updates the caller's [`Tracker`]. Both are task-local,
 //! because libraries lie between the caller and the transport.
+//!
+//! Transfers of more than 64 KiB also share a window, one for each direction. It starts at eight. A full
+//! window grows with each transfer that got 1 Mbit/s, and any slower transfer shrinks it, down to two. It
+//! ends at 64 transfers or 256 MiB. Each store may always run one transfer, so a store that hangs does
+//! not stop the others. A client's uploads to the nodes have such a window too.
+//!
+//! Commands and catalogue exports go before maintenance that has waited less than ten minutes. A transfer
+//! that has begun is not interrupted.
 
 mod admission;
 mod outage;

@@ -1,4 +1,9 @@
 //! Tells a line that is down from a store that is, and lets a running command wait for the line.
+//!
+//! A backup or restore waits for the network while it reaches no remote node, unless a machine refuses
+//! the connection. After two minutes without its client, as in a laptop's sleep, the cluster ends a
+//! backup's session. The backup then resumes from its checkpoint, up to 30 times. One that reads a stream
+//! cannot, so its session lasts ten minutes longer. After that it exits with 11.
 
 use super::{Scheduler, Tracker};
 use crate::limits::{BUCKET_BACKOFF_MS_MAX, LINE_OUTAGE_MS, RETRY_BUDGET_MS};

@@ -114,7 +114,7 @@ fn describe_unreadable(label: &str) -> String {
     format!(
         "store {label} is not removed yet, because some data cannot be read. The removal continues once the missing \
          stores are back. If this one is gone for good and all others work, add --accept-loss \
-         (docs/runbooks/damaged-snapshots.md)"
+         (docs/one-machine/trouble.md)"
     )
 }
 

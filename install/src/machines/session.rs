@@ -84,13 +84,13 @@ impl Session {
                     global,
                     &format!(
                         "{login}: this program cannot run there ({system}), so that machine keeps its own; for \
-                     another processor or an older glibc, see docs/how-to/install.md"
+                     another processor or an older glibc, see docs/install.md"
                     ),
                 ),
                 None => {
                     return Err(Exit::failure(format!(
                         "{login}: this program cannot run there ({system}); install a current Farshore on that \
-                         machine, as docs/how-to/install.md describes, and repeat this command"
+                         machine, as docs/install.md describes, and repeat this command"
                     )));
                 }
             }

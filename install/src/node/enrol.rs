@@ -23,7 +23,7 @@ pub fn authority(dir: &Path) -> Result<Authority, Exit> {
         let path = dir.join("pki").join(name);
         let explain = |e: Exit| {
             Exit::failure(format!(
-                "{}; this command needs the CA key (docs/runbooks/lost-ca-key.md)",
+                "{}; this command needs the CA key (docs/cluster/certificates.md)",
                 e.message
             ))
         };

@@ -46,7 +46,7 @@ pub struct ConfigFile {
     #[serde(default = "one")]
     pub at_once: usize,
     /// Who is told of failed backups and drills, missed promises and the cluster's health, each as
-    /// `mailto:ADDRESS` or `[FORMAT=]URL`. See [Get notifications](../how-to/notifications.md).
+    /// `mailto:ADDRESS` or `[FORMAT=]URL`. See [Get notifications](../one-machine/watch.md).
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub notify: Vec<Target>,

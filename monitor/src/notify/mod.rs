@@ -3,6 +3,17 @@
 //! The agent, a `node` and the `cluster` poll report problems. The `state` decides which changes
 //! each `target` is owed, and `deliver` sends them as one `message`. Reporting only updates the state,
 //! so it never waits for a webhook.
+//!
+//! - Each change is sent once, even across restarts. A lost answer can cause a duplicate.
+//! - A failed run is reported at once. Any other problem is reported once it has lasted a minute (the
+//!   agent's `notify_after`). The end of a health problem is reported once it has been gone for a minute.
+//! - A job that is late because it keeps failing is not reported again. A job that is running gets its
+//!   promised interval, at most an hour, to catch up.
+//! - A problem that returns within an hour stays open until it has been gone for 30 minutes.
+//! - A target gets at most ten messages at once, then one every five minutes. For `healthchecks` it is
+//!   five, then one every 15 seconds. Waiting changes are merged.
+//! - A failed delivery is logged, kept on disk and retried after 2 seconds, doubling up to 15 minutes. It
+//!   never delays a job, and `farshore status` shows it.
 
 mod cluster;
 mod deliver;

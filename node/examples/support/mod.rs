@@ -194,7 +194,7 @@ pub struct TestShard {
 }
 
 impl TestShard {
-    /// Its path below the data directory (docs/reference/data-directory.md).
+    /// Its path below the data directory (docs/reference/format/directories.md).
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -1,4 +1,12 @@
 //! Does the due maintenance now. The workers otherwise spread it over hours or months of running.
+//!
+//! | Occasion | Time for maintenance |
+//! |---|---|
+//! | After any command | Up to 35 seconds, or longer once if a store begins to fail |
+//! | After the timer has run a job | Up to 30 minutes |
+//! | Every 26 hours, if the timer has run no job and a job's conditions hold | Up to 30 minutes |
+//! | At the timer's first call after a store has returned | Up to 30 minutes |
+//! | `farshore maintain` | Until nothing is due |
 
 use super::{Cohort, Member};
 use crate::catalogue::Counts;

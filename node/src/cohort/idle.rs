@@ -1,5 +1,13 @@
 //! Decides when a cluster that was started on demand stops. With the shutdown, the bounds here add up to
 //! less than a minute, unless a store has just begun to fail or the catalogue is being copied or exported.
+//!
+//! A full export of the catalogue is finished before the stop, because it would start over otherwise. A
+//! backup that needs one, as after a recovery or a swap of disks, waits for it for up to half an hour.
+//!
+//! A clean stop makes the next start quick. If all replicas are in this process, they purge the part of
+//! the Raft log that an export holds, whatever `keep_logs` says. Each then shortens its storage engine's
+//! journal. The nodes also save the totals of their shards and the redundancy of the packs, so the next
+//! start lists no store and scans nothing before it answers.
 
 use super::Cohort;
 use super::supervisor::{Launcher, Supervisor};

@@ -4,6 +4,18 @@
 //! The leader claims each export in the catalogue before it writes it. So the comparison is local
 //! and free until the store has an export that the catalogue neither records nor claims. The node
 //! then catches up with the cluster, and if that does not explain the export, reads it.
+//!
+//! A starting node takes no shards until then, so that an old copy cannot add a backup of its own.
+//!
+//! | The export is | The node |
+//! |---|---|
+//! | An earlier state, or an abandoned one without changes by clients | Claims it, which makes it garbage |
+//! | Ahead, and the catalogue has no changes by clients of its own | Stops, and names the recovery |
+//! | On another history, with snapshots or changes by clients | Reports a fork and deletes nothing |
+//! | Not loadable, although every node answers | Keeps it as unexplained |
+//!
+//! A machine that is resumed from a memory snapshot skips the check at startup. Each store therefore has
+//! a counter that its node raises, and a node exits if the store is ahead of its own copy by two or more.
 
 mod compare;
 
@@ -146,7 +158,7 @@ impl HistoryChecker {
         tokio::time::sleep(LINGER).await;
         self.ctx.store.history.stop.send_replace(Some(format!(
             "the stores are ahead of this cluster's catalogue, as after a rollback: {why}. To continue from the \
-             stores, run `farshore node recover` on every node (docs/runbooks/old-copy.md)"
+             stores, run `farshore node recover` on every node (docs/cluster/outages.md)"
         )));
     }
 }

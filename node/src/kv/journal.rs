@@ -1,4 +1,4 @@
-//! Validates fjall's journals before the engine opens them, and shortens them (docs/decisions/0003).
+//! Validates fjall's journals before the engine opens them, and shortens them.
 //!
 //! The engine refuses to open after some torn writes that a power loss leaves, and silently
 //! truncates some real corruption. This module truncates a torn tail, saves the removed bytes, and
@@ -18,6 +18,19 @@
 //!
 //! Sequence numbers increase across all journals. No checksum covers them, so their order is
 //! checked here too. Every journal but the newest was synced before the next one began.
+//!
+//! Damage before intact batches may be bit rot or reordered writes, and the journal cannot tell which.
+//! Truncation leaves a prefix of what was written, and two later checks detect whether anything
+//! acknowledged is gone:
+//!
+//! - **The high-water mark** (`node/src/raft/mark.rs`) is synced outside the engine before each
+//!   acknowledgement. `LogStore::open` requires the entry it names, or a later purge point, and a vote at
+//!   least as high. Otherwise it fails with `RaftStoreError::LogLost`, at every start.
+//! - **The tables** (`FjallStore::check_tables_not_ahead`). Tables are written out individually, so one
+//!   could be ahead of a truncated journal and mix two points in time. fjall syncs the journal before
+//!   writing a table, so power loss alone cannot cause this. A table with a higher sequence number than
+//!   the journal gives `KvError::Damaged`. The saved tail and the journal together are still the
+//!   original.
 #![expect(clippy::disallowed_methods, reason = "this file reads and truncates the engine's files")]
 
 use farshore_core::host::kv::KvError;

@@ -1,5 +1,5 @@
 //! The two engines that implement [`Kv`], and checksummed records on top of them. Each engine is
-//! used where its failure modes are acceptable (docs/decisions/0001).
+//! used where its failure modes are acceptable (docs/design/consensus.md).
 #![expect(clippy::disallowed_methods, reason = "this file makes and removes the directories of the engines")]
 
 pub mod conformance;

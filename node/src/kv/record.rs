@@ -3,7 +3,7 @@
 //!
 //! A stored value is a version byte, the payload, and a checksum over table, key, version and
 //! payload. A flipped bit, a truncated value or a value under the wrong key becomes a typed error,
-//! which neither engine guarantees (docs/decisions/0001). Payloads are never repaired or
+//! which neither engine guarantees (docs/design/consensus.md). Payloads are never repaired or
 //! interpreted here.
 
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvRead, Table};

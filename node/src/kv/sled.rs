@@ -1,7 +1,7 @@
 //! The `sled` engine, for the shard index, which can always be rebuilt from the shard files.
 //!
 //! sled 0.34 panics on some corruption, and its flush is not a durability barrier
-//! (docs/decisions/0001). This wrapper turns panics into errors and follows each flush with
+//! (docs/design/consensus.md). This wrapper turns panics into errors and follows each flush with
 //! `fdatasync`. The simulator uses its own store instead.
 #![expect(clippy::disallowed_methods, reason = "this file wraps the engine and its files")]
 

@@ -65,7 +65,7 @@ impl Superseded {
         format!(
             "the catalogue was recovered without this node's replica and is in era {era}; run \
              `farshore node rejoin` to discard the replica and keep the shards \
-             (docs/runbooks/lost-quorum.md)"
+             (docs/cluster/lost-quorum.md)"
         )
     }
 }

@@ -1,7 +1,7 @@
 //! The high-water mark: the last log entry that this replica acknowledged and the last vote it
 //! cast, stored outside the key-value engine.
 //!
-//! An engine may silently lose the end of its journal (docs/decisions/0001). A voter that forgets
+//! An engine may silently lose the end of its journal (docs/design/consensus.md). A voter that forgets
 //! an acknowledged entry or a vote breaks Raft's safety. So both are also written to a small file,
 //! which is synced before the acknowledgement is sent and compared with the log at startup.
 //!

@@ -32,7 +32,7 @@ const HEADER: &str = "farshore-passport";
 /// The error of a node whose data directory was wiped.
 const WIPED: &str = "the cluster knows this node with another data directory. Check that the disk \
                      is mounted. If the disk is lost, join as a new node with a new key \
-                     (docs/runbooks/lost-disk.md)";
+                     (docs/cluster/outages.md)";
 
 /// The message with which a retired node stops.
 pub const RETIRED: &str =

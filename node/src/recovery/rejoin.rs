@@ -43,7 +43,7 @@ pub enum RejoinError {
     #[error(
         "no node confirms that this one has no vote: the other nodes must be running and have a \
          leader before this one can resync. If they do, add the leader to `[[peers]]` in this \
-         node's configuration. If every node was rolled back, see docs/runbooks/old-copy.md"
+         node's configuration. If every node was rolled back, see docs/cluster/outages.md"
     )]
     NobodyConfirms,
 }

@@ -14,7 +14,7 @@ pub async fn refuse_foreign_shards(disk: &dyn Disk, cluster: ClusterId) -> Resul
         Some(other) if !found.contains(&cluster) => Err(StartError::Credentials(format!(
             "these shards belong to another cluster, {other}. To recover it with new keys, run `farshore \
              cluster init --recover {other}`, then `farshore node recover --take-over` \
-             (docs/runbooks/lost-keys.md)"
+             (docs/cluster/lost-catalogue.md)"
         ))),
         _ => Ok(()),
     }

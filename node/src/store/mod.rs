@@ -144,7 +144,7 @@ pub enum StoreError {
     #[error(
         "the shards do not match this data directory: if disks were swapped, swap them back; if this is a \
          clone of a running node, or a recovered cluster has taken them over, stop it; \
-         if the machine was rolled back, see docs/runbooks/old-copy.md"
+         if the machine was rolled back, see docs/cluster/outages.md"
     )]
     Strange,
     /// The index failed. A restart rebuilds it if necessary.

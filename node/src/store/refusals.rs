@@ -1,5 +1,21 @@
-//! Remembers which operations a store refuses although it answers (docs/explanation/refusing-stores.md).
+//! Remembers which operations a store refuses although it answers.
 //! A refusal outlives the process, and only a success at the same operation ends it.
+//!
+//! A remote store refuses an operation if that fails while the store's markers can still be read. The
+//! provider's words do not matter. A server error or throttling counts once it has outlasted the retries.
+//! A client turns to other shards long before that, so the node repeats an abandoned read for one byte. A
+//! cluster that starts on demand runs up to 45 seconds longer to learn the result of that read, or of a
+//! deletion.
+//!
+//! A directory refuses if it denies permission, or reports no space although its file system has some. A
+//! read-only file system counts as down, because the kernel makes a failing one so.
+//!
+//! A store that refuses writes still serves its shards, so nothing is rebuilt elsewhere. Backups and
+//! catalogue exports are coded for the other stores, unless the policy needs this one. It keeps its last
+//! exports, since it gets no newer ones.
+//!
+//! Each pause before a retry is twice as long as the attempts have lasted so far. Pauses count wall-clock
+//! time, so they span the runs of a cluster that starts on demand.
 
 use super::backoff::{Backoff, CHEAP_PAUSE_MS, COSTLY_PAUSE_MS};
 use super::index::{Index, Note};

@@ -105,7 +105,7 @@ fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<F
     let next = if status.stale || status.nodes.iter().any(|n| is_away(n.node.state, n.silent_ms)) {
         "bring the missing nodes back: their disks hold the needed shards"
     } else if details.facts.values().any(|facts| facts.lock_period_ms > 0) {
-        "no node is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
+        "no node is missing, but the locked buckets may have older versions: see docs/one-machine/ransomware.md"
     } else {
         "no node is missing: run a new backup, which uploads what the sources still have; farshore \
          check lists the affected files, and farshore repair snapshots --forget saves the others; the \
@@ -209,7 +209,7 @@ fn check_shared_hosts(status: &ClusterStatus) -> Vec<Finding> {
     let finding = |(host, regions): (&&str, &BTreeSet<&str>)| {
         let regions = Vec::from_iter(regions.iter().copied()).join(", ");
         let text = format!("the nodes of {regions} are all reached through {host}, and fail with it");
-        let next = "give each region an address of its own; see docs/how-to/networks.md";
+        let next = "give each region an address of its own; see docs/cluster/deploy.md";
         Finding { instance: (*host).into(), ..Finding::new(Code::StoresShared, text, next) }
     };
     hosts.iter().filter(|(_, regions)| hosts.len() > 1 && regions.len() > 1).map(finding).collect()

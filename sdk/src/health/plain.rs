@@ -52,7 +52,7 @@ impl Report {
         if self.status().stale {
             "bring the missing stores back"
         } else if self.protection().locking_nodes > 0 {
-            "no store is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
+            "no store is missing, but the locked buckets may have older versions: see docs/one-machine/ransomware.md"
         } else {
             "no store is missing: run a new backup, which uploads what the sources still have; farshore \
              check lists the affected files, and farshore repair snapshots --forget saves the others; the \

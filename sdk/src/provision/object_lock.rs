@@ -19,7 +19,7 @@ pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
     let mut warnings = bucket.prove_locks().await.map_err(|why| {
         Error::failure(format!(
             "lock={period} is refused: {why}. It needs a bucket that enforces Object Lock, and the \
-             permissions in docs/how-to/ransomware.md; lock=off goes without"
+             permissions in docs/one-machine/ransomware.md; lock=off goes without"
         ))
     })?;
     if period.as_ms() < SHORT_PERIOD_MS {

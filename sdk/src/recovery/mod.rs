@@ -1,5 +1,5 @@
 //! Founds a cluster with new keys on the stores of a lost one, for `up`, `setup` and `Embedded`. It runs the
-//! steps of docs/runbooks/lost-keys.md in this process: first [`plan`], and after the layout is written, [`finish`].
+//! steps of docs/cluster/lost-catalogue.md in this process: first [`plan`], and after the layout is written, [`finish`].
 
 mod node;
 mod plan;

@@ -307,7 +307,7 @@ fn assess(
         stored.forks.described.iter().for_each(|line| warn(line));
         return Err(Error::failure(
             "these stores hold several histories. Nothing was changed; choose the one to continue with \
-             --history ID. The snapshots of the others are kept (docs/runbooks/forked-history.md)",
+             --history ID. The snapshots of the others are kept (docs/one-machine/trouble.md)",
         ));
     }
     if let Some((_, advice)) = stored.shortfall(None)? {

@@ -325,7 +325,7 @@ impl Run {
         event!(stage.world, 0, "{} copies forgotten, {orphans} never recorded", forgotten.len());
         match forgotten.first() {
             // In other flows an interrupted rebuild may leave an orphan where a copy was before
-            // (docs/explanation/guarantees.md).
+            // (docs/guarantees.md).
             Some(file) if matches!(self.flow, Flow::Drain | Flow::Gc | Flow::Migrate) => {
                 Err(format!("heals: {file} was condemned but not deleted"))
             }

@@ -1,4 +1,4 @@
-//! The invariants of docs/explanation/guarantees.md, one per file. The checks observe
+//! The invariants of docs/guarantees.md, one per file. The checks observe
 //! machines, disks and replicas from outside. They query the product only to learn what it claims.
 
 pub mod agree;

@@ -25,7 +25,7 @@ pub enum AgentCommand {
 
 #[derive(Args, Debug)]
 pub struct AgentRunArgs {
-    /// The agent's configuration; see docs/how-to/agent.md
+    /// The agent's configuration; see docs/one-machine/jobs.md
     #[arg(long, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
     /// Validate the configuration, open each job's repository, and exit

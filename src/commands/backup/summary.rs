@@ -147,7 +147,7 @@ impl Outcome<'_> {
         let id = self.summary.snapshot.filter(|_| self.summary.info.looks_encrypted())?.short();
         Some(format!(
             "a large share of this source has changed and no longer compresses; ransomware may have encrypted \
-             it. Retention keeps the snapshot before {id} for 30 days. See docs/runbooks/after-ransomware.md, \
+             it. Retention keeps the snapshot before {id} for 30 days. See docs/one-machine/ransomware.md, \
              or if the change is yours: farshore tag --remove {ENCRYPTED_TAG} {id}"
         ))
     }

@@ -125,11 +125,14 @@ pub(super) async fn fill_new_store(dir: &Path, global: &Global) -> Result<(), Ex
     print_info(global, "Rebuilding what the lost store held. After Ctrl-C, `farshore maintain` goes on.");
     let line = Line::new(global);
     let repair = on_demand::maintain(dir, |so_far| {
-        line.show(format!("{} left", count(so_far.packs_degraded, "pack")))
+        line.show(format!("{} left", count(so_far.packs_degraded, "data block")))
     });
     let left = prompt::interruptible(repair).await?.packs_degraded;
     if left > 0 {
-        warn(global, &format!("{} could not be repaired yet; see farshore status", count(left, "pack")));
+        warn(
+            global,
+            &format!("{} could not be repaired yet; see farshore status", count(left, "data block")),
+        );
     }
     Ok(())
 }

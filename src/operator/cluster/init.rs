@@ -167,6 +167,6 @@ fn print_next_steps(args: &ClusterInitArgs) {
         args.dir.join("pki/ca.key").display()
     );
     if args.nodes.len() == 1 {
-        println!("Backups need at least two nodes; see docs/how-to/add-remove-nodes.md.");
+        println!("Backups need at least two nodes; see docs/cluster/changes.md.");
     }
 }

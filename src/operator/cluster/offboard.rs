@@ -99,7 +99,7 @@ async fn replace_authority(name: &Name, others: &[String], global: &Global) -> R
         warn(
             global,
             &format!(
-                "{risk}. A new CA would lock out {others}; rotate it as docs/how-to/certificates.md says"
+                "{risk}. A new CA would lock out {others}; rotate it as docs/cluster/certificates.md says"
             ),
         );
         return Ok(());

@@ -4,12 +4,12 @@ use super::site::Site;
 use farshore_client::format::RepoConfig;
 
 /// Disk bytes for a chunk's rows. With its share of a pack's rows, a chunk of the default size takes
-/// the 118 bytes measured in docs/explanation/scale.md.
+/// about 118 bytes, close to the measurement in docs/performance.md.
 const CHUNK_ROW_BYTES: f64 = 94.0;
 /// Disk bytes for a pack's rows.
 const PACK_ROW_BYTES: f64 = 768.0;
 /// Chunks that a file adds to those of its bytes, directories included, without and with bundles;
-/// see docs/decisions/0023-small-files-share-a-chunk.md.
+/// see `client/src/backup/bundle/mod.rs`.
 const CHUNKS_PER_FILE: (f64, f64) = (1.0, 0.3);
 
 /// The rows of the catalogue.

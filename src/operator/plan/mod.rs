@@ -323,7 +323,7 @@ const FOOTER: &str = "\
 Every snapshot restores on its own; full backups only read more.
 Losses, costs and times are model estimates, not measurements.
 `farshore plan --example` lists the assumptions, and --site FILE overrides them.
-The models are described in docs/explanation/durability-model.md.";
+The models are described in docs/design/durability.md.";
 
 fn paragraph(text: &str) -> String {
     let mut table = Table::new([wrapped("")]);

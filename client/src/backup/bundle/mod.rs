@@ -3,6 +3,29 @@
 //!
 //! Data chunks go straight to deduplication. The pieces that wait for a bundle's id therefore hold
 //! no memory budget, except for the open bundle itself.
+//!
+//! - **Bundles follow the scan across directories** and end by the keyed hash of a file, after 32 files
+//!   on average. Equal runs of files give equal bundles, on another host or after an interruption. A
+//!   bundle also ends at 512 KiB, and once 2,048 items wait for its id.
+//! - **A file is not stored twice** if it equals its parent's entry, or one of the last 57,344 distinct
+//!   small files of the run. Small hard links rely on this, and are read once for each name.
+//! - **Renamed and moved files are found by content** in an index of the parent's small files. It holds
+//!   the 393,216 to 524,288 most recently modified ones, in at most 32 MiB and 32 bytes for each bundle.
+//!   It costs a second walk of the parent's tree, so it is built only once an old file appears under a
+//!   new name, new files exceed one in 1,024, or a bundle looks sparse.
+//! - **A bundle is rewritten once less than half of it is in use.** Nodes cannot see that waste. The
+//!   backup counts a bundle's bytes over the next 4,096 entries of the scan. If those are too few, and
+//!   the whole parent used less than half too, it reads the remaining files again. Waste thus counts one
+//!   backup after it arose. `prune --erase` removes all of it.
+//! - **Configuration version 3 marks a repository with bundles,** so an older program refuses it when it
+//!   opens it. Tree nodes keep version 1. Bundles cannot be turned off again, because that would hide the
+//!   mark while snapshots still have them.
+//!
+//! The threshold of 16 KiB leaves a third of the catalogue rows, in a model of `/usr` and of a cargo
+//! registry. A higher one saves few more rows, and similar hosts share much less.
+//!
+//! Contents inside the directory entry were rejected. Every walk would download them, a new ctime would
+//! store them again, and a put-only client would keep them in its cache.
 
 mod join;
 mod parent_files;

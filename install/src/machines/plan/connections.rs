@@ -25,7 +25,7 @@ pub(super) async fn check(plan: &Plan, survey: &mut Survey<'_>) -> Result<(), Ex
     let failures = call_all(plan, &endpoints, survey).await.join("; ");
     if !failures.is_empty() {
         return Err(Exit::failure(format!(
-            "{failures}. Open the port, or add ?advertise=HOST:PORT; see docs/how-to/networks.md. Nothing was changed"
+            "{failures}. Open the port, or add ?advertise=HOST:PORT; see docs/cluster/deploy.md. Nothing was changed"
         )));
     }
     for Endpoint { advertise, .. } in

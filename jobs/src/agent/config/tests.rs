@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 
 `farshore agent run --config FILE` reads this TOML file, and `--check` validates it. Unknown keys
 are errors. Durations are strings such as `\"30s\"`, `\"15m\"` or `\"30d\"`.
-[Write jobs by hand](../how-to/agent.md) has a complete example.
+[Write jobs by hand](../one-machine/jobs.md) has a complete example.
 ";
 
 fn prose(schema: &Value) -> String {
@@ -71,7 +71,7 @@ fn documented_durations_are_the_defaults() {
 
 #[test]
 fn the_documented_example_is_valid() {
-    let page = include_str!("../../../../docs/how-to/agent.md");
+    let page = include_str!("../../../../docs/one-machine/jobs.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let config = Config::parse(example).unwrap();
     assert!(config.jobs.len() >= 2 && config.jobs.iter().any(|job| job.watch.is_some()));

@@ -120,7 +120,7 @@ impl Results {
             subject.finding(
                 Code::SourceEncrypted,
                 &what,
-                "check it for ransomware; see docs/runbooks/after-ransomware.md",
+                "check it for ransomware; see docs/one-machine/ransomware.md",
             )
         });
         let collapsed =

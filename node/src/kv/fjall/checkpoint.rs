@@ -2,6 +2,8 @@
 //!
 //! The engine replays its whole journal at each start, and begins a new one only after 64 MB. It has no call that
 //! does so sooner.
+//!
+//! A power cut leaves the long journal or the short one, and both give the same rows.
 
 use super::{FLUSH_POLL, anchors, engine, wait_for_worker};
 use crate::kv::journal;

@@ -1,6 +1,19 @@
 //! Exports the catalogue to the shard stores of all nodes, erasure coded, for recovery after the
 //! loss of every replica. An export is recorded once all its parts are durable. Each part describes
 //! itself, so recovery can also find unrecorded exports. `schedule` decides when to export.
+//!
+//! **Exports.** A large catalogue gets a new base when the increments outgrow the last one, when the
+//! chain is weak, or after 400 recorded increments. Age is no reason. Instead, each holder re-reads its
+//! shards of the newest chain daily, or monthly from a bucket, and asks for a base if one is lost.
+//!
+//! The catalogue holds 1,024 export rows, and only a base frees any. After a burst of 64, the leader
+//! therefore records one increment per *period*: 30 minutes for each GiB of the catalogue, between 30
+//! minutes and 12 hours. Below feature level 9 it is 30 minutes, because older nodes delete unrecorded
+//! exports after an hour. In between, the leader writes *interim* increments at the usual pace and does
+//! not record them. Recovery finds them by their headers. The next recorded increment repeats their
+//! entries, and they are collected as orphans after two periods or more. An increment that a client waits
+//! for is always recorded; garbage collection accepts an interim one. A full export may take at least one
+//! period before it times out.
 
 pub(crate) mod awaited;
 pub mod schedule;

@@ -1,5 +1,42 @@
 //! Keeps the shards in a bucket locked while they are needed, and deletes old versions once their
 //! locks have ended. A pass lists the bucket's versions, and `page` handles each page of them.
+//!
+//! Every shard, of a pack or of an export, is uploaded with a lock. Locks are extended in steps of a
+//! third of the period, so with `lock=30d` they end 31 to 41 days ahead. Once a day, or 30 times in a
+//! shorter period, each node lists its versions (`node/src/maintain/object_lock/`):
+//!
+//! | It finds | It does |
+//! |---|---|
+//! | A new shard | Reads its lock, so that the status reports what the server says |
+//! | A shard whose step is due | Extends the lock with one request |
+//! | A shard from before versioning | Locks a server-side copy, because SeaweedFS does not enforce the original's lock |
+//! | A shard that was overwritten | Verifies the new version, and keeps the original locked beside it |
+//! | A needed shard that is hidden or corrupt | Reports it for repair, and keeps all its versions locked |
+//! | Garbage that missed an extension | Locks it for a period from its deletion |
+//! | Garbage whose lock has ended | Deletes its versions from the oldest up, and then its marker |
+//!
+//! Garbage collection itself only adds a delete marker. Extensions need no quorum, but deletions do.
+//!
+//! Dates are counted from the server's `Date` header, so a wrong local clock makes no lock longer. If the
+//! server's clock is more than a day ahead of the local one, the node locks and uploads nothing.
+//!
+//! `--as-of` shows each shard that had been written by that time, according to the server. It ignores
+//! delete markers. Of several versions of a shard, it reads the oldest intact one. An export that was
+//! written later is not seen, whatever era it claims. A store without versions supplies shards, but no
+//! export that the versioned stores lack. Azure and Google count as such stores. Without `lock`, a
+//! versioned bucket has only the versions that its nodes did not delete.
+//!
+//! SeaweedFS changes a version's `LastModified` when its lock is extended, so its times are taken from
+//! the version ids. Any other server that does so is refused.
+//!
+//! `farshore timeline` compares the number of snapshots in consecutive exports, for all repositories
+//! together. It misses a removal if the same export adds as many, and it does not show changes of keys.
+//!
+//! `setup --recover --as-of` first fences off the cluster that uses the stores. It then makes each shard
+//! of that time current, by removing markers or with a server-side copy. The nodes later download each
+//! copy once, to verify it. A later shard gets a small locked tombstone and a marker, so that a planted
+//! export is not seen at later times either. In a store without versions, later shards are moved to
+//! `rolled-back/`, which you can delete. The rollback itself deletes no data.
 
 mod page;
 

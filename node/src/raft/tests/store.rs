@@ -149,7 +149,7 @@ async fn a_log_opens_again_as_it_was() {
 }
 
 /// openraft would resume leadership and serve reads before it knows its commit index
-/// (docs/decisions/0004).
+/// (docs/design/consensus.md).
 #[tokio::test]
 async fn a_former_leader_restarts_as_a_candidate() {
     let storage = Storage::with_ten().await;
@@ -185,7 +185,7 @@ async fn a_lost_tail_is_noticed() {
     assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
-/// Corruption in the newest journal is truncated like a torn write (docs/decisions/0003). The mark
+/// Corruption in the newest journal is truncated like a torn write (`kv/journal.rs`). The mark
 /// distinguishes the two.
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "damages the engine's journal")]

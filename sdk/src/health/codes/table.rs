@@ -23,7 +23,7 @@ pub(super) const TABLE: [Entry; 48] = [
             command: "farshore --stale snapshots",
         },
         advice: "Start the missing voters. Only if they are permanently lost, follow \
-            docs/runbooks/lost-quorum.md.",
+            docs/cluster/lost-quorum.md.",
     },
     Entry {
         code: Code::DataUnreadable,
@@ -339,7 +339,7 @@ pub(super) const TABLE: [Entry; 48] = [
             command: "farshore cluster history",
         },
         advice: "List those snapshots with `farshore cluster history`, and follow \
-            docs/runbooks/forked-history.md. Delete nothing from the stores.",
+            docs/one-machine/trouble.md. Delete nothing from the stores.",
     },
     Entry {
         code: Code::ShardsMissing,
@@ -425,7 +425,7 @@ pub(super) const TABLE: [Entry; 48] = [
             command: "farshore cluster status",
         },
         advice: "Bring back any locked store that is down, and wait for repair. Otherwise lock more \
-            stores; see docs/how-to/ransomware.md.",
+            stores; see docs/one-machine/ransomware.md.",
     },
     Entry {
         code: Code::JobIncomplete,
@@ -504,7 +504,7 @@ pub(super) const TABLE: [Entry; 48] = [
             metrics: &[],
             command: "farshore snapshots --tag farshore:looks-encrypted",
         },
-        advice: "Check the source, and follow docs/runbooks/after-ransomware.md if the change is \
+        advice: "Check the source, and follow docs/one-machine/ransomware.md if the change is \
             not yours.",
     },
     Entry {
@@ -583,7 +583,7 @@ pub(super) const TABLE: [Entry; 48] = [
             metrics: &[],
             command: "farshore cluster renew",
         },
-        advice: "Renew all certificates where the CA key is; see docs/how-to/certificates.md.",
+        advice: "Renew all certificates where the CA key is; see docs/cluster/certificates.md.",
     },
     Entry {
         code: Code::MaintenanceLate,

@@ -11,7 +11,7 @@ Generated from the program's `--help`. To change it, edit `src/cli/args/` and ru
 `FARSHORE_BLESS=1 cargo test --workspace --lib`.
 
 The options of `farshore` itself are accepted by every command. See also the
-[exit codes](exit-codes.md) and the [JSON output](../json/README.md).
+[exit codes](conventions.md#exit-codes) and the [JSON output](../json/README.md).
 ";
 
 #[test]
