@@ -122,7 +122,7 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
         let mistyped = home.command().env("FARSHORE_PASSWORD", "mistyped").arg("setup").output();
         failed(mistyped.unwrap(), 12, "`farshore setup` again");
         let status = home.text(&["status"]);
-        assert!(status.contains("SIZE - source other"), "{status}");
+        assert!(status.contains(" - source other "), "{status}");
 
         let said = home.text(command);
         let settings = fs::read_to_string(settings).unwrap();

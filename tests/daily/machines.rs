@@ -311,3 +311,14 @@ fn half_of_the_stores_do_not_claim_to_know_the_newest_backup() {
     failed(reader.run(&["snapshots", "--store", &a]), 0, "newer backups may be in b/x");
     assert!(!reader.text(&["snapshots", "--store", &a, "--store", &b]).contains("newer backups"));
 }
+
+#[test]
+fn the_replacement_of_a_lost_store_rewrites_nothing_in_the_others() {
+    let places = Places::new();
+    let [a, b, lost] = ["a", "b", "c"].map(|name| places.disk(name));
+    Home::set_up(&[&a, &b, &lost]).back_up();
+    let new = Home::empty();
+    new.ok(&["setup", "--recover", &a, &b]);
+    new.ok(&["setup", &places.disk("d")]);
+    assert_eq!(new.json(&["prune", "--dry-run"])["recode"], 0);
+}

@@ -5,6 +5,7 @@ use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Operation;
+use farshore_core::erasure::Scheme;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -79,8 +80,21 @@ pub(crate) fn adaptation(
     let (policy, regions) =
         (adapted_default(initial, current, nodes, &leaving), member_regions(nodes, &leaving));
     let Ok(scheme) = compile_at(view.level(), &policy, nodes) else { return Ok(None) };
-    let is_due = policy != current || !before.is_subset(&regions) || has_too_wide_pack(view, repo, &regions)?;
+    let is_due = policy != current
+        || !before.is_subset(&regions)
+        || has_too_wide_pack(view, repo, &regions)?
+        || (before != regions && is_recoding_obsolete(view, repo, scheme)?);
     Ok(is_due.then_some(Operation::AdaptPolicy { repo, policy, scheme, regions }))
+}
+
+/// Whether the oldest packs await a re-encoding into the `scheme` that they have, because a lost region was
+/// replaced before their turn.
+fn is_recoding_obsolete(view: &View, repo: RepoId, scheme: Scheme) -> Result<bool, CatalogueError> {
+    let Some(pending) = view.recoding(repo)?.filter(|pending| pending.scheme != scheme) else {
+        return Ok(false);
+    };
+    let oldest = view.packs(repo, PackNo(0), PAGE_ROWS_MAX)?.rows;
+    Ok(oldest.iter().any(|pack| pack.no < pending.before && pack.stripe.scheme == scheme))
 }
 
 /// Whether a pack needs a region that has joined and left since the last adaptation. No repair takes such a
