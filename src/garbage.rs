@@ -10,6 +10,7 @@ use farshore_client::Client;
 use farshore_client::api::GarbageReport;
 use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
+use farshore_sdk::health::report::{Report, load_report};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -25,6 +26,12 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     // A client that may only prune cannot ask.
     if is_stuck && client.histories().await.is_ok_and(|found| found.holds_packs()) {
         warn(global, "no data is deleted while another history may need it; see `farshore cluster history`");
+    }
+    let is_paused = |all: Report| {
+        all.members().filter_map(|node| all.facts(node)).any(|facts| facts.is_recently_recovered)
+    };
+    if report.unswept > 0 && load_report(client).await.is_ok_and(is_paused) {
+        warn(global, "the stores free no space for a day after a recovery, so that it can be repeated");
     }
     Ok(())
 }
