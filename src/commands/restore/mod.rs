@@ -125,7 +125,8 @@ async fn find(
         .heads()
         .into_iter()
         .filter(is_admitted)
-        .filter(|one| one.machine == newest.machine && one.job() != newest.job());
+        .filter(|one| one.machine == newest.machine && one.job() != newest.job())
+        .filter(|one| one.snapshot.info.paths != latest.info.paths);
     let others = BTreeSet::from_iter(others.filter_map(|one| job_of(&one.snapshot.info)));
     let doubts = [
         (latest.info.looks_encrypted(), "looks encrypted by ransomware"),
