@@ -8,7 +8,7 @@ use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::input::holds;
 use crate::query::Link;
-use crate::tasks::{Kind, Outcome, Task};
+use crate::tasks::{Kind, Line, Outcome, Task};
 use crate::widgets::visible;
 use farshore_sdk::spawn;
 use maud::{Markup, html};
@@ -41,7 +41,7 @@ impl Command {
 
     /// Ends the arguments of `setup` with its stores.
     pub fn stores(mut self, stores: Vec<String>, keys: Keys) -> Self {
-        self.arguments.extend(["--keys-from-stdin", "--"].map(Into::into));
+        self.arguments.extend(["--for-console", "--"].map(Into::into));
         self.arguments.extend(stores.into_iter().map(Into::into));
         Command { keys: Some(keys), ..self }
     }
@@ -97,7 +97,8 @@ async fn run(mut process: tokio::process::Command, input: Vec<u8>, task: &Task) 
     }
     let mut lines = BufReader::new(Receiver::from_owned_fd(reader.into())?).split(b'\n');
     while let Some(line) = lines.next_segment().await? {
-        task.print(visible(line.strip_prefix(b"farshore: ").unwrap_or(&line)));
+        let warning = line.strip_prefix(b"farshore: ");
+        task.print(Line { is_warning: warning.is_some(), text: visible(warning.unwrap_or(&line)) });
     }
     Ok(child.wait().await?.success())
 }

@@ -7,7 +7,6 @@ use crate::pages::{changes, download, drills, files, outage, overview, restore, 
 use crate::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
 use crate::pages::{findings, notifications, restore_all, settings, setup, store_form, trash};
 use crate::query::{Link, Query};
-use crate::tasks::Kind;
 use crate::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -51,10 +50,7 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
     if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == route) {
         return Ok(([(header::CONTENT_TYPE, *kind)], *content).into_response());
     }
-    // Any other page would start the cluster that the setup has stopped.
-    if let Some(setup) =
-        console.tasks.running().iter().find(|task| task.kind == Kind::Setup && route != "task")
-    {
+    if let Some(setup) = console.tasks.running().first().filter(|_| route != "task" && !console.is_set_up()) {
         return Ok(redirect(task::link("task", setup)));
     }
     let page = match route {
@@ -77,6 +73,7 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "drills" => drills::page(console, query).await?,
         "restore-all" => restore_all::page(console).await?,
         "forget-snapshot" => trash::confirm(console, query).await?,
+        "accept-gaps" => job_actions::confirm_accept(query),
         "settings" => settings::stores(console),
         "sheet" => settings::sheet(console, query)?,
         "notifications" => notifications::page(console, query, "")?,

@@ -24,7 +24,7 @@ const LINES_MAX: usize = 1_000;
 pub enum Kind {
     Restore,
     Drill,
-    /// A run of `farshore setup`, which needs the cluster to itself.
+    /// A run of `farshore setup`, which restarts the cluster.
     Setup,
     /// Any other command.
     Command,
@@ -42,6 +42,13 @@ pub enum Outcome {
     Cancelled,
 }
 
+#[derive(Clone)]
+pub struct Line {
+    /// Whether it had the program's name in front, as warnings and errors have.
+    pub is_warning: bool,
+    pub text: String,
+}
+
 /// The progress of a task.
 #[derive(Clone, Default)]
 pub struct Counts {
@@ -51,7 +58,7 @@ pub struct Counts {
     pub problems: Vec<(Vec<u8>, String)>,
     pub notices: Vec<String>,
     /// The last lines that a command has printed.
-    pub lines: VecDeque<String>,
+    pub lines: VecDeque<Line>,
 }
 
 pub struct Task {
@@ -77,7 +84,7 @@ impl Task {
         self.outcome.get()
     }
 
-    pub fn print(&self, line: String) {
+    pub fn print(&self, line: Line) {
         let lines = &mut lock(&self.counts).lines;
         lines.push_back(line);
         if lines.len() > LINES_MAX {
@@ -131,10 +138,7 @@ impl Tasks {
     {
         let mut tasks = lock(&self.remembered);
         let running = Vec::from_iter(tasks.iter().filter(|task| task.outcome().is_none()));
-        if let Some(other) = running
-            .first()
-            .filter(|other| running.len() >= RUNNING_MAX || [kind, other.kind].contains(&Kind::Setup))
-        {
+        if let Some(other) = running.first().filter(|_| running.len() >= RUNNING_MAX || kind == Kind::Setup) {
             let why = format!(
                 "other work is running ({}): wait for it, or cancel it on the overview",
                 other.subject

@@ -11,7 +11,7 @@ pub struct Flag<'a>(pub &'a str, Option<&'a str>);
 
 pub const EXCLUDE: Flag = Flag("--exclude", Some("-e"));
 pub(crate) const GROUP_BY: Flag = Flag("--group-by", Some("-g"));
-pub(crate) const ACCEPT: Flag = Flag("--accept", None);
+pub const ACCEPT: Flag = Flag("--accept", None);
 pub const KEEP: [Flag; 7] = [
     Flag("--keep-last", Some("-l")),
     Flag("--keep-hourly", Some("-H")),

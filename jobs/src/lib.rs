@@ -52,7 +52,7 @@ pub mod __private {
         pub use crate::credentials::renew;
     }
     pub mod edit {
-        pub use crate::edit::{EXCLUDE, KEEP};
+        pub use crate::edit::{ACCEPT, EXCLUDE, KEEP};
     }
     pub mod environment {
         pub use crate::environment::unpinned;
@@ -70,7 +70,7 @@ pub mod __private {
         pub use crate::record::{Record, for_backup, has_saved};
     }
     pub mod recovery {
-        pub use crate::recovery::{Choices, check_old_home, is_intact, note, resume, run, source};
+        pub use crate::recovery::{Choices, check_old_home, is_intact, lost_home, note, resume, run, source};
     }
     pub mod save {
         pub use crate::save::{new_name, save, set_targets};

@@ -117,7 +117,7 @@ class Life(Visitor):
     def schedule(self):
         self.look("first-job")
         self.submit("Save", {"Paths to back up": "~/documents"})
-        server = f"smtp://127.0.0.1:{self.mailbox.server.port}"
+        server = f"127.0.0.1:{self.mailbox.server.port}"
         self.submit("Test and add the address", {"Mail address": "anna@example.org", "Mail server": server})
         self.sees("Sent a test message")
         assert self.mailbox.recipients == ["anna@example.org"]
@@ -147,6 +147,12 @@ class Life(Visitor):
             self.page.get_by_label(f"Select {shown}").check()
         self.look("select")
         self.click("Restore the selected…", "button")
+        self.click("Show", "button")
+        self.submit("Preview", {"Directory": self.root / "other"})
+        self.sees("5 files")
+        self.page.wait_for_load_state("load")
+        self.page.get_by_label("Keep files").check()
+        expect(self.page.locator("#preview")).to_have_count(0)
         self.submit("Preview", {"Directory": self.root / "some"})
         self.sees("5 files")
         self.look("restore-some")
@@ -175,11 +181,11 @@ class Life(Visitor):
         self.sees("3 of 3 stores working")
         self.look("whole-again")
 
-    def recover(self, old_home):
+    def recover(self):
         self.click("Recover")
         self.add_directory("nas")
         self.add_bucket(self.servers[0], NEW_KEY)
-        self.submit("Check the recovery", {"Passphrase": "typo", "Its home": old_home})
+        self.submit("Check the recovery", {"Passphrase": "typo"})
         self.sees("nothing was changed")
         self.look("recovery-refused")
         self.click("Go back")
@@ -190,6 +196,8 @@ class Life(Visitor):
         self.sees("Recovering the settings")
         self.finish("recovered", "Next: restore the files")
         self.look("restore-all")
+        self.click("Use my home instead", "button")
+        self.finish("home-moved", "Next: restore the files")
         self.page.get_by_label("may be overwritten").check()
         self.click("Restore everything", "button")
         self.finish("restored", "Go to the overview")
@@ -217,7 +225,7 @@ def main():
                 step()
         shutil.rmtree(old_home)
         with life.machine(args.program, "new") as home:
-            life.recover(old_home)
+            life.recover()
             assert read_tree(home / "documents") == saved
         assert not life.jargon, life.jargon
     print("a machine's life works in Chromium")

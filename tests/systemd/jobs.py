@@ -4,6 +4,7 @@
 Each case has its own container, and all run at once, because they mostly wait for the next minute.
 """
 
+import base64
 import contextlib
 import json
 import re
@@ -221,7 +222,27 @@ def exercise(machine, program):
     expect_no_run(machine)
     machine.shell("farshore schedule resume shop")
     expect_run(machine, "after resume")
+    if isinstance(machine, SystemUnit):
+        exercise_console(machine)
     machine.remove()
+
+
+def exercise_console(machine):
+    def ask(password):
+        login = base64.b64encode(f"farshore:{password}".encode()).decode()
+        request = f"GET / HTTP/1.0\r\nHost: localhost\r\nAuthorization: Basic {login}\r\n\r\n"
+        script = 'exec 3<>/dev/tcp/127.0.0.1/8400 && printf %s "$0" >&3 && cat <&3'
+        return podman("exec", machine.name, "bash", "-c", script, request, codes=(0, 1))
+
+    old, new = (machine.shell("farshore ui --install").split()[-1] for _ in range(2))
+    assert "401 Unauthorized" in ask(old)
+    machine.reboot()
+    wait_for("the console answers", lambda: "3 of 3 stores working" in ask(new))
+    machine.shell("farshore ui --uninstall")
+    assert "Connection refused" in ask(new)
+    # systemd lists the unit until the cluster that it has started ends.
+    machine.wait_until_idle()
+    machine.say("the console's service answers after a reboot, until it is removed")
 
 
 def passes(machine, image, program):

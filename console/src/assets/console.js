@@ -47,7 +47,6 @@ async function refresh() {
     document.getElementById("offline").hidden = text !== null;
     main.classList.toggle("stale", text === null);
     if (text === null) continue;
-    if (response.redirected) return location.reload();
     const page = parse(text);
     update(page);
     pause = page.querySelector("main").dataset.refresh;
@@ -94,6 +93,8 @@ document.addEventListener("keydown", (event) => {
 });
 
 if (document.getElementById("paths")) completePaths(...["paths", "suggestions"].map((id) => document.getElementById(id)));
+// The button of a preview would act on the earlier answers.
+main.addEventListener("input", () => document.getElementById("preview")?.remove());
 document.getElementById("print")?.addEventListener("click", () => print());
 loadDeferred(main);
 refresh();

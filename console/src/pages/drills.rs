@@ -29,7 +29,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
         p.dim { "A drill downloads, decodes and verifies files as a restore does, but writes nothing. What it treats as lost is not touched." }
         div.columns {
             (snapshot_menu("snapshot", "Snapshot", &snapshots, &chosen))
-            (loss_menu(&topology.nodes))
+            (loss_menu(&topology.nodes, console.own_cluster().is_some()))
             label { "Files" select name="full" {
                 option value="" { "A sample of " (SAMPLE_DEFAULT / 10_000) " %" }
                 option value="1" { "All, and mark the snapshot as verified" }
@@ -45,14 +45,19 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("drills", "Drills", body))
 }
 
-fn loss_menu(nodes: &[NodeRecord]) -> Markup {
-    let members = || nodes.iter().filter(|node| node.state != NodeState::Retired).map(|node| &node.region);
+fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Markup {
+    let members = || {
+        nodes
+            .iter()
+            .filter(|node| node.state != NodeState::Retired && !(has_stores && node.is_witness()))
+            .map(|node| &node.region)
+    };
     let providers: BTreeSet<&str> = members().map(|region| region.provider()).collect();
     let regions: BTreeSet<&str> = members().map(|region| region.as_str()).collect();
     html! {
         label { "Treat as lost" select name="lose" {
-            @for (kind, names) in [("provider", providers), ("region", regions)] {
-                @for name in names { option value={ (kind) "=" (name) } { (kind) " " (name) } }
+            @for (kind, noun, names) in [("provider", "provider", providers), ("region", if has_stores { "store" } else { "region" }, regions)] {
+                @for name in names { option value={ (kind) "=" (name) } { (noun) " " (name) } }
             }
             option value="" { "nothing" }
         } }

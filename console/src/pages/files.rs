@@ -30,7 +30,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
         _ => directory(&at, Pager::new(query)).await?,
     };
     let body = html! {
-        (at.header(console, "Files", "files"))
+        (at.header(console, "Files", Link::to("files")))
         section.card { (toolbar(&at)) (content) }
         @if console.check_writable().is_ok() { p.dim { "After a loss, you can " a href="./restore-all" { "restore everything" } " at once." } }
         (super::task::history("Restores since the console started", &console.tasks.of_kind(Kind::Restore)))

@@ -20,6 +20,9 @@ use maud::{Markup, html};
 pub fn card(console: &Console, all: &Assessment) -> Markup {
     let state = store_form::state(console).ok();
     html! {
+        @for member in state.iter().flat_map(|state| &state.stores).filter(|member| member.leaving && !console.tasks.is_busy()) {
+            div.notice.warn.heading { "The store " (member.label.as_str()) " is not removed yet." (post_button(&Link::to("finish-setup"), "Finish its removal")) }
+        }
         @if !all.findings.is_empty() {
             section.card {
                 h2 { "Needs attention" }
@@ -43,7 +46,7 @@ fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
                 @else { span class={ "pill " (about.severity.word()) } title=(about.name) { @if about.severity == Severity::Error { "Urgent" } @else { "Warning" } } }
             }
             div {
-                p { (name(sentence(&finding.text))) }
+                p { (name(sentence(&finding.text))) @if finding.code == Code::TimerSilent { ". Until it calls, no backup starts by itself." } }
                 @match buttons {
                     _ if finding.next.is_empty() => {},
                     Some(buttons) => { div.row { (buttons) } details.dim { summary { "More advice" } (name(sentence(&finding.next))) } },
@@ -68,7 +71,7 @@ fn of_job(code: Code, job: &JobView) -> Option<Markup> {
         }
         Code::DrillFailed => log(job.last_drill.as_ref()?),
         Code::JobIncomplete => {
-            html! { (post("run-job", "Run it again")) (post("accept-gaps", "Count this as normal")) }
+            html! { (post("run-job", "Run it again")) (link_button(&link("accept-gaps", &job.name), "Count this as normal…")) }
         }
         Code::JobPaused if is_held(job) => link_button(&Link::to("restore-all"), "Restore the files…"),
         Code::JobPaused => post("resume-job", "Resume it"),
@@ -139,7 +142,14 @@ pub fn finish_setup(console: &Console) -> Result<Link> {
 }
 
 pub fn install_timer(console: &Console, form: &Query) -> Result<Link> {
-    start(console, Command::new("Installing the timer", &["schedule"]).flag("--name", form.text("job")))
+    start(
+        console,
+        Command::new(
+            "Preparing the timer; read below whether it needs a line in your crontab",
+            &["schedule"],
+        )
+        .flag("--name", form.text("job")),
+    )
 }
 
 pub fn identify(console: &Console, form: &Query) -> Result<Link> {

@@ -5,6 +5,7 @@ use super::jobs::{link, notes, run_button, tone};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::agent::state::{Kind, Run, RunResult};
+use crate::jobs::edit::ACCEPT;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
@@ -35,13 +36,15 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         }
         @if query.has("saved") { (notes(console)) }
         div #state data-live aria-live="polite" {
-            @if let Some((what, next)) = config.state_of(job).describe_hold() { p.notice.warn { "This recovered job " (what) ". Next: " (next) } }
+            @if let Some((what, next)) = config.state_of(job).describe_hold() { p.notice.warn { "This recovered job " (what) ". " a href="./restore-all" { "Restore the files" } ". In a terminal: " (next) } }
             @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
             @else if let Some(run) = shown { (state(run)) }
         }
         div #settings data-live {
             section.card { dl {
                 dt { "Backs up" } dd { @for path in &view.paths { (name(path)) br; } @if view.paths.is_empty() { (name(&view.source)) } }
+                @let accepted = ACCEPT.values(&job.flags);
+                @if !accepted.is_empty() { dt { "May lack" } dd { @for path in accepted { (name(path)) br; } } }
                 dt { "Runs" } dd { (name(view.when())) @if job.on_ac_power { ", on mains power" } }
                 dt { "Next run" } dd { (view.next()) }
                 dt { "Keeps" } dd { @if job.keep.is_empty() { "every snapshot" } @else { code { (name(job.keep.join(" "))) } } }

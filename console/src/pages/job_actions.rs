@@ -59,6 +59,19 @@ pub async fn cancel(console: &Console, form: &Query) -> Result<Link> {
     Ok(link("job", job.name.as_str()))
 }
 
+pub fn confirm_accept(query: &Query) -> Page {
+    let fields = html! {
+        p { "The paths that its last backup could not save stay " strong { "without a backup" } " for as long as they are unreadable, and you are no longer warned. To undo this, edit the job." }
+        div.row { button.primary.danger { "Stop the warning" } a.button href="./" { "Keep it" } }
+    };
+    let title = format!("Count the gaps of job {} as normal?", query.text("job"));
+    Page::new(
+        "jobs",
+        &title,
+        html! { h1 { (name(&title)) } (query.select("accept-gaps", &["job"]).form("post", "card stack", fields)) },
+    )
+}
+
 /// Counts the gaps of the last backup as normal, and runs the job again.
 pub async fn accept(console: &Console, form: &Query) -> Result<Link> {
     let mut file = writable(console)?;

@@ -8,8 +8,9 @@ use crate::args::{BackupFlags, Global, JobArgs};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::input::secret;
+use crate::install::guide::answers;
 use crate::jobs::agent::config::Job;
-use crate::jobs::edit::{EXCLUDE, KEEP};
+use crate::jobs::edit::{ACCEPT, EXCLUDE, KEEP};
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::{new_name, save};
 use crate::layout::Page;
@@ -33,7 +34,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
             .with("paths", "~/")
             .with("at", "02:30")
             .with("--keep-weekly", "4")
-            .with("exclude", expand("~/.cache").display().to_string()),
+            .with("exclude", ".cache"),
         false => values,
     };
     Ok(render(console, values.query(), ""))
@@ -45,8 +46,9 @@ fn editable(job: &Job) -> Result<&Job> {
     let has_local_paths = !job.paths.is_empty()
         && job.paths.iter().all(|path| path.is_absolute() && is_line(&path.to_string_lossy()));
     let is_plain = job.backup().is_some_and(|args| !args.input.stdin_from_command);
-    let fits =
-        is_plain && has_local_paths && EXCLUDE.values(&job.flags).iter().all(|pattern| is_line(pattern));
+    let fits = is_plain
+        && has_local_paths
+        && [EXCLUDE, ACCEPT].iter().flat_map(|flag| flag.values(&job.flags)).all(|pattern| is_line(&pattern));
     fits.then_some(job).ok_or_else(|| {
         Failure::invalid("the console edits only jobs over plain local paths; use `farshore schedule`")
     })
@@ -57,6 +59,7 @@ fn values_of(job: &Job) -> Link {
     let values = link("", job.name.as_str())
         .with("paths", paths.join("\n"))
         .with("exclude", EXCLUDE.values(&job.flags).join("\n"))
+        .with("accept", ACCEPT.values(&job.flags).join("\n"))
         .with("at", job.schedule.as_deref().unwrap_or_default())
         .with("on_ac_power", if job.on_ac_power { "1" } else { "" });
     KEEP.iter()
@@ -74,6 +77,10 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
         div.columns {
             label { "Paths to back up, one a line" textarea #paths name="paths" rows="4" required placeholder="~/documents" { (values.text("paths")) } }
             label { "Patterns to leave out, one a line" textarea name="exclude" rows="4" placeholder="*.tmp" { (values.text("exclude")) } }
+        }
+        @if values.has("accept") || values.has("sets_accept") {
+            input type="hidden" name="sets_accept" value="1";
+            label { "Paths that may be missing from a good backup, one a line" textarea name="accept" rows="2" { (values.text("accept")) } }
         }
         div #suggestions .row aria-live="polite" aria-label="Suggested folders" {}
         div.columns {
@@ -127,10 +134,14 @@ fn arguments(form: &Query) -> Result<JobArgs> {
     }
     let [keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, _] =
         KEEP.map(|flag| Some(form.text(flag.0)));
+    let mut backup = BackupFlags::only("exclude", lines("exclude"));
+    if form.has("sets_accept") {
+        backup.0.extend(BackupFlags::only("accept", lines("accept")).0);
+    }
     Ok(JobArgs {
         paths,
-        at: Some(form.text("at").trim().into()),
-        backup: BackupFlags::only("exclude", lines("exclude")),
+        at: Some(answers::time(form.text("at").trim())),
+        backup,
         on_ac_power: Some(form.has("on_ac_power")),
         keep_last,
         keep_hourly,

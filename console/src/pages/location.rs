@@ -80,7 +80,7 @@ impl<'a> Location<'a> {
     }
 
     /// The page's title, its snapshot, and a link for each component of the path.
-    pub fn header(&self, console: &Console, title: &str, route: &'static str) -> Markup {
+    pub fn header(&self, console: &Console, title: &str, page: Link) -> Markup {
         let path = self.path();
         let ends = (2..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
         let menu = html! {
@@ -88,7 +88,7 @@ impl<'a> Location<'a> {
             button { "Show" }
         };
         html! {
-            div.heading { h1 { (title) } (Link::to(route).with("path", path).with("picked", "1").form("get", "row inline", menu)) }
+            div.heading { h1 { (title) } (page.with("path", path).with("picked", "1").form("get", "row inline", menu)) }
             (self.sources(&console.heads.borrow()))
             nav.crumbs aria-label="Path" {
                 a href=(link_to("files", &self.snapshot, b"/")) { (name(&self.snapshot.info.host)) }

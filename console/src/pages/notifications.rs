@@ -52,7 +52,7 @@ fn mail_fields(values: &Query) -> Markup {
     html! {
         h2 { "By mail" }
         (field("Mail address", "address", &values.text("address"), ""))
-        (field("Mail server", "server", &server, "Such as smtps://smtp.example.org"))
+        (field("Mail server", "server", &server, "Such as smtp.example.org:465 for TLS, or smtp.example.org:587 for STARTTLS"))
         (field("User there", "user", &values.text("user"), "Optional"))
         (secret_field("Password there", "password"))
         div { button { "Test and add the address" } }
@@ -78,7 +78,7 @@ pub async fn add(console: &Console, form: &Query) -> Result<Link> {
     let target: Target = text.parse().map_err(Failure::invalid)?;
     let sent = send(&target, &Message::test()).await;
     sent.map_err(|why| {
-        Failure::invalid(format!("the test message was not sent, and nothing was saved: {why}"))
+        Failure::invalid(format!("the test message was not sent, so nothing was saved. Check the server, its port and the login: {why}"))
     })?;
     let info = vec![format!("Sent a test message to {target}.")];
     let mut file = writable(console)?;

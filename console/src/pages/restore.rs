@@ -3,6 +3,8 @@
 use super::location::Location;
 use crate::console::Console;
 use crate::failure::{Failure, Result};
+use crate::install::identity::Identity;
+use crate::jobs::file::JobsFile;
 use crate::layout::Page;
 use crate::output::entry::file_name;
 use crate::query::{Link, Query};
@@ -28,7 +30,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let chosen = chosen(query)?;
     let preview = if query.has("target") { Some(preview(&at, query).await) } else { None };
     let body = html! {
-        (at.header(console, "Restore", "restore"))
+        (at.header(console, "Restore", Link::to("restore").with("only", chosen.join(&b'/'))))
         (form(&at, &chosen, query))
         @match preview {
             Some(Ok(preview)) => (preview),
@@ -83,12 +85,20 @@ fn form(at: &Location, chosen: &[Vec<u8>], query: &Query) -> Markup {
         p.dim {
             @if !chosen.is_empty() { "They go" } @else if at.is_dir() { "The contents of the folder go" } @else { "The file goes" }
             " directly into it. It is created if needed, and nothing in it is deleted. "
-            a href=(own.clone().with("target", origin)) { "Use the original location" } "."
+            a href=(own.clone().with("target", in_present_home(origin).as_os_str().as_bytes())) { "Use the original location" } "."
         }
         label.check { input type="checkbox" name="keep" value="1" checked[query.has("keep")]; "Keep files that exist already" }
         div { button.primary[!query.has("target")] { "Preview" } }
     };
     own.form("get", "card stack", fields)
+}
+
+/// Follows the moves of this user's home in recoveries.
+fn in_present_home(path: &[u8]) -> PathBuf {
+    let moves = JobsFile::read(None).map(|file| Identity::moves(&file.config.state)).unwrap_or_default();
+    moves.iter().fold(PathBuf::from(OsStr::from_bytes(path)), |path, moved| {
+        path.strip_prefix(&moved.from).map_or(path.clone(), |below| Path::new(&moved.to).join(below))
+    })
 }
 
 pub(super) fn target(query: &Query) -> Result<PathBuf> {

@@ -4,20 +4,25 @@ use super::restore::target;
 use crate::command::Command;
 use crate::console::Console;
 use crate::failure::Result;
+use crate::jobs::file::JobsFile;
+use crate::jobs::recovery::lost_home;
 use crate::layout::Page;
 use crate::query::{Link, Query};
-use crate::widgets::{field, link_button, visible};
+use crate::widgets::{field, link_button, post_button, visible};
 use maud::html;
 use std::collections::BTreeSet;
 
 pub async fn page(console: &Console) -> Result<Page> {
-    let history = console.repository().await?.history().await?;
+    let repository = console.repository().await?;
+    let history = repository.history().await?;
+    // A damaged file of jobs must not stand in the way of a restore.
+    let old_home = async { lost_home(&JobsFile::read(None).ok()?.config, repository).await.ok()? }.await;
     let machines = BTreeSet::from_iter(history.saved.iter().map(|saved| &saved.machine));
     let files = html! {
         p { "This brings back the last state of every job and manual backup. Nothing is deleted." }
         @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }
         (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again"))
-        label.check { input type="checkbox" name="overwrite" value="1" required; "Files that exist there may be overwritten" }
+        label.check { input type="checkbox" name="overwrite" value="1" required; "Files that exist there may be overwritten, even if they are newer" }
         div { button.primary { "Restore everything" } }
     };
     let jobs = html! {
@@ -28,6 +33,12 @@ pub async fn page(console: &Console) -> Result<Page> {
     };
     let body = html! {
         h1 { "Restore everything" }
+        @if let Some(old) = old_home {
+            div.notice.warn.heading {
+                "The lost home folder was " (visible(&old)) ", which is not yours."
+                (post_button(&Link::to("recover-jobs").with("old_home", old), "Use my home instead"))
+            }
+        }
         (Link::to("restore-all").form("post", "card stack", files))
         (Link::to("recover-jobs").form("post", "card stack", jobs))
     };

@@ -5,7 +5,7 @@ use super::location::Location;
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::layout::Page;
-use crate::query::Query;
+use crate::query::{Link, Query};
 use crate::widgets::{Icon, Pager, empty, number, sentence};
 use farshore_client::find::Wanted;
 use farshore_client::list::ListedEntry;
@@ -29,7 +29,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let (matches, damage) = search(&at, below, &snapshots, &pattern(&query.text("text"))?).await?;
     let (pager, skipped) = (Pager::new(query), if below == b"/" { 0 } else { below.len() + 1 });
     let body = html! {
-        (at.header(console, "Search", "files"))
+        (at.header(console, "Search", Link::to("files")))
         section.card {
             div.heading.toolbar { (search_form(&at, query)) }
             @if let Some(error) = damage { p.notice.error { "Some folders could not be searched. " (sentence(&error.to_string())) } }

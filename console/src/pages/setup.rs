@@ -93,7 +93,7 @@ fn recovery_fields(values: &Query) -> Markup {
             (field("Its home folder", "old_home", &values.text("old_home"), "Only if your user name has changed, such as /home/anna"))
             (field("Its name in the stores", "machine", &values.text("machine"), "Only if several machines share them; the sheet has it after --machine"))
         }
-        label.check { input type="checkbox" name="accept_less" value="1" checked[values.has("accept_less")]; "Give up any data that these stores cannot supply" }
+        label.check { input type="checkbox" name="accept_less" value="1" checked[values.has("accept_less")]; "Give up any data that these stores cannot supply (--accept-less)" }
         div.row { button.primary { "Check the recovery" } span.dim { "This changes nothing yet." } }
     }
 }

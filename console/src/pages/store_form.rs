@@ -97,7 +97,7 @@ pub fn state(console: &Console) -> Result<State> {
 fn member(console: &Console, query: &Query) -> Result<Member> {
     let label = query.text("store");
     let state = state(console)?;
-    match Vec::from_iter(state.stores.iter().filter(|member| member.label.as_str() == label))[..] {
+    match Vec::from_iter(state.staying().filter(|member| member.label.as_str() == label))[..] {
         [only] => Ok(only.clone()),
         [] => Err(Failure::invalid(format!("there is no store {label}"))),
         _ => Err(Failure::invalid(format!(
@@ -126,6 +126,14 @@ fn provider(console: &Console, purpose: Purpose, query: &Query) -> Result<&'stat
 pub fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
     let purpose = Purpose::of(values)?;
     let label = values.text("store");
+    // A new disk usually stands where the old one stood, which its path does not tell.
+    let keeps_label = purpose == Purpose::Replace
+        && error.is_empty()
+        && provider(console, purpose, values)?.is_directory()
+        && member(console, values)?.store.is_directory();
+    let values =
+        values.link("store").with("label", if keeps_label { label.clone() } else { values.text("label") });
+    let values = values.query();
     let body = html! {
         h1 { (purpose.title(&label)) }
         @if purpose == Purpose::Replace { p.dim { "Its share of the backups is rebuilt in a new, empty store. Then it is no longer used." } }
@@ -154,7 +162,7 @@ fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) ->
             @else { (field(asked.question, &name, &values.text(&name), "")) }
         }
         @if purpose.is_new() {
-            (field("Label", "label", &values.text("label"), "PROVIDER/PLACE, such as home/usb. Stores of one provider may be lost together. Optional for a directory or a well-known cloud"))
+            (field("Label", "label", &values.text("label"), "PROVIDER/PLACE, such as home/usb. Stores of one provider may be lost together. If it is empty, a directory gets the provider home, and a well-known cloud its own"))
             @if provider.is_s3() {
                 label.check { input type="checkbox" name="lock" value="1" checked[values.has("lock")]; "Use Object Lock: nobody can delete a backup until 30 days after it is forgotten" }
             }

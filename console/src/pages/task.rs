@@ -20,7 +20,8 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let (section, noun) = match task.kind {
         Kind::Drill => ("drills", "The drill"),
         Kind::Restore => ("files", "The restore"),
-        Kind::Setup => (SETUP, "This step"),
+        Kind::Setup if !console.is_set_up() => (SETUP, "This step"),
+        Kind::Setup => ("settings", "This step"),
         Kind::Command => ("", "This step"),
     };
     let is_command = matches!(task.kind, Kind::Setup | Kind::Command);
@@ -119,7 +120,7 @@ fn result(outcome: &Outcome, counts: &Counts) -> Markup {
                 @if summary.attributes_lost > 0 { dt { "Not set" } dd { (counted(summary.attributes_lost, "attribute")) } }
             } },
             Outcome::Drilled(drill) => (report(drill)),
-            Outcome::Exited { is_ok, .. } => { @if let Some(why) = counts.lines.back().filter(|_| !is_ok) { p.notice.error { (sentence(why)) } } },
+            Outcome::Exited { is_ok, .. } => { @if let Some(why) = counts.lines.back().filter(|_| !is_ok) { p.notice.error { (sentence(&why.text)) } } },
             Outcome::Failed(why) => p.notice.error { (sentence(why)) },
             Outcome::Cancelled => p.dim { "No file is left half written, and the repository is unchanged." },
         }
@@ -142,10 +143,10 @@ fn report(drill: &Drill) -> Markup {
             }
             section.card.usage {
                 h2 { "Where it was read from" }
-                @for from in sources {
+                @for from in sources.iter().filter(|from| from.bytes > 0) {
                     div.heading {
                         (name(from.region.as_str()))
-                        @if drill.lost_regions.contains(&from.region) { span.pill.error { "lost" } } @else { span.number { (size(from.bytes)) } }
+                        span.number { (size(from.bytes)) }
                     }
                     (bar(from.bytes, most))
                 }
@@ -158,7 +159,11 @@ fn report(drill: &Drill) -> Markup {
 fn output(counts: &Counts, outcome: Option<&Outcome>) -> Markup {
     let has_error = matches!(outcome, Some(Outcome::Exited { is_ok: false, .. }));
     let shown = counts.lines.len().saturating_sub(has_error.into());
-    html! { @if shown > 0 { section.card { pre.output { @for line in counts.lines.range(..shown) { (line) "\n" } } } } }
+    let (warnings, others): (Vec<_>, Vec<_>) = counts.lines.range(..shown).partition(|line| line.is_warning);
+    html! {
+        @for line in warnings { p.notice.warn { (sentence(&line.text)) } }
+        @if !others.is_empty() { section.card { pre.output tabindex="0" { @for line in others { (line.text) "\n" } } } }
+    }
 }
 
 fn messages(counts: &Counts) -> Markup {

@@ -5,7 +5,7 @@ use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::layout::Page;
 use crate::output::entry::size as size_of;
-use crate::query::Query;
+use crate::query::{Link, Query};
 use crate::widgets::{Icon, bar, counted, empty, icon, name, size};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
@@ -80,7 +80,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     at.repository.ls(&at.snapshot, at.path(), true, &mut |entry| usage.add(entry)).await?;
     usage.close_child();
     let body = html! {
-        (at.header(console, "What takes the space", "usage"))
+        (at.header(console, "What takes the space", Link::to("usage")))
         @if usage.file_count == 0 {
             section.card { (empty(Icon::Folder, "This folder holds no files", html! {})) }
         } @else {

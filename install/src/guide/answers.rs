@@ -27,6 +27,13 @@ pub fn path(typed: &str) -> Result<String, Exit> {
     }
 }
 
+/// Turns a time such as `2am` into `02:00`, and leaves other schedules as they are.
+pub fn time(typed: &str) -> String {
+    let compact = typed.replace([' ', '.'], "");
+    let time = ["%I%p", "%I:%M%p"].iter().find_map(|form| jiff::civil::Time::strptime(form, &compact).ok());
+    time.map_or(typed.into(), |time| time.strftime("%H:%M").to_string())
+}
+
 /// A key, which may be pasted with the name of its variable.
 pub fn key(typed: &str, variable: &str) -> String {
     let named = typed.split_once('=').filter(|(name, _)| name.trim().to_uppercase().ends_with(variable));
@@ -46,7 +53,9 @@ pub fn part(typed: &str, question: &str) -> Result<String, Exit> {
 pub fn mail_target(address: &str, server: &str, user: &str, password: &str) -> String {
     let [name, password] = [user, password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
     let login = if user.is_empty() { String::new() } else { format!("{name}:{password}@") };
-    format!("mailto:{address}?smtp={}", server.replacen("://", &format!("://{login}"), 1))
+    let usual = if server.ends_with(":465") { "smtps" } else { "smtp" };
+    let (scheme, host) = server.split_once("://").unwrap_or((usual, server));
+    format!("mailto:{address}?smtp={scheme}://{login}{host}")
 }
 
 #[test]
@@ -60,6 +69,8 @@ fn an_answer_is_read_as_meant_or_refused() {
         [key("export A_KEY='k=='", "A_KEY"), key("a_key = k==", "A_KEY"), key("k==", "A_KEY")],
         ["k=="; 3]
     );
+    assert_eq!(["2am", "12:30 a.m.", "9 PM", "daily"].map(time), ["02:00", "00:30", "21:00", "daily"]);
+    assert_eq!(mail_target("a@x", "x:587", "a", "@"), "mailto:a@x?smtp=smtp://a:%40@x:587");
     assert_eq!(part("nas:", "").unwrap(), "nas");
     assert!(part("s3://bucket/x", "").is_err());
 }

@@ -12,6 +12,7 @@ use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::{label, probe};
 use providers::Provider;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// Added to the address of a bucket whose backups are to be locked.
 pub const LOCK_OPTION: &str = "&lock=30d";
@@ -33,6 +34,14 @@ pub async fn test(
     }
     if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
         return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
+    }
+    // A mistyped mount point would become a folder on this machine's own disk.
+    let parent = Path::new(&store.location).parent().filter(|_| store.is_directory());
+    if let Some(missing) = parent.filter(|parent| matches!(parent.try_exists(), Ok(false))) {
+        return Err(Exit::failure(format!(
+            "{} does not exist; is it mistyped, or its disk not mounted?",
+            missing.display()
+        )));
     }
     if !probe::test(&store).await? && recovers && machines::list(&store).await?.is_empty() {
         return Err(Exit::failure("it holds no backups"));

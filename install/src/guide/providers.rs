@@ -183,6 +183,10 @@ pub fn of_bucket(url: &str) -> Option<&'static Provider> {
 }
 
 impl Provider {
+    pub fn is_directory(&self) -> bool {
+        matches!(self.fields, [Field { form: Form::Path, .. }])
+    }
+
     pub fn is_s3(&self) -> bool {
         self.address.starts_with("s3:")
     }

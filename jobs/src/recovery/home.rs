@@ -47,6 +47,14 @@ pub async fn check_old_home(old: &Path, repository: &Repository) -> Result<(), E
     Err(Exit::failure(format!("{}{hint}. Nothing was changed", exit.message)))
 }
 
+/// The home of the last backups, if their jobs here still name it although it is not this user's.
+pub async fn lost_home(config: &ConfigFile, repository: &Repository) -> Result<Option<String>, Exit> {
+    let unsaved = config.jobs.iter().filter(|job| !has_saved(config, job));
+    let paths = Vec::from_iter(unsaved.flat_map(|job| &job.paths));
+    let mut homes = record::load(repository).await?.into_iter().filter_map(|(record, _)| record.home);
+    Ok(homes.find(|old| Some(old) != own_home().as_ref() && paths.iter().any(|path| path.starts_with(old))))
+}
+
 /// Offers the move if the recorded jobs back up another home. Without an answer, `warnings` gets the command.
 pub(super) async fn offer(
     record: &Record,

@@ -5,7 +5,7 @@ mod home;
 mod merge;
 pub mod source;
 
-pub use home::check_old_home;
+pub use home::{check_old_home, lost_home};
 
 use crate::agent::config::{ConfigFile, Hook, Job};
 use crate::agent::lease::send_report;

@@ -68,7 +68,7 @@ async fn create(
     backup.0.extend(without_cache);
     let args = JobArgs {
         paths: vec![path],
-        at: Some(time(at)),
+        at: Some(answers::time(at)),
         backup,
         notify,
         keep_daily,
@@ -102,16 +102,4 @@ async fn ask_for_mail() -> Result<Vec<String>, Exit> {
             Err(why) => eprintln!("The test message was not sent: {why}"),
         }
     }
-}
-
-/// Turns a time such as `2am` into `02:00`, and leaves other schedules as they are.
-fn time(typed: &str) -> String {
-    let compact = typed.replace([' ', '.'], "");
-    let time = ["%I%p", "%I:%M%p"].iter().find_map(|form| jiff::civil::Time::strptime(form, &compact).ok());
-    time.map_or(typed.into(), |time| time.strftime("%H:%M").to_string())
-}
-
-#[test]
-fn a_time_is_read_as_meant() {
-    assert_eq!(["2am", "12:30 a.m.", "9 PM", "daily"].map(time), ["02:00", "00:30", "21:00", "daily"]);
 }

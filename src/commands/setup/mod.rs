@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 /// Runs `farshore setup`. After an interruption it can be run again.
 pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
-    if flags.keys_from_stdin {
+    if flags.for_console {
         // The parser's own error could quote a key.
         args.keys.0 =
             serde_json::from_reader(stdin()).map_err(|_| Exit::failure("cannot read the stores' keys"))?;
@@ -83,15 +83,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         repository = Roster::load(&args.dir)?.repository.filter(|_| !global.repo_typed).unwrap_or(repository);
         args.dir.canonicalize().map_err(Exit::failure)?
     } else {
-        set_up_stores(
-            &args,
-            flags,
-            before.as_ref().filter(|_| old_sheet.is_some()),
-            &mut repository,
-            &approval,
-            global,
-        )
-        .await?
+        set_up_stores(&args, flags, &mut repository, &approval, global).await?
     };
     let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
     // A plain `setup` also finishes a recovery that was interrupted.
@@ -159,7 +151,12 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             &format!("Backups are set up. The recovery sheet is unchanged:\n  {}", path.display()),
         );
     } else {
-        if before.is_some_and(|before| adds_store(&args, &before)) {
+        let has_new_store = before.is_some_and(|before| adds_store(&args, &before));
+        if old_sheet.is_some() && !has_machines && !args.recover && (has_new_store || !args.remove.is_empty())
+        {
+            print_info(global, growth::VOIDS_SHEET);
+        }
+        if has_new_store {
             let recoding = growth::predict(&client, &[], &[]).await?;
             growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| print_info(global, line));
         }
@@ -170,11 +167,15 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             (false, _) => "status",
         };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
-        let next = if notes.info.is_empty() { format!("Next: farshore {next}") } else { String::new() };
+        let next = if notes.info.is_empty() && !flags.for_console {
+            format!("Next: farshore {next}")
+        } else {
+            String::new()
+        };
         print_info(global, &format!("{advice}\n  {}\n{next}", path.display()));
     }
     notes.print(global);
-    if lacks_store {
+    if lacks_store && !flags.for_console {
         print_info(
             global,
             "A store is missing. To survive another loss, add one: farshore setup PROVIDER/PLACE=NEW-STORE",
@@ -196,11 +197,10 @@ fn check_home(global: &Global) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Creates or changes a cluster that runs on demand. `printed` is the state that has a recovery sheet.
+/// Creates or changes a cluster that runs on demand.
 async fn set_up_stores(
     args: &SetupArgs,
     flags: &MachinesArgs,
-    printed: Option<&State>,
     repository: &mut String,
     approval: &Approval,
     global: &Global,
@@ -209,9 +209,6 @@ async fn set_up_stores(
         return Err(Exit::failure(
             "--dry-run is for machines and --recover; `farshore cluster plan` previews other changes",
         ));
-    }
-    if printed.is_some_and(|state| !args.recover && (!args.remove.is_empty() || adds_store(args, state))) {
-        print_info(global, growth::VOIDS_SHEET);
     }
     let mut settings = Settings::load(&args.dir)?;
     let dir =
