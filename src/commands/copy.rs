@@ -126,7 +126,7 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
         println!("{} copied, {skipped} already present", count(copied, "snapshot"));
     }
     if degraded {
-        warn(global, "some packs are degraded; repair will add the missing shards");
+        warn(global, "some data has less redundancy than it should; `farshore status` says what to do");
     }
     match incomplete {
         0 if degraded => Ok(exit::UNDER_TARGET),

@@ -55,10 +55,8 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
 
 fn describe_default(policy: &Policy) -> String {
     let why = match policy.providers {
-        0 if policy.regions == 0 => {
-            "All storage nodes are in one place, so the loss of that place is NOT survived."
-        }
-        0 => "All storage nodes are with one provider, so the loss of that cloud is NOT survived.",
+        0 if policy.regions == 0 => "All stores are in one place, so the loss of that place is NOT survived.",
+        0 => "All stores are with one provider, so the loss of that cloud is NOT survived.",
         _ => "The data survives the loss of any one whole cloud.",
     };
     format!("Chose the policy \"{policy}\" (--survive sets another). {why}")

@@ -55,7 +55,7 @@ async fn conclude(
         ));
     }
     let text = if report.broken.is_empty() {
-        "the check finds no damaged snapshot now; the status shows the lost packs until the trash expires, \
+        "the check finds no damaged snapshot now; the status shows the lost data until the trash expires, \
          or until `farshore prune --erase`"
     } else {
         "other snapshots are still damaged; see `farshore check`"

@@ -64,10 +64,12 @@ async fn raw_data(args: StatsArgs, global: &Global) -> Result<u8, Exit> {
         return Ok(exit::OK);
     }
     println!("Snapshots:  {snapshots}");
-    println!("Packs:      {}", s.packs);
+    if !profile::is_plain(global) {
+        println!("Packs:      {}", s.packs);
+    }
     println!("Chunks:     {}", s.blobs);
     println!("Size:       {} compressed and encrypted", Bytes(s.bytes));
-    println!("On nodes:   {} as shards", Bytes(s.shard_bytes));
+    println!("In stores:  {} with parity", Bytes(s.shard_bytes));
     Ok(exit::OK)
 }
 

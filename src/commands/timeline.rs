@@ -39,21 +39,22 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     let (events, doubts) = timeline(&stores).await.map_err(|why| Exit::code(exit::UNAVAILABLE, why))?;
     doubts.iter().for_each(|doubt| warn(global, doubt));
     if global.json {
-        events.iter().for_each(|event| json::print(&line(event)));
+        events.iter().for_each(|event| json::print(&line(event, "shard")));
     } else if events.is_empty() {
-        println!("The number of snapshots never fell, and no shard in use was overwritten or deleted.");
+        println!("The number of snapshots never fell, and no stored file in use was overwritten or deleted.");
     } else {
         let mut table = Table::new(["JUST AFTER", "EVENT"].map(left));
         for event in &events {
-            table.row([rfc3339(event.at_ms.saturating_sub(1)), line(event).summary]);
+            table.row([rfc3339(event.at_ms.saturating_sub(1)), line(event, "stored file").summary]);
         }
         println!("{table}\nGive one of these times to --as-of for the state before its event.");
     }
     Ok(exit::OK)
 }
 
-fn line(event: &Event) -> Line {
-    let [snapshots, shards] = ["snapshot", "shard"].map(|noun| count(event.count, noun));
+/// `unit` is the word for a shard.
+fn line(event: &Event, unit: &str) -> Line {
+    let [snapshots, shards] = ["snapshot", unit].map(|noun| count(event.count, noun));
     let (kind, summary) = match event.kind {
         EventKind::SnapshotsRemoved => {
             ("snapshots_removed", format!("{snapshots} removed, {} left", event.snapshots.unwrap_or(0)))

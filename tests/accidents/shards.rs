@@ -50,7 +50,8 @@ fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
     let [lost, absent] = ["A", "B"].map(|store| shards(&work.join(store), DATA_SHARD_BYTES));
     lost.iter().chain(&absent).for_each(|(path, _)| fs::remove_file(path).unwrap());
     wait_for("all four are reported", || {
-        String::from_utf8_lossy(&up.run(&["check", "--read-data"]).stdout).matches("on no node").count() == 4
+        String::from_utf8_lossy(&up.run(&["check", "--read-data", "-v"]).stdout).matches("on no node").count()
+            == 4
     });
     up.stop();
     let up = Up::start(work, "up", &[]);

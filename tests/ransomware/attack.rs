@@ -134,7 +134,7 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
     eprintln!("{events}");
     let (when, first) = events.lines().nth(1).unwrap().split_once("  ").unwrap();
     assert_eq!(first.trim(), "2 snapshots removed, 0 left");
-    assert!(events.contains("shards overwritten") && events.contains("another cluster"));
+    assert!(events.contains("stored files overwritten") && events.contains("another cluster"));
     passed(shell(restore, when).output().unwrap());
     let up = Up::of_command(site.work(), "new", shell(recover, when));
     eprintln!("{}", up.log());

@@ -4,6 +4,8 @@ use super::sheet;
 use crate::exit::{self, Exit};
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
+use farshore_core::id::NodeId;
+use farshore_core::policy::compile;
 use farshore_core::topology::Region;
 use farshore_sdk::__private::machines;
 use farshore_sdk::up::layout;
@@ -73,7 +75,13 @@ pub async fn remove_leaving(
                 state.stores[at].leaving = false;
                 save_stores(dir, state)?;
                 let message = format!("store {label} stays, because it cannot be removed: {why}");
-                if is_awaited {
+                if is_awaited && leaves_too_few(client, &ids).await {
+                    tracing::info!("{message}");
+                    return Err(Exit::failure(format!(
+                        "store {label} stays, because the others alone would protect the backups less. Nothing is lost. \
+                         Add a store at another provider first"
+                    )));
+                } else if is_awaited {
                     return Err(Exit::failure(message));
                 }
                 eprintln!("warning: {message}");
@@ -97,17 +105,27 @@ pub async fn remove_leaving(
                     _ if unreadable > 0 => {
                         eprintln!("warning: {}", describe_unreadable(label.as_str()))
                     }
-                    Err(error) => eprintln!("warning: store {label} is not removed yet: {error}"),
-                    Ok(_) => eprintln!(
-                        "warning: store {label} is not removed yet; see `farshore status`. You may stop this command, \
-                         and run it again later"
-                    ),
+                    waiting => {
+                        tracing::info!(error = ?waiting.err(), %label, "a removal waits");
+                        eprintln!(
+                            "Store {label} is not removed yet; see `farshore status`. You may stop this, and run it again later."
+                        );
+                    }
                 }
                 tokio::time::sleep(POLL).await;
             }
         }
     }
     Ok(())
+}
+
+/// Whether a policy cannot be met without these nodes.
+async fn leaves_too_few(client: &Client, leaving: &[NodeId]) -> bool {
+    let Ok((status, details)) = client.detailed_status().await else { return false };
+    let staying = Vec::from_iter(
+        status.nodes.into_iter().map(|known| known.node).filter(|node| !leaving.contains(&node.id)),
+    );
+    details.policies.iter().any(|policy| compile(policy, &staying).is_err())
 }
 
 fn describe_unreadable(label: &str) -> String {

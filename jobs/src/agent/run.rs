@@ -267,7 +267,7 @@ impl Backup<'_> {
             (run.bytes, run.bytes_total) = (summary.total_bytes_processed, summary.total_bytes_processed);
             run.bytes_added = summary.data_added_packed;
             run.cause = (code == exit::UNDER_TARGET)
-                .then(|| "its snapshot was left for repair to make fully redundant".into());
+                .then(|| "its snapshot has less redundancy than it should, until it is repaired".into());
             if summary.collapsed {
                 run.cause = Some(COLLAPSED.into());
             }

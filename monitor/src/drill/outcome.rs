@@ -103,22 +103,15 @@ impl Drill {
             ));
         }
         let catalogue = if self.has_quorum() {
-            "keeps its quorum".into()
+            "stays available".into()
         } else {
-            format!(
-                "would have {} of {} needed voters: restores would need --stale",
-                self.voters.0, self.voters.1
-            )
+            "would stop, so restores would need --stale or --store".into()
         };
         rows.push(("catalogue", catalogue));
         if restored.problems > 0 {
             let mut failed = count(restored.problems, "path");
             if plan.summary.unreadable_packs > 0 {
-                let _ = write!(
-                    failed,
-                    "; {} with too few shards left",
-                    count(plan.summary.unreadable_packs, "pack")
-                );
+                failed += "; too little of their data is left";
             }
             rows.push(("failed", failed));
         } else if !self.report.tried() {
@@ -137,7 +130,7 @@ impl Drill {
         for (name, value) in self.rows() {
             results.row([format!("  {name}"), value]);
         }
-        let mut regions = Table::new([left("  Region"), right("Read")]);
+        let mut regions = Table::new([left("  Place"), right("Read")]);
         for from in &self.report.plan.sources {
             let read = if self.lost_regions.contains(&from.region) {
                 "lost".into()

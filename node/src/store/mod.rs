@@ -135,15 +135,15 @@ pub enum StoreError {
     /// The shard directory is absent or is not the one that the index describes, so the state of
     /// every shard is unknown.
     #[error(
-        "the shards' directory has vanished: check that its disk is mounted. If the disk is \
-         permanently lost, create an empty file `{HERE_FILE}`, and its shards will be rebuilt"
+        "the store's directory has vanished: check that its disk is mounted. If the disk is \
+         permanently lost, create an empty file `{HERE_FILE}`, and its data will be rebuilt"
     )]
     Vanished,
     /// The shards belong to another node, or a clone of this data directory has used the bucket
     /// since.
     #[error(
-        "the shards do not match this data directory: if disks were swapped, swap them back; if this is a \
-         clone of a running node, or a recovered cluster has taken them over, stop it; \
+        "the stored files do not match this data directory: if disks were swapped, swap them back; if this is a \
+         clone of a running machine, or a recovered cluster has taken them over, stop it; \
          if the machine was rolled back, see docs/cluster/outages.md"
     )]
     Strange,

@@ -89,7 +89,7 @@ async fn check_complete(member: &Member, moved: &Store) -> Result<(), Error> {
         0 => Ok(()),
         missing => Err(Error::failure(format!(
             "{moved} lacks {} of {}; finish the copy first. Nothing was changed",
-            count(missing as u64, "shard"),
+            count(missing as u64, "file"),
             member.store
         ))),
     }

@@ -55,7 +55,7 @@ pub fn render(drill: &Drill) -> String {
             let _ = writeln!(page, "<tr><th>and {more} more<td>");
         }
     }
-    page += "</table>\n<h2>Read from each region</h2>\n";
+    page += "</table>\n<h2>Where it was read from</h2>\n";
     page += &chart(drill);
     page
 }

@@ -334,7 +334,7 @@ impl Summary {
 
     fn print(&self, global: &Global) {
         if self.degraded {
-            warn(global, "some packs are degraded; repair will add the missing shards");
+            warn(global, "some data has less redundancy than it should; `farshore status` says what to do");
         }
         if global.json {
             return json::print(self);
