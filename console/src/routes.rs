@@ -98,7 +98,10 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         "resume-job" => job_actions::set_paused(console, form, false),
         "cancel-job" => job_actions::cancel(console, form).await,
         "delete-job" => job_actions::delete(console, form).await,
-        "accept-gaps" => job_actions::accept(console, form).await,
+        "accept-gaps" => {
+            job_actions::accept(console, form)?;
+            job::start(console, form).await
+        }
         "setup" => setup::submit(console, form),
         "recover" => setup::recover(console, form),
         "drop-store" => Ok(setup::drop_store(console, form)),

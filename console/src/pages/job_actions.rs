@@ -72,12 +72,12 @@ pub fn confirm_accept(query: &Query) -> Page {
     )
 }
 
-/// Counts the gaps of the last backup as normal, and runs the job again.
-pub async fn accept(console: &Console, form: &Query) -> Result<Link> {
+/// Counts the gaps of the last backup as normal.
+pub fn accept(console: &Console, form: &Query) -> Result<()> {
     let mut file = writable(console)?;
     let job = file.config.job(&form.text("job"))?.clone();
     control::accept(&mut file, &job, &[])?;
-    super::job::start(console, form).await
+    Ok(())
 }
 
 /// The file of jobs, for a change.
