@@ -19,6 +19,8 @@ const REMEMBERED_MAX: usize = 50;
 const MESSAGES_MAX: usize = 100;
 /// Lines of a command that are kept.
 const LINES_MAX: usize = 1_000;
+/// Starts a further line of a warning.
+const CONTINUED: &str = "    ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -86,7 +88,10 @@ impl Task {
 
     pub fn print(&self, line: Line) {
         let lines = &mut lock(&self.counts).lines;
-        lines.push_back(line);
+        match lines.back_mut().filter(|last| last.is_warning && line.text.starts_with(CONTINUED)) {
+            Some(warning) => warning.text += &line.text,
+            None => lines.push_back(line),
+        }
         if lines.len() > LINES_MAX {
             lines.pop_front();
         }
