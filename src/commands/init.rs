@@ -4,6 +4,7 @@ use crate::args::{Global, InitArgs};
 use crate::exit::{self, Exit};
 use crate::input::{layout, profile, secret};
 use crate::output::json::{self, Id};
+use crate::output::text::describe_overhead;
 use farshore_client::CreateOptions;
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
@@ -40,8 +41,12 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
         if requested.is_none() {
             println!("{}", describe_default(&policy));
         }
-        println!("{}", policy::explain(scheme, &policy, &topology.nodes));
-        println!("{}", layout::describe(repository.config()));
+        if profile::is_plain(global) {
+            println!("{}", describe_overhead(scheme));
+        } else {
+            println!("{}", policy::explain(scheme, &policy, &topology.nodes));
+            println!("{}", layout::describe(repository.config()));
+        }
         if let Some(warning) = quorum_warning(&policy, &topology.nodes) {
             println!("{warning}");
         }

@@ -5,6 +5,7 @@ use crate::args::{Global, PolicyArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::output::json;
+use crate::output::text::describe_overhead;
 use farshore_client::api::GarbageReport;
 use farshore_client::{Client, Error};
 use farshore_core::catalogue::Refusal;
@@ -90,29 +91,20 @@ async fn show(
     } else if !global.quiet {
         println!("survive {policy}");
         match code {
+            Ok(scheme) if profile::is_plain(global) => println!("{}", describe_overhead(scheme)),
             Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
-            Err(error) => println!("new packs get as much redundancy as the nodes allow: {error}"),
+            Err(error) => println!("new data gets as much redundancy as the stores allow: {error}"),
         }
+        let bytes = Bytes(report.bytes);
         match report.recode {
-            0 if was_set => {
-                println!(
-                    "{} packs, {}: all encoded as the policy requires",
-                    report.packs,
-                    Bytes(report.bytes)
-                );
-            }
+            0 if was_set => println!("{bytes}: all encoded as the policy requires"),
             0 => println!(
-                "{} packs, {}: none awaits re-encoding; packs stored on fewer nodes keep their scheme until you run \
-                 `farshore policy --survive \"{policy}\"`",
-                report.packs,
-                Bytes(report.bytes)
+                "{bytes}: none awaits re-encoding; what was written to fewer stores stays so until you run \
+                 `farshore policy --survive \"{policy}\"`"
             ),
-            n => println!(
-                "{n} of {} packs, {} of {}, still await re-encoding; they stay readable, and `farshore policy --wait 1h` \
-                 waits for them",
-                report.packs,
-                Bytes(report.recode_bytes),
-                Bytes(report.bytes)
+            _ => println!(
+                "{} of {bytes} still await re-encoding; they stay readable, and `farshore policy --wait 1h` waits for them",
+                Bytes(report.recode_bytes)
             ),
         }
     }

@@ -1,11 +1,17 @@
 //! Formats counts, durations, file modes and prices.
 
+use farshore_core::erasure::Scheme;
 use farshore_core::units::date_time;
 pub use farshore_sdk::text::{ago, count, period, span};
 
 /// Formats a time as `2026-11-20 15:59:59` in UTC.
 pub fn time(unix_ms: u64) -> String {
     date_time((unix_ms / 1_000) as i64, ' ')
+}
+
+/// What a code costs, without naming it.
+pub fn describe_overhead(scheme: Scheme) -> String {
+    format!("new backups take {:.2}× the size of the compressed data", scheme.n() as f64 / scheme.k() as f64)
 }
 
 /// Formats a file type and mode as `ls -l` does.
