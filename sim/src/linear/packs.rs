@@ -237,7 +237,7 @@ impl Packs {
             && row.stripe.id == StripeId::of(repo, row.id, k, m, CODEC_RS)
             && hashes(&row.stripe.shards) == hashes(&sent.shards);
         same && self.number(row.id, row.no)
-            && self.by_id.get_mut(&row.id).is_some_and(|p| p.placed_as(row, suspects))
+            && self.by_id.get_mut(&row.id).is_some_and(|p| p.placed_as(row, sent, suspects))
     }
 
     /// Whether `found` is a possible response to locating these chunks.
@@ -307,18 +307,23 @@ impl Packs {
 
 impl Pack {
     /// Checks a placement. Generations never decrease, and each has exactly one placement. For a
-    /// shard without a holder, a reader may be given the node that has a suspect copy.
-    fn placed_as(&mut self, row: &PackRecord, suspects: bool) -> bool {
+    /// shard without a holder, a reader may be given the node that has a suspect copy. For one that
+    /// has moved, it may be given the node that it was `sent` to, whose old copy stands in during an outage.
+    fn placed_as(&mut self, row: &PackRecord, sent: &PackCommit, suspects: bool) -> bool {
         let nodes: Vec<_> = row.stripe.shards.iter().map(|shard| shard.node).collect();
         let generation = row.stripe.generation;
         let possible = self.placed.as_ref().is_none_or(|(known, at, had_suspects)| {
-            let agree = |(now, was): (&Option<NodeId>, &Option<NodeId>)| match (suspects, had_suspects) {
-                (true, true) => true,
-                (true, false) => now == was || was.is_none(),
-                (false, true) => now == was || now.is_none(),
-                (false, false) => now == was,
+            let agree = |((now, was), first): ((&Option<NodeId>, &Option<NodeId>), Option<NodeId>)| {
+                let is_old_copy = |node: &Option<NodeId>| generation > 0 && node.is_some() && *node == first;
+                match (suspects, had_suspects) {
+                    (true, true) => true,
+                    (true, false) => now == was || was.is_none() || is_old_copy(now),
+                    (false, true) => now == was || now.is_none() || is_old_copy(was),
+                    (false, false) => now == was,
+                }
             };
-            generation > *known || generation == *known && nodes.iter().zip(at).all(agree)
+            let first_holders = sent.shards.iter().map(|shard| shard.node);
+            generation > *known || generation == *known && nodes.iter().zip(at).zip(first_holders).all(agree)
         });
         self.placed = Some((generation, nodes, suspects));
         row.first_ordinal.0 == self.first && possible && !self.gone
