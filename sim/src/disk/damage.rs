@@ -142,6 +142,11 @@ impl SimDisk {
     pub fn set_slow(&self, factor: u64) {
         self.medium().set_slow(factor);
     }
+    /// Limits how fast each file is written.
+    #[cfg(test)]
+    pub(crate) fn set_write_speed(&self, bytes_per_ms: u64) {
+        self.lock().bytes_per_ms = Some(bytes_per_ms);
+    }
     /// Fails the n-th matching call from now once with EIO; 1 is the next call. Syncs of the
     /// machine's stores count too. After a failed sync, later ones succeed, but the data it covered
     /// never becomes durable.

@@ -60,6 +60,8 @@ struct State {
     named: VecDeque<String>,
     /// When each file was last read, in virtual microseconds.
     read_us: BTreeMap<String, u64>,
+    /// How fast files are written, if that is limited.
+    bytes_per_ms: Option<u64>,
     rng: Rng,
 }
 
@@ -75,6 +77,7 @@ impl SimDisk {
             removed: VecDeque::new(),
             named: VecDeque::new(),
             read_us: BTreeMap::new(),
+            bytes_per_ms: None,
             rng: Rng::new(world.seed() ^ label << 8, 0x4449),
         };
         let medium = Medium::new(world.clone(), label);
@@ -345,6 +348,10 @@ impl DiskFile for SimFile {
         let label = self.disk.label;
         self.disk.world.taint().watch(&bytes, || format!("what p{label} writes to {}", self.name));
         let ticket = self.disk.begin(&self.name, Call::Append, Ops::Write, OPERATION_US).await?;
+        let speed = self.disk.lock().bytes_per_ms;
+        if let Some(speed) = speed {
+            tokio::time::sleep(std::time::Duration::from_millis(bytes.len() as u64 / speed)).await;
+        }
         let appended = self.disk.medium.grow_files(bytes.len() as u64).and_then(|()| {
             let mut state = self.disk.lock();
             let inode = state.files.inodes.get_mut(&self.inode).ok_or(io::ErrorKind::NotFound)?;

@@ -40,18 +40,10 @@ async fn a_backup_waits_for_a_slow_full_export_to_a_directory() {
 
     home.plug_only(&[1]);
     let guest = nodes_of(1).find(|node| !replicas(&home).contains(node)).unwrap();
-    let set_speed = |bytes_per_ms| {
-        let cluster = home.cluster.borrow();
-        for from in &cluster.machines {
-            cluster.hub.set_link_speed(from.label, cluster.machines[guest].label, Some(bytes_per_ms));
-        }
-    };
-    // A connection ends behind a minute's backlog, so the export needs the faster link in the end.
-    set_speed(10);
-    let speed_up = sleep(Duration::from_secs(100)).map(|()| set_speed(10_000));
+    home.cluster.borrow().machines[guest].disk.set_write_speed(8);
     home.write("file", 200);
     let began = Instant::now();
-    let backup = async { (tokio::join!(home.back_up(), speed_up).0, began.elapsed()) };
+    let backup = async { (home.back_up().await, began.elapsed()) };
     let (saved, took) = home.keep_running(backup).await.unwrap();
     assert!(took > Duration::from_secs(90), "the export is too quick to show anything: {took:?}");
     home.restore_from(&[1], &saved).await.unwrap();
