@@ -29,7 +29,8 @@ pub mod __private {
     }
     pub mod guide {
         pub use crate::guide::{
-            LOCK_OPTION, answers, offers_locks, parse_label, providers, suggest_label, test, test_keys,
+            LOCK_OPTION, answers, find_member, given_stores, key_provider, offers_locks, parse_label,
+            parse_new_label, providers, suggest_label, test, test_keys,
         };
     }
     pub mod identity {

@@ -95,15 +95,7 @@ pub fn state(console: &Console) -> Result<State> {
 }
 
 fn member(console: &Console, query: &Query) -> Result<Member> {
-    let label = query.text("store");
-    let state = state(console)?;
-    match Vec::from_iter(state.staying().filter(|member| member.label.as_str() == label))[..] {
-        [only] => Ok(only.clone()),
-        [] => Err(Failure::invalid(format!("there is no store {label}"))),
-        _ => Err(Failure::invalid(format!(
-            "several stores are labelled {label}; see `farshore help setup` to change one"
-        ))),
-    }
+    Ok(guide::find_member(&state(console)?, &query.text("store"))?.clone())
 }
 
 fn provider(console: &Console, purpose: Purpose, query: &Query) -> Result<&'static Provider> {
@@ -120,7 +112,7 @@ fn provider(console: &Console, purpose: Purpose, query: &Query) -> Result<&'stat
             file.display()
         )));
     }
-    providers::of_bucket(&store.location).ok_or_else(|| Failure::invalid("only a bucket has a key"))
+    Ok(guide::key_provider(&store)?)
 }
 
 pub fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
@@ -224,7 +216,7 @@ async fn test_place(
 ) -> Result<(String, Store)> {
     let (given, others): (Vec<String>, Vec<Store>) = match purpose.is_draft() {
         true => console.typed.borrow().stores[purpose as usize].iter().cloned().unzip(),
-        false => (state(console)?.staying().map(|member| format!("{}=", member.label)).collect(), Vec::new()),
+        false => (guide::given_stores(&state(console)?, &form.text("store")), Vec::new()),
     };
     let (mut address, store) = guide::test(provider, answers, &others, !purpose.is_new()).await?;
     if form.has("lock") {
@@ -238,7 +230,7 @@ async fn test_place(
         (Purpose::Move, _) => member(console, form)?.label,
         (_, "") => guide::parse_label(&guide::suggest_label(&store, &given))
             .map_err(|_| Failure::invalid("the store works, but needs a label, such as office/minio"))?,
-        (_, typed) => guide::parse_label(typed)?,
+        (_, typed) => guide::parse_new_label(typed, &given)?,
     };
     Ok((format!("{label}={address}"), store))
 }

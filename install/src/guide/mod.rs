@@ -9,6 +9,7 @@ use crate::local::labels;
 use farshore_core::topology::Region;
 use farshore_sdk::__private::machines;
 use farshore_sdk::store::{self, Store};
+use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::{label, probe};
 use providers::Provider;
 use std::collections::BTreeMap;
@@ -72,4 +73,40 @@ pub fn suggest_label(store: &Store, given: &[String]) -> String {
 pub fn parse_label(text: &str) -> Result<Region, Exit> {
     let advice = "A label has two words of letters, digits and dashes, such as home/usb.";
     text.parse().map_err(|_| Exit::failure(advice))
+}
+
+/// Parses a typed label that none of the `given` stores has. Messages could not tell two such stores apart.
+pub fn parse_new_label(text: &str, given: &[String]) -> Result<Region, Exit> {
+    let label = parse_label(text)?;
+    match given.iter().any(|other| other.starts_with(&format!("{label}="))) {
+        true => Err(Exit::failure(format!("Another store is labelled {label}. Change the second word."))),
+        false => Ok(label),
+    }
+}
+
+/// The stores that stay, apart from one that is `replaced`, in the form of `given` above.
+pub fn given_stores(state: &State, replaced: &str) -> Vec<String> {
+    let others = state.staying().filter(|member| member.label.as_str() != replaced);
+    others.map(|member| format!("{}=", member.label)).collect()
+}
+
+/// The only store with this label.
+pub fn find_member<'a>(state: &'a State, label: &str) -> Result<&'a Member, Exit> {
+    match Vec::from_iter(state.staying().filter(|member| member.label.as_str() == label))[..] {
+        [only] => Ok(only),
+        [] => Err(Exit::failure(format!("there is no store {label}"))),
+        _ => Err(Exit::failure(format!(
+            "several stores are labelled {label}; see `farshore help setup` to change one"
+        ))),
+    }
+}
+
+/// The provider whose questions ask for this store's key.
+pub fn key_provider(store: &Store) -> Result<&'static Provider, Exit> {
+    providers::of_bucket(&store.location).ok_or_else(|| {
+        Exit::failure(match store.is_directory() {
+            true => "a directory has no key",
+            false => "enter the new key with `rclone config`, and then run `farshore maintain`",
+        })
+    })
 }

@@ -4,8 +4,8 @@ use super::guide;
 use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
-use crate::install::guide::providers::{self, STORES};
-use crate::install::guide::test_keys;
+use crate::install::guide::providers::STORES;
+use crate::install::guide::{find_member, given_stores, key_provider, test_keys};
 use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
 use std::collections::BTreeMap;
@@ -47,13 +47,7 @@ async fn choose(state: &State) -> Result<&Member, Exit> {
     let items =
         members.iter().map(|member| format!("{}  {}", member.label, member.store.address())).collect();
     let chosen = members[prompt::select("Which store?", items, 0).await?];
-    match members.iter().filter(|member| member.label == chosen.label).count() {
-        1 => Ok(chosen),
-        _ => Err(Exit::failure(format!(
-            "several stores are labelled {}; see `farshore help setup` to change one",
-            chosen.label
-        ))),
-    }
+    find_member(state, chosen.label.as_str())
 }
 
 /// Asks for a new store, or for the place of one that has `moved`.
@@ -64,13 +58,7 @@ async fn ask_for_place(args: &mut SetupArgs, state: &State, moved: Option<&Membe
     let (address, store) = answered.ok_or_else(|| Exit::failure("nothing was changed"))?;
     let label = match moved {
         Some(member) => member.label.clone(),
-        None => {
-            guide::ask_for_label(
-                &store,
-                &Vec::from_iter(state.staying().map(|member| format!("{}=", member.label))),
-            )
-            .await?
-        }
+        None => guide::ask_for_label(&store, &given_stores(state, &args.remove.concat())).await?,
     };
     args.labelled_stores.push(format!("{label}={address}"));
     args.keys.0.push(store.variables);
@@ -78,12 +66,7 @@ async fn ask_for_place(args: &mut SetupArgs, state: &State, moved: Option<&Membe
 }
 
 async fn ask_for_key(args: &mut SetupArgs, Member { label, store, .. }: &Member) -> Result<(), Exit> {
-    let Some(provider) = providers::of_bucket(&store.location) else {
-        return Err(Exit::failure(match store.is_directory() {
-            true => "a directory has no key",
-            false => "enter the new key with `rclone config`, and then run `farshore maintain`",
-        }));
-    };
+    let provider = key_provider(store)?;
     // The file may also name the server, which the new key must not miss.
     if let Some(file) = &store.credentials {
         prompt::text(&format!("Put the new key into {}, and press Enter", file.display()), "").await?;

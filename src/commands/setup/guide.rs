@@ -4,7 +4,7 @@ use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
 use crate::install::guide::providers::{Field, Provider, STORES};
-use crate::install::guide::{LOCK_OPTION, offers_locks, parse_label, suggest_label, test};
+use crate::install::guide::{LOCK_OPTION, offers_locks, parse_new_label, suggest_label, test};
 use crate::install::ssh::GivenNode;
 use crate::output::text::count;
 use farshore_core::topology::Region;
@@ -107,7 +107,7 @@ pub(super) async fn ask_for_label(store: &Store, given: &[String]) -> Result<Reg
     eprintln!("Its label is PROVIDER/PLACE. Stores with one provider, such as home, may be lost together.");
     loop {
         text = prompt::text("Label", &text).await?;
-        match parse_label(&text) {
+        match parse_new_label(&text, given) {
             Ok(label) => return Ok(label),
             Err(exit) => eprintln!("{}", exit.message),
         }
