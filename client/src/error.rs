@@ -19,7 +19,7 @@ pub enum Error {
     #[error("repository {0:?} already exists; choose another name, or use it with its password")]
     RepositoryExists(String),
     /// No key slot opens with the given passphrase.
-    #[error("wrong password for repository {0:?}: no key slot opens with it; check the password or key file")]
+    #[error("wrong password for repository {0:?}: it opens none of its keys; check the password or key file")]
     WrongPassword(String),
     /// The key is put-only, and the operation reads or changes the repository.
     #[error(

@@ -7,6 +7,7 @@ use crate::args::{Global, Keys};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::input::holds;
+use crate::output::terminal::CONSOLE_VARIABLE;
 use crate::query::Link;
 use crate::tasks::{Kind, Line, Outcome, Task};
 use crate::widgets::visible;
@@ -24,12 +25,19 @@ pub struct Command {
     arguments: Vec<OsString>,
     /// Set for `setup`.
     keys: Option<Keys>,
+    /// Used instead of the console's own. It replaces that once the command has succeeded, except in a dry run.
+    passphrase: Option<String>,
 }
 
 impl Command {
     /// `subject` says what it does.
     pub fn new(subject: impl Into<String>, arguments: &[&str]) -> Self {
-        Command { subject: subject.into(), arguments: arguments.iter().map(Into::into).collect(), keys: None }
+        Command {
+            subject: subject.into(),
+            arguments: arguments.iter().map(Into::into).collect(),
+            keys: None,
+            passphrase: None,
+        }
     }
 
     /// Adds a flag, unless its value is empty.
@@ -41,17 +49,28 @@ impl Command {
 
     /// Ends the arguments of `setup` with its stores.
     pub fn stores(mut self, stores: Vec<String>, keys: Keys) -> Self {
-        self.arguments.extend(["--for-console", "--"].map(Into::into));
+        self.arguments.push("--".into());
         self.arguments.extend(stores.into_iter().map(Into::into));
         Command { keys: Some(keys), ..self }
+    }
+
+    pub fn passphrase(self, passphrase: Option<String>) -> Self {
+        Command { passphrase, ..self }
     }
 
     /// Returns the task's page. After a success that shows `next`, and otherwise leads `back`.
     pub fn start(self, console: &Console, next: Markup, back: &Link) -> Result<Link> {
         console.check_writable()?;
         let mut process = tokio::process::Command::new(spawn::program()?);
-        process.args(&self.arguments).env("FARSHORE_PROGRESS_FPS", "0.1").kill_on_drop(true);
-        pass_flags(&console.with_typed(), &mut process);
+        process
+            .args(&self.arguments)
+            .env("FARSHORE_PROGRESS_FPS", "0.1")
+            .env(CONSOLE_VARIABLE, "1")
+            .kill_on_drop(true);
+        let own = self.passphrase.clone().map(|passphrase| console.with_login(None, passphrase));
+        pass_flags(&own.unwrap_or_else(|| console.with_typed()), &mut process);
+        let adopted = self.passphrase.filter(|_| !self.arguments.contains(&"--dry-run".into()));
+        let typed = console.typed.clone();
         let kind = if self.keys.is_some() { Kind::Setup } else { Kind::Command };
         let input =
             self.keys.map(|keys| serde_json::to_vec(&keys.0)).transpose().map_err(Failure::invalid)?;
@@ -60,7 +79,14 @@ impl Command {
             if kind == Kind::Setup {
                 holds::clear().await;
             }
-            Ok(match run(process, input.unwrap_or_default(), &task).await {
+            let ended = run(process, input.unwrap_or_default(), &task).await;
+            if matches!(ended, Ok(true)) && adopted.is_some() {
+                typed.send_modify(|typed| {
+                    typed.repository = None;
+                    typed.passphrase = adopted;
+                });
+            }
+            Ok(match ended {
                 Ok(is_ok) => Outcome::Exited { is_ok, next: if is_ok { next } else { back } },
                 Err(why) => Outcome::Failed(format!("cannot run farshore: {why}")),
             })

@@ -23,6 +23,8 @@ type Secrets = (Secret, Vec<Secret>);
 pub struct Typed {
     pub repository: Option<String>,
     pub passphrase: Option<String>,
+    /// The passphrase for a setup or a recovery, which may be wrong.
+    pub candidate: Option<String>,
     /// The tested stores for a setup and for a recovery, each with its argument for `setup`.
     pub stores: [Vec<(String, Store)>; 2],
 }
@@ -90,6 +92,10 @@ impl Console {
         self.setup != self.tasks.last_ended_setup()
     }
 
+    pub fn is_connected(&self) -> bool {
+        self.client.initialized()
+    }
+
     pub fn is_set_up(&self) -> bool {
         let is_there =
             |profile: &Path| !self.global.is_default_profile || !matches!(profile.try_exists(), Ok(false));
@@ -113,18 +119,20 @@ impl Console {
     /// The flags, with any repository and passphrase that were typed in place of theirs.
     pub fn with_typed(&self) -> Global {
         let typed = self.typed.borrow();
+        let logged_in = |passphrase| self.with_login(typed.repository.clone(), passphrase);
+        typed.passphrase.clone().map_or_else(|| self.global.clone(), logged_in)
+    }
+
+    pub fn with_login(&self, repository: Option<String>, passphrase: String) -> Global {
         let global = self.global.clone();
-        match typed.passphrase.clone() {
-            None => global,
-            password => Global {
-                repo: typed.repository.clone().or(global.repo),
-                password,
-                password_file: None,
-                password_command: None,
-                key_file: None,
-                recovery_key_file: None,
-                ..global
-            },
+        Global {
+            repo: repository.or(global.repo),
+            password: Some(passphrase),
+            password_file: None,
+            password_command: None,
+            key_file: None,
+            recovery_key_file: None,
+            ..global
         }
     }
 

@@ -25,15 +25,16 @@ impl Current {
 
     pub async fn get(&self) -> Arc<Console> {
         let (console, used_at) = &mut *self.0.lock().await;
-        *used_at = Instant::now();
+        let was_idle = std::mem::replace(used_at, Instant::now()).elapsed() >= DISCONNECT_AFTER;
         // A terminal may have set the machine up meanwhile.
-        if console.is_outdated() || !console.is_set_up() {
+        if (was_idle && !console.is_connected()) || console.is_outdated() || !console.is_set_up() {
             *console = Arc::new(console.disconnected());
         }
         console.clone()
     }
 
     pub async fn release_when_idle(self: Arc<Self>) {
+        let mut released = None;
         loop {
             sleep(POLL).await;
             let (console, used_at) = &mut *self.0.lock().await;
@@ -43,10 +44,13 @@ impl Current {
             if used_at.elapsed() >= FORGET_AFTER {
                 console.typed.send_replace(Default::default());
             }
-            if used_at.elapsed() >= DISCONNECT_AFTER {
+            if used_at.elapsed() >= DISCONNECT_AFTER && released.replace(*used_at) != Some(*used_at) {
                 *console = Arc::new(console.disconnected());
                 holds::clear().await;
             }
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -75,7 +75,7 @@ impl FromStr for Policy {
             let (count, word) = part.trim().split_once(char::is_whitespace).ok_or_else(bad)?;
             let count = parse_count(count).ok_or_else(bad)?;
             let (kind, slot) = match word.trim() {
-                "region" | "regions" => (0, &mut policy.regions),
+                "region" | "regions" | "store" | "stores" => (0, &mut policy.regions),
                 "node" | "nodes" => (1, &mut policy.nodes),
                 "provider" | "providers" | "cloud" | "clouds" => (2, &mut policy.providers),
                 _ => return Err(bad()),

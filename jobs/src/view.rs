@@ -147,7 +147,7 @@ impl JobView {
     pub fn last(&self) -> String {
         let since = |run: &Run| SystemClock.now_ms().saturating_sub(run.started_ms);
         match &self.last_run {
-            None => "never".into(),
+            None => "none on this machine".into(),
             Some(run) if run.exit_code.is_none() => format!("running for {}", period(since(run))),
             Some(run) => format!("{}, {}", run.result(), ago(since(run))),
         }

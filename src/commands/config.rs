@@ -19,7 +19,7 @@ pub async fn run(args: ConfigArgs, global: &Global) -> Result<u8, Exit> {
             bundle_bytes: config.bundle_bytes,
         });
     } else if !global.quiet {
-        println!("{}", layout::describe(&config));
+        println!("{}", layout::describe(&config, profile::is_plain(global)));
         if config != before {
             println!("Existing put-only keys write no bundles until you run: farshore key rotate");
         }

@@ -4,7 +4,7 @@ use crate::args::{Global, InitArgs};
 use crate::exit::{self, Exit};
 use crate::input::{layout, profile, secret};
 use crate::output::json::{self, Id};
-use crate::output::text::describe_overhead;
+use crate::output::text::{describe_overhead, describe_policy};
 use farshore_client::CreateOptions;
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
@@ -39,13 +39,13 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     } else if !global.quiet {
         println!("created repository {name} ({})", repository.id());
         if requested.is_none() {
-            println!("{}", describe_default(&policy));
+            println!("{}", describe_default(policy, profile::is_plain(global)));
         }
         if profile::is_plain(global) {
             println!("{}", describe_overhead(scheme));
         } else {
             println!("{}", policy::explain(scheme, &policy, &topology.nodes));
-            println!("{}", layout::describe(repository.config()));
+            println!("{}", layout::describe(repository.config(), false));
         }
         if let Some(warning) = quorum_warning(&policy, &topology.nodes) {
             println!("{warning}");
@@ -58,12 +58,13 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-fn describe_default(policy: &Policy) -> String {
+fn describe_default(policy: Policy, is_plain: bool) -> String {
     let why = match policy.providers {
         0 if policy.regions == 0 => "All stores are in one place, so the loss of that place is NOT survived.",
         0 => "All stores are with one provider, so the loss of that cloud is NOT survived.",
         _ => "The data survives the loss of any one whole cloud.",
     };
+    let policy = describe_policy(policy, is_plain);
     format!("Chose the policy \"{policy}\" (--survive sets another). {why}")
 }
 

@@ -6,6 +6,7 @@ use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::output::json;
 use crate::output::text::describe_overhead;
+use crate::output::text::describe_policy;
 use farshore_client::api::GarbageReport;
 use farshore_client::{Client, Error};
 use farshore_core::catalogue::Refusal;
@@ -89,7 +90,7 @@ async fn show(
             recode_bytes: report.recode_bytes,
         });
     } else if !global.quiet {
-        println!("survive {policy}");
+        println!("survive {}", describe_policy(policy, profile::is_plain(global)));
         match code {
             Ok(scheme) if profile::is_plain(global) => println!("{}", describe_overhead(scheme)),
             Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),

@@ -102,7 +102,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     mistyped[1].insert(0, if first == '7' { '8' } else { '7' });
     fs::write(path("mistyped"), mistyped.join("\n")).unwrap();
     for (way, name, says) in [
-        ("KEY_FILE", "other key", "no key slot opens"),
+        ("KEY_FILE", "other key", "opens none of its keys"),
         ("KEY_FILE", "short key", "31 bytes instead of 32"),
         ("KEY_FILE", "nowhere", "cannot read"),
         ("RECOVERY_KEY_FILE", "mistyped", "group 1"),
@@ -122,14 +122,14 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     dev.fails(&["key", "remove", &id(0)], 1, "in use");
     dev.fails(&["key", "remove", "zz"], 1, "no key has the id");
     assert_eq!(dev.ok(&["key", "remove", &id(2)[..6]]), format!("removed key {}\n", id(2)));
-    fails(&with(&dev, &[("KEY_FILE", &file)], &["snapshots"]), 12, "no key slot opens");
+    fails(&with(&dev, &[("KEY_FILE", &file)], &["snapshots"]), 12, "opens none of its keys");
 
     // Replaces the passphrase.
     fs::write(path("new"), "new\n").unwrap();
     let new = path("new");
     let said = dev.ok(&["key", "passwd", "--new-password-file", new.to_str().unwrap()]);
     assert!(said.starts_with("saved new key as "), "{said}");
-    dev.fails(&["snapshots"], 12, "no key slot opens");
+    dev.fails(&["snapshots"], 12, "opens none of its keys");
     let keys = list(&ok(with(&dev, &[("PASSWORD_FILE", &new)], &["key", "list", "--json"])));
     assert_eq!(keys.len(), 3);
     assert!(keys.iter().all(|key| key["id"] != id(0).as_str()));
@@ -208,7 +208,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
             drop(ok(opens))
         } else {
             fails(output, 1, "changed since you looked");
-            fails(&opens, 12, "no key slot opens");
+            fails(&opens, 12, "opens none of its keys");
         }
         added += usize::from(output.status.success());
     }

@@ -110,5 +110,5 @@ fn a_server_adds_and_its_owner_reads() {
 
     let id = listed[1]["id"].as_str().unwrap();
     repo.ok(&["key", "remove", id]);
-    server.fails(&["backup", source.to_str().unwrap()], 12, "no key slot opens");
+    server.fails(&["backup", source.to_str().unwrap()], 12, "opens none of its keys");
 }

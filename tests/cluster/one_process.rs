@@ -33,7 +33,7 @@ fn a_node_that_fails_is_restarted_while_the_others_go_on() {
     // The node fails last thing in its start, with its databases open and its tasks running.
     let squatter = TcpListener::bind(nodes[2]["http"].as_str().unwrap()).unwrap();
     let up = Up::start(work, "shore", &[]);
-    wait_for("it fails", || up.log().contains("node b-x-1 ended and will be restarted: cannot listen"));
+    wait_for("it fails", || up.log().contains("b-x-1 ended and will be restarted: cannot listen"));
     // The failing node answers for a moment at each attempt.
     assert!(matches!(up.run(&["backup", "source"]).status.code(), Some(0 | 14)));
     assert_eq!(sh(work, "grep -rl 'cannot listen' shore/nodes --include=log"), "shore/nodes/b-x-1/log\n");

@@ -1,4 +1,4 @@
-"""A machine's whole life in Chromium, with no command but `farshore ui`. It needs minio."""
+"""A machine's whole life in Chromium, with no command but `farshore ui`. It needs minio and curl."""
 
 import argparse
 import contextlib
@@ -7,6 +7,8 @@ import re
 import shutil
 import subprocess
 import tempfile
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 from aiosmtpd.controller import Controller
@@ -16,7 +18,7 @@ from playwright.sync_api import expect
 
 # isort: split
 from daily import free_port, is_listening
-from runner import wait_for
+from runner import run, wait_for
 
 KEY = "the-secret-of-the-buckets"
 NEW_KEY = "their-next-secret"
@@ -39,6 +41,18 @@ class Minio:
         command = [shutil.which("minio"), "server", f"--address=127.0.0.1:{self.port}", self.directory / "data"]
         self.stack.enter_context(running(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         wait_for("minio listens", lambda: is_listening(self.port))
+
+    def create_locked_bucket(self, name):
+        login = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"anna:{KEY}", "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"]
+        run("curl", "-fsS", "--noproxy", "*", "-XPUT", *login, "-Hx-amz-bucket-object-lock-enabled: true", f"http://127.0.0.1:{self.port}/{name}")
+
+
+class Webhook(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.called = self.path
+        self.send_response_only(204)
+        self.end_headers()
 
 
 class Mailbox:
@@ -67,6 +81,8 @@ class Life(Visitor):
             del user.env["FARSHORE_PASSWORD"]
             with user.console() as url:
                 self.page.goto(url)
+                self.user = user
+                self.url = self.page.url
                 yield user.home
 
     def look(self, name):
@@ -83,6 +99,7 @@ class Life(Visitor):
     def finish(self, name, link=None):
         expect(self.page.locator("#state")).to_contain_text(re.compile("is complete|failed"))
         assert "is complete" in self.page.locator("#state").inner_text(), self.page.locator("main").inner_text()
+        assert not re.search("farshore (undelete|restore|schedule)", self.page.locator("main").inner_text()), name
         self.look(name)
         if link:
             self.click(link)
@@ -102,11 +119,20 @@ class Life(Visitor):
         self.look("welcome")
         self.click("Set up backups")
         self.add_directory("usb")
-        self.add_bucket(self.servers[0], KEY, Label="office/minio")
+        self.add_bucket(self.servers[0], KEY, Label="home/usb")
+        self.sees("Another store is labelled")
+        self.page.get_by_label("Use Object Lock").check()
+        self.submit("Test and use it", {"Secret key": KEY, "Label": "office/minio"})
+        self.sees("has no Object Lock")
+        self.page.get_by_label("Use Object Lock").uncheck()
+        self.submit("Test and use it", {"Secret key": KEY})
         self.add_bucket(self.servers[1], NEW_KEY, Label="friend/minio")
         expect(self.page.locator("form [role=alert]")).to_be_visible()
         self.look("store-wrong-key")
-        self.submit("Test and use it", {"Secret key": KEY})
+        self.servers[1].create_locked_bucket("locked")
+        self.page.get_by_label("Use Object Lock").check()
+        self.submit("Test and use it", {"Bucket": "locked", "Secret key": KEY})
+        self.sees("lock=30d")
         for first, second, refusal in [(PASSPHRASE, "typo", "differ"), ("abc", "abc", "is weak")]:
             self.submit("Set up", {"Passphrase": first, "Repeat": second})
             self.sees(refusal)
@@ -121,7 +147,16 @@ class Life(Visitor):
         self.submit("Test and add the address", {"Mail address": "anna@example.org", "Mail server": server})
         self.sees("Sent a test message")
         assert self.mailbox.recipients == ["anna@example.org"]
+        with HTTPServer(("127.0.0.1", 0), Webhook) as hook:
+            threading.Thread(target=hook.handle_request, daemon=True).start()
+            self.submit("Test and add the webhook", {"URL": f"http://127.0.0.1:{hook.server_port}/{KEY}"})
+            removals = self.page.get_by_role("button", name="Remove")
+            expect(removals).to_have_count(2)
+            assert hook.called == f"/{KEY}"
         self.look("notifications")
+        removals.last.click()
+        expect(removals).to_have_count(1)
+        self.sees("anna@example.org")
         self.click("Next: print the recovery sheet")
         self.sees("friend/minio")
         self.look("sheet")
@@ -181,6 +216,44 @@ class Life(Visitor):
         self.sees("3 of 3 stores working")
         self.look("whole-again")
 
+    def mistype_a_recovery(self):
+        """The steps after this one need the passphrase of the setup."""
+        self.page.goto(f"{self.url}setup?recover=1")
+        self.submit("Check the recovery", {"Passphrase": "typo"})
+        expect(self.page.locator("#state")).to_contain_text("failed")
+        self.page.goto(self.url)
+
+    def confirm_identity(self):
+        self.user.execute("sh", "-c", "mv .local/state old && cp -a old .local/state")
+        self.click("Jobs")
+        self.click("Run now", "button")
+        self.sees("The backup succeeded")
+        self.click("Overview")
+        self.look("identity")
+        self.click("It is the same machine", "button")
+        self.finish("identified", "Go to the overview")
+        self.sees("3 of 3 stores working")
+        expect(self.page.get_by_role("button", name="It is another machine")).to_have_count(0)
+
+    def find_original_location(self):
+        self.click("Files")
+        self.page.get_by_label("Select letter.txt").check()
+        self.click("Restore the selected…", "button")
+        self.click("Use the original location")
+        expect(self.page.get_by_label("Directory")).to_have_value(re.compile(f"^{self.user.home}/documents/?$"))
+
+    def log_in_to_the_service(self):
+        port = free_port()
+        listen = f"--listen=127.0.0.1:{port}"
+        password = self.user.run("ui", "--install", listen).split()[-1]
+        with running([self.user.program, "ui", "--service", listen], env=self.user.env, **self.user.options):
+            wait_for("the service listens", lambda: is_listening(port))
+            for typed, status in [("typo", 401), (password, 200)]:
+                self.page = self.page.context.browser.new_page(http_credentials={"username": "farshore", "password": typed})
+                assert self.page.goto(f"http://127.0.0.1:{port}/jobs").status == status
+            self.click("Run now", "button")
+            self.sees("The backup succeeded")
+
     def recover(self):
         self.click("Recover")
         self.add_directory("nas")
@@ -221,12 +294,20 @@ def main():
             for name in [*HOSTILE, b"*", b"letter.txt"]:
                 (old_home / "documents" / os.fsdecode(name)).write_bytes(os.urandom(100_000))
             saved = read_tree(old_home / "documents")
-            for step in [life.set_up, life.schedule, life.forget_and_undelete, life.restore_some, life.change_key, life.replace_store]:
-                step()
+            life.set_up()
+            life.schedule()
+            life.mistype_a_recovery()
+            life.forget_and_undelete()
+            life.restore_some()
+            life.confirm_identity()
+            life.change_key()
+            life.replace_store()
         shutil.rmtree(old_home)
         with life.machine(args.program, "new") as home:
             life.recover()
             assert read_tree(home / "documents") == saved
+            life.find_original_location()
+            life.log_in_to_the_service()
         assert not life.jargon, life.jargon
     print("a machine's life works in Chromium")
 

@@ -14,3 +14,4 @@ mod refusals;
 mod schedule;
 mod serving;
 mod system;
+mod words;

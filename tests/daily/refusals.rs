@@ -102,12 +102,12 @@ fn the_probe_names_what_fails_hides_the_key_and_leaves_nothing() {
     let home = Home::empty();
     let server = S3::start();
     let probe = ["doctor", "--probe", &bucket(&home, &server), "source"];
-    assert_eq!(home.ok(&probe).matches("write a shard of 32 MiB").count(), 2);
+    assert_eq!(home.ok(&probe).matches("write a file of 32 MiB").count(), 2);
     assert_eq!((stored_bytes(&server), home.path("source").read_dir().unwrap().count()), (0, 1));
     server.contents().refuses_writes = true;
     let output = home.run(&probe[..3]);
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("cannot write a shard") && report.contains("Pay for [hidden]"), "{report}");
+    assert!(report.contains("cannot write a file") && report.contains("Pay for [hidden]"), "{report}");
     failed(output, 1, "failed the probe");
     failed(home.run(&["doctor", "--probe", "c/typo"]), 1, "neither the label");
 }

@@ -19,6 +19,7 @@ pub mod smtp;
 pub mod stores;
 mod temp;
 pub mod terminal;
+pub mod terms;
 pub mod up;
 
 pub use dev::Dev;

@@ -2,6 +2,7 @@
 //! `FARSHORE_RELEASED` names another binary to use. `FARSHORE_LIFE_TRANSCRIPT` names a file, to which all
 //! output but JSON is appended.
 
+use crate::terms::find_internal_term;
 use crate::world::{DEEP, DISK, Mishap, Product, Restored, SOURCES, Task, World, all_paths};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,9 +15,6 @@ use std::process::{Command, Output, Stdio};
 
 const CLUSTER: &str = "/home/.local/share/farshore/cluster";
 const STATE: &str = "/home/.local/state/farshore/jobs/agent";
-
-/// The user of one machine reads none of these, nor their plurals.
-const INTERNAL_TERMS: [&str; 8] = ["node", "pack", "shard", "stripe", "region", "quorum", "voter", "floor"];
 
 pub struct Machine {
     dir: tempfile::TempDir,
@@ -217,23 +215,6 @@ fn prose(line: &str) -> String {
         Ok(json) => json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or_default().into(),
         Err(_) => line.into(),
     }
-}
-
-/// The first internal term, or erasure code such as `4+2`. A path counts as one word.
-fn find_internal_term(text: &str) -> Option<&str> {
-    let is_count = |text: &str| !text.starts_with('0') && text.parse::<u8>().is_ok();
-    let words = text.split(|c: char| !c.is_alphanumeric() && !"+/:".contains(c));
-    words.map(|word| word.trim_end_matches(':')).find(|word| {
-        INTERNAL_TERMS.contains(&word.to_lowercase().trim_end_matches('s'))
-            || word.split_once('+').is_some_and(|(data, parity)| is_count(data) && is_count(parity))
-    })
-}
-
-#[test]
-fn internal_terms_are_found_only_as_words() {
-    assert_eq!(find_internal_term("sent as 4+2."), Some("4+2"));
-    assert_eq!(find_internal_term("Packs: 3"), Some("Packs"));
-    assert_eq!(find_internal_term("packed an inode of /a/nodes/b at 10:15:30+10:00"), None);
 }
 
 fn name(job: &Task) -> &str {

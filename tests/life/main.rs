@@ -6,6 +6,8 @@ mod command;
 mod oracle;
 mod planner;
 mod story;
+#[path = "../harness/terms.rs"]
+mod terms;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

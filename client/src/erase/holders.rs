@@ -99,15 +99,15 @@ async fn in_catalogue(repository: &Repository, left: GarbageReport) -> Vec<Holde
     };
     holders([
         (left.trash > 0, "snapshots that were forgotten meanwhile", None),
-        (left.sessions > 0, "packs that a backup may need, until it ends or its session expires", None),
-        (left.sparse > 0, "packs that are compacted once all stores work and have free space", None),
-        (left.recode > 0, "packs that wait to be re-encoded", None),
+        (left.sessions > 0, "data that a backup may need, until it ends or its session expires", None),
+        (left.sparse > 0, "data that is compacted once all stores work and have free space", None),
+        (left.recode > 0, "data that waits to be re-encoded", None),
         (
             histories.holds_packs(),
-            "packs that another history may need (see `farshore cluster history`)",
+            "data that another history may need (see `farshore cluster history`)",
             histories.hold_until_ms,
         ),
-        (has_dead_packs && !histories.holds_packs(), "packs that are not deleted yet", None),
+        (has_dead_packs && !histories.holds_packs(), "data that is not deleted yet", None),
     ])
 }
 
@@ -116,20 +116,16 @@ async fn in_store(peers: &Peers, node: NodeRecord, repo: RepoId) -> Vec<Holder> 
         Ok(Remnants { unswept, uncommitted, unexplained_until_ms, versions_until_ms, .. }) => holders([
             (
                 unswept > 0,
-                "shards that are not deleted yet; deletion pauses while a pack is unreadable or this store \
+                "files that are not deleted yet; deletion pauses while any data is unreadable or this store \
                  awaits repair, and for a day after a recovery",
                 None,
             ),
-            (uncommitted > 0, "shards of an unfinished upload, until some minutes after its end", None),
-            (
-                unexplained_until_ms.is_some(),
-                "shards that the catalogue cannot explain",
-                unexplained_until_ms,
-            ),
+            (uncommitted > 0, "files of an unfinished upload, until some minutes after its end", None),
+            (unexplained_until_ms.is_some(), "files that the catalogue cannot explain", unexplained_until_ms),
             (versions_until_ms == Some(0), "old object versions, until they are deleted in the bucket", None),
-            (versions_until_ms > Some(0), "deleted shards under Object Lock", versions_until_ms),
+            (versions_until_ms > Some(0), "deleted files under Object Lock", versions_until_ms),
         ]),
-        Err(why) => vec![Holder::new(format!("any shard, until the store answers: {why}"), None)],
+        Err(why) => vec![Holder::new(format!("anything, until the store answers: {why}"), None)],
     };
     found.into_iter().map(|holder| Holder { node: Some(node.name.clone()), ..holder }).collect()
 }

@@ -56,8 +56,8 @@ fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Markup {
     let regions: BTreeSet<&str> = members().map(|region| region.as_str()).collect();
     html! {
         label { "Treat as lost" select name="lose" {
-            @for (kind, noun, names) in [("provider", "provider", providers), ("region", if has_stores { "store" } else { "region" }, regions)] {
-                @for name in names { option value={ (kind) "=" (name) } { (noun) " " (name) } }
+            @for (kind, names) in [("provider", providers), (if has_stores { "store" } else { "region" }, regions)] {
+                @for name in names { option value={ (kind) "=" (name) } { (kind) " " (name) } }
             }
             option value="" { "nothing" }
         } }

@@ -73,8 +73,7 @@ fn of_job(code: Code, job: &JobView) -> Option<Markup> {
         Code::JobIncomplete => {
             html! { (post("run-job", "Run it again")) (link_button(&link("accept-gaps", &job.name), "Count this as normal…")) }
         }
-        Code::JobPaused if is_held(job) => link_button(&Link::to("restore-all"), "Restore the files…"),
-        Code::JobPaused => post("resume-job", "Resume it"),
+        Code::JobPaused => resume_button(job)?,
         Code::JobNew | Code::RpoMissed if !job.paused => post("run-job", "Run it now"),
         Code::JobStalled => post("cancel-job", "Cancel the run"),
         Code::TimerSilent => post("install-timer", "Install the timer again"),
@@ -87,11 +86,16 @@ fn of_job(code: Code, job: &JobView) -> Option<Markup> {
     })
 }
 
-/// Whether a recovery has paused the job.
-fn is_held(job: &JobView) -> bool {
-    JobsFile::read(None).is_ok_and(|JobsFile { config, .. }| {
-        config.job(&job.name).is_ok_and(|job| config.state_of(job).describe_hold().is_some())
-    })
+/// Hooks stay out of the console, so it cannot agree to them. Nor can it load a dump, which must come first.
+fn resume_button(job: &JobView) -> Option<Markup> {
+    let config = JobsFile::read(None).ok()?.config;
+    let state = config.state_of(config.job(&job.name).ok()?);
+    match state.describe_hold() {
+        None => Some(post_button(&link("resume-job", &job.name), "Resume it")),
+        Some(_) => {
+            state.waits_for_files().then(|| link_button(&Link::to("restore-all"), "Restore the files…"))
+        }
+    }
 }
 
 fn of_machine(code: Code, jobs: &[JobView]) -> Option<Markup> {

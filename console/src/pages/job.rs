@@ -36,7 +36,10 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         }
         @if query.has("saved") { (notes(console)) }
         div #state data-live aria-live="polite" {
-            @if let Some((what, next)) = config.state_of(job).describe_hold() { p.notice.warn { "This recovered job " (what) ". " a href="./restore-all" { "Restore the files" } ". In a terminal: " (next) } }
+            @if let Some((what, next)) = config.state_of(job).describe_hold() { p.notice.warn {
+                "This recovered job " (what) ". "
+                @if config.state_of(job).waits_for_files() { a href="./restore-all" { "Restore the files" } "." } @else { "In a terminal, " (next) }
+            } }
             @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
             @else if let Some(run) = shown { (state(run)) }
         }

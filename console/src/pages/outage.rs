@@ -18,7 +18,7 @@ const LINK_RATE: u64 = 100 << 20;
 /// The failure domains that a query names.
 pub fn selection(query: &Query) -> Gone {
     let named = |kind| Vec::from_iter(query.has(kind).then(|| query.text(kind)));
-    Gone { region: named("region"), provider: named("provider"), node: Vec::new() }
+    Gone { store: named("store"), region: named("region"), provider: named("provider"), node: Vec::new() }
 }
 
 /// The card of the overview. A prediction scans all packs, so it is loaded again only when the

@@ -114,10 +114,7 @@ pub fn submit(console: &Console, form: &Query) -> Result<Link> {
     } else if !form.has("recover") {
         check_new(console, &passphrase, form)?;
     }
-    console.typed.send_modify(|typed| {
-        typed.repository = None;
-        typed.passphrase = Some(passphrase);
-    });
+    console.typed.send_modify(|typed| typed.candidate = Some(passphrase));
     if !form.has("recover") {
         let next = html! { a.button.primary href="./edit-job?first=1" { "Next: choose what to back up" } };
         return start(console, "Setting up the stores", &[], form, next);
@@ -141,7 +138,7 @@ fn check_new(console: &Console, passphrase: &str, form: &Query) -> Result<()> {
 
 /// Without `--yes`, the hooks of recovered jobs stay off.
 pub fn recover(console: &Console, form: &Query) -> Result<Link> {
-    if console.typed.borrow().passphrase.is_none() {
+    if console.typed.borrow().candidate.is_none() {
         return Ok(form.select("setup", &ANSWERS));
     }
     let next = html! { a.button.primary href="./restore-all" { "Next: restore the files" } };
@@ -151,6 +148,7 @@ pub fn recover(console: &Console, form: &Query) -> Result<Link> {
 fn start(console: &Console, subject: &str, flags: &[&str], form: &Query, next: Markup) -> Result<Link> {
     let stores = console.typed.borrow().stores[usize::from(form.has("recover"))].clone();
     let (stores, keys) = stores.into_iter().map(|(argument, store)| (argument, store.variables)).unzip();
+    let passphrase = console.typed.borrow().candidate.clone();
     let less = form.has("accept_less").then_some("--accept-less");
     Command::new(subject, &[&["setup"], flags, less.as_slice()].concat())
         .flag(
@@ -160,5 +158,6 @@ fn start(console: &Console, subject: &str, flags: &[&str], form: &Query, next: M
         .flag("--machine", form.text("machine").trim())
         .flag("--old-home", form.text("old_home").trim())
         .stores(stores, Keys(keys))
+        .passphrase(passphrase)
         .start(console, next, &form.select("setup", &ANSWERS))
 }

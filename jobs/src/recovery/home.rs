@@ -5,6 +5,7 @@ use crate::exit::Exit;
 use crate::file::path_text;
 use crate::input::prompt;
 use crate::install::identity::Identity;
+use crate::output::terminal::is_for_console;
 use crate::record::{self, Record, has_saved, own_home};
 use farshore_client::__private::{History, HomeMove, overlap};
 use farshore_client::Repository;
@@ -76,6 +77,8 @@ pub(super) async fn offer(
     if may_ask && prompt::is_possible() {
         let question = format!("The lost home was {}. Move its files and jobs to {to}?", from.escape_debug());
         return Ok(prompt::confirm(&question, true).await?.then_some(moved));
+    } else if is_for_console() {
+        return Ok(None);
     }
     warnings.push(format!(
         "the lost home was {from}. To move its files and jobs to {to}, run this before the restore:\n    \

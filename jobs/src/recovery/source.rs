@@ -9,6 +9,7 @@ use crate::exit::Exit;
 use crate::file::JobsFile;
 use crate::input::profile;
 use crate::install::identity;
+use crate::output::terminal::typed_advice;
 use crate::record::has_saved;
 use crate::{control, timer};
 use farshore_client::__private::{LastState, MachinePlan, Saved, Wanted, machine_of, overlap};
@@ -174,8 +175,7 @@ pub(super) fn describe_holds(config: &ConfigFile) -> Vec<String> {
     let mut waiting = BTreeMap::<_, Vec<&str>>::new();
     for job in &config.jobs {
         let Some((what, next)) = config.state_of(job).describe_hold() else { continue };
-        let is_shared = job.has_files() && config.state_of(job).hold() == Some(Hold::Source);
-        let key = match is_shared {
+        let key = match config.state_of(job).waits_for_files() {
             true => (None, config.state_of(job).restore_command()),
             false => (Some((what, &job.name)), next),
         };
@@ -184,7 +184,8 @@ pub(super) fn describe_holds(config: &ConfigFile) -> Vec<String> {
     let describe = |((own, next), names): (_, Vec<&str>)| match own {
         Some((what, name)) => format!("Job {name} {what}; {next}"),
         None => {
-            format!("These jobs are paused until their files are back: {}\nNext: {next}", names.join(", "))
+            let next = typed_advice(format!("\nNext: {next}"));
+            format!("These jobs are paused until their files are back: {}{next}", names.join(", "))
         }
     };
     waiting.into_iter().rev().map(describe).collect()

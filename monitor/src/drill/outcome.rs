@@ -63,7 +63,7 @@ impl Drill {
             (
                 "lost",
                 if self.lost.is_empty() {
-                    "nothing; try --lose region=NAME".into()
+                    "nothing; try --lose provider=NAME".into()
                 } else {
                     self.lost.clone()
                 },

@@ -284,7 +284,7 @@ fn name_absent_stores(
             None if labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= expected.count() => continue,
             None => format!("the cluster's store {label} was not given"),
         };
-        warn(&format!("{what}. It may hold newer backups: if it still exists, run --recover again with it"));
+        warn(&format!("{what}. It may hold newer backups: if it still exists, recover again with it"));
     }
     Ok(())
 }

@@ -111,7 +111,7 @@ impl Trial<'_> {
             let bytes = Bytes::from(bytes);
             if self
                 .step(
-                    &format!("write a shard of {} MiB", len >> 20),
+                    &format!("write a file of {} MiB", len >> 20),
                     Box::pin(write(disk, name, bytes.clone())),
                 )
                 .await

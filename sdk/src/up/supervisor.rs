@@ -241,7 +241,7 @@ impl Launcher for LocalNode {
         match self.store.as_ref().and_then(|store| Some((store.address(), store.absence()?))) {
             Some((address, why)) if failures == 1 => warn(&format!("cannot use the store {address}: {why}")),
             Some(_) => {}
-            None => warn(&format!("node {} ended and will be restarted: {why}", self.file.name)),
+            None => warn(&format!("{} ended and will be restarted: {why}", self.file.name)),
         }
     }
 }

@@ -358,6 +358,9 @@ pub struct Gone {
     /// Lose a node, by name or id; may be repeated
     #[arg(long, value_name = "NODE")]
     pub node: Vec<String>,
+    /// The labels of stores, which are regions under another name.
+    #[arg(skip)]
+    pub store: Vec<String>,
 }
 
 #[derive(Args, Debug)]

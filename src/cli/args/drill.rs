@@ -9,8 +9,8 @@ pub struct DrillArgs {
     /// Snapshot to restore: `latest`, an id or an id prefix, optionally followed by `:PATH`
     #[arg(short, long, default_value = "latest", value_name = "SNAPSHOT")]
     pub snapshot: String,
-    /// Treat these nodes as lost: `region=aws/eu-west-1`, `provider=aws` or `node=a1`; may be
-    /// repeated
+    /// Treat this as lost: `store=home/usb` or `provider=aws`, and in a cluster
+    /// `region=aws/eu-west-1` or `node=a1`; may be repeated
     #[arg(short, long, value_name = "KIND=NAME")]
     pub lose: Vec<String>,
     /// Restore a random sample of this share of the files [default: 5%]
@@ -43,12 +43,17 @@ impl DrillArgs {
         let mut gone = Gone::default();
         for text in &self.lose {
             let into = match text.split_once('=') {
+                Some(("store", name)) => Some((&mut gone.store, name)),
                 Some(("region", name)) => Some((&mut gone.region, name)),
                 Some(("provider", name)) => Some((&mut gone.provider, name)),
                 Some(("node", name)) => Some((&mut gone.node, name)),
                 _ => None,
             };
-            let wrong = || format!("--lose {text}: write region=NAME, provider=NAME or node=NAME");
+            let wrong = || {
+                format!(
+                    "--lose {text}: write store=LABEL or provider=NAME; in a cluster, write region=NAME or node=NAME"
+                )
+            };
             let (names, name) = into.ok_or_else(wrong)?;
             names.push(name.into());
         }

@@ -161,7 +161,4 @@ pub struct MachinesArgs {
     /// The lost machine's home directory, whose files and jobs are to go to this user's
     #[arg(long, value_name = "DIR", requires = "recover")]
     pub old_home: Option<PathBuf>,
-    /// Read the variables of each store from standard input, as JSON, and name no next command
-    #[arg(long, hide = true)]
-    pub for_console: bool,
 }

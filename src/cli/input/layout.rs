@@ -44,11 +44,12 @@ fn size(flag: &str, text: &str, valid: &RangeInclusive<u32>) -> Result<u32, Exit
 }
 
 /// Describes the sizes in one line.
-pub fn describe(config: &RepoConfig) -> String {
+pub fn describe(config: &RepoConfig, is_plain: bool) -> String {
     let [chunk, pack, small] =
         [config.chunks.mean, config.pack_bytes, config.bundle_bytes].map(|bytes| Bytes(bytes.into()));
     let bundles = if small.0 == 0 { "no bundles".into() } else { format!("bundles of files up to {small}") };
-    format!("chunks of {chunk}, packs of {pack}, {bundles}")
+    let packs = if is_plain { "data blocks" } else { "packs" };
+    format!("chunks of {chunk}, {packs} of {pack}, {bundles}")
 }
 
 #[cfg(test)]

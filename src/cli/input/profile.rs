@@ -94,11 +94,13 @@ async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
     let status = client.status().await?;
     let name = name_of(&status, status.answering);
     let age = real::SystemClock.now_ms().saturating_sub(status.catalogue_ms);
+    let copy = match is_plain(global) {
+        true => "an unconfirmed copy".into(),
+        false => format!("{name} or another replica without a quorum, at log entry {}", status.applied),
+    };
     let text = format!(
-        "stale: reading the catalogue from {name} or another replica without a quorum; it last changed \
-         {} (log entry {}), and later snapshots are not shown",
-        text::ago(age),
-        status.applied
+        "stale: reading the catalogue from {copy}; it last changed {}, and later snapshots are not shown",
+        text::ago(age)
     );
     terminal::warn(global, &text);
     Ok(())
@@ -119,13 +121,30 @@ fn profile_path(global: &Global) -> Result<&Path, Exit> {
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.
 pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
+    if let Some(text) = describe_outage(&exit).filter(|_| is_plain(global)) {
+        exit.message = text;
+    }
     let global = &Global { is_passive: true, ..global.clone() };
     let names = async { connect(global).await.ok()?.topology().await.ok() };
     let Ok(Some(topology)) = tokio::time::timeout(LOOKUP_TIMEOUT, names).await else { return exit };
     for node in &topology.nodes {
+        if is_plain(global) {
+            exit.message =
+                exit.message.replace(&format!("node {}", node.id), &format!("store {}", node.region));
+        }
         exit.message = exit.message.replace(&node.id.to_string(), node.name.as_str());
     }
     exit
+}
+
+/// On one machine there are no endpoints to check, and no voters to start.
+fn describe_outage(exit: &Exit) -> Option<String> {
+    let cause = match std::error::Error::source(exit)?.downcast_ref()? {
+        farshore_client::Error::Unreachable { last, .. } => format!("the stores do not answer: {last}"),
+        farshore_client::Error::NoQuorum { .. } => "too few copies of this machine's catalogue work".into(),
+        _ => return None,
+    };
+    Some(format!("{cause}; earlier backups are unchanged, and `farshore status` says what to do"))
 }
 
 /// Whether text leaves out nodes, packs and shards: the user has named only stores, and has not given `-v`.

@@ -5,6 +5,18 @@ use crate::output::stderr::StderrLine;
 use std::fmt;
 use std::io::IsTerminal;
 
+/// Set for the commands that the console runs.
+pub const CONSOLE_VARIABLE: &str = "FARSHORE_FOR_CONSOLE";
+
+pub fn is_for_console() -> bool {
+    std::env::var_os(CONSOLE_VARIABLE).is_some()
+}
+
+/// A command to type next. Empty in the console, which has a button for it.
+pub fn typed_advice(text: impl Into<String>) -> String {
+    if is_for_console() { String::new() } else { text.into() }
+}
+
 /// Prints a warning to standard error, as JSON with `--json`.
 pub fn warn(global: &Global, message: &str) {
     if global.json {

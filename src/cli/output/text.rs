@@ -1,12 +1,26 @@
 //! Formats counts, durations, file modes and prices.
 
 use farshore_core::erasure::Scheme;
+use farshore_core::policy::Policy;
 use farshore_core::units::date_time;
 pub use farshore_sdk::text::{ago, count, period, span};
 
 /// Formats a time as `2026-11-20 15:59:59` in UTC.
 pub fn time(unix_ms: u64) -> String {
     date_time((unix_ms / 1_000) as i64, ' ')
+}
+
+/// The whole providers and stores that a policy may lose on one machine, where a region is a store.
+pub fn describe_losses(policy: Policy) -> Option<String> {
+    let domains = [(policy.providers, "provider"), (policy.regions, "store")];
+    let losses =
+        domains.into_iter().filter(|(lost, _)| *lost > 0).map(|(lost, what)| count(lost.into(), what));
+    losses.reduce(|providers, stores| format!("{providers} + {stores}"))
+}
+
+/// A policy as it can be typed.
+pub fn describe_policy(policy: Policy, is_plain: bool) -> String {
+    describe_losses(policy).filter(|_| is_plain && policy.nodes == 0).unwrap_or_else(|| policy.to_string())
 }
 
 /// What a code costs, without naming it.

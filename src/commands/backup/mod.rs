@@ -129,7 +129,7 @@ async fn report(
     // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
     // already saved, so an error is ignored. A put-only key does not query the status.
     let now = if group.is_some() { load_report(client).await.ok() } else { None };
-    let down = stores_left_out(client, now.as_ref(), summary.under_target, global).await;
+    let (down, causes) = stores_left_out(client, now.as_ref(), summary.under_target, global).await;
     let is_plain = !global.json && profile::is_plain(global);
     let now = now.as_ref().map(Report::status);
     let stats = &summary.info.stats;
@@ -175,8 +175,13 @@ async fn report(
             true => "has less redundancy than it should".into(),
             false => format!("{} of its packs are degraded", summary.under_target),
         };
-        let text = format!("snapshot {} is saved, but {lack}; {next}", snapshot.short());
-        terminal::warn(global, &text);
+        let causes = String::from_iter(causes.iter().map(|cause| format!("; {cause}")));
+        terminal::warn(
+            global,
+            &format!("snapshot {} is saved, but {lack}{causes}; {next}", snapshot.short()),
+        );
+    } else if !causes.is_empty() {
+        terminal::warn(global, &format!("{}; see farshore status", causes.join("; ")));
     }
     // Unreadable files take precedence, because repair does not fix them.
     match (summary.info.stats.unreadable, summary.under_target) {
@@ -189,43 +194,40 @@ async fn report(
     }
 }
 
-/// Warns of each store that does not work, refuses or is full. Returns the addresses of the stores that the
-/// backup had to do without, if the cluster is on this machine.
+/// The addresses of the stores that the backup had to do without, if the cluster is on this machine, and what
+/// is wrong with each store that does not work, refuses or is full.
 async fn stores_left_out(
     client: &Client,
     now: Option<&Report>,
     degraded: u32,
     global: &Global,
-) -> Vec<String> {
+) -> (Vec<String>, Vec<String>) {
     const UNWRITABLE: [Code; 2] = [Code::StoreRefusing, Code::NodeFull];
     if local_cluster::up(global.profile()).is_none() {
-        now.iter()
-            .flat_map(|now| now.found(Code::StoreRefusing))
-            .for_each(|found| terminal::warn(global, &found.text));
-        return Vec::new();
+        let refusing = now.iter().flat_map(|now| now.found(Code::StoreRefusing));
+        return (Vec::new(), refusing.map(|found| found.text.clone()).collect());
     }
     let is_well = now.is_none_or(|now| {
         !UNWRITABLE.into_iter().any(|code| now.has(code))
             && now.members().all(|n| !n.node.state.counts() || n.heard && n.node.state.takes_shards())
     });
     if is_well && degraded == 0 {
-        return Vec::new();
+        return Default::default();
     }
-    let Ok(report) = local_cluster::report(client, global.profile()).await else { return Vec::new() };
-    report.describe_only_copy().inspect(|text| terminal::warn(global, text));
+    let Ok(report) = local_cluster::report(client, global.profile()).await else { return Default::default() };
     let problems = report.problems();
-    // The warning about a degraded snapshot ends with the same advice.
-    let next = if degraded == 0 { "; see farshore status" } else { "" };
+    let mut causes = Vec::new();
     let mut left_out = Vec::new();
     for store in report.stores() {
         let subject = Subject::Store(store.info.label.clone());
         let cause = problems
             .iter()
             .find(|found| found.subject == subject && (store.is_down() || UNWRITABLE.contains(&found.code)));
-        cause.inspect(|cause| terminal::warn(global, &format!("{}{next}", cause.text)));
+        causes.extend(cause.map(|cause| cause.text.clone()));
         left_out.extend((store.is_down() || cause.is_some()).then(|| store.info.address.clone()));
     }
-    left_out
+    causes.extend(report.describe_only_copy());
+    (left_out, causes)
 }
 
 /// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.

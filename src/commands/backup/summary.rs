@@ -5,6 +5,7 @@ use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
 use crate::output::text::count;
+use crate::output::text::describe_losses;
 use farshore_client::__private::COLLAPSED_TAG;
 use farshore_client::api::ClusterStatus;
 use farshore_client::vm::DiskReport;
@@ -235,10 +236,7 @@ pub(super) fn survives_plainly(under_target: u32, policy: Policy, now: Option<&C
         !status.survives_region && status.nodes.iter().any(|n| is_away(n.node.state, n.silent_ms))
     });
     let condition = if is_waiting { " once all stores are back" } else { "" };
-    let domains = [(policy.providers, "provider"), (policy.regions, "store")];
-    let losses =
-        domains.into_iter().filter(|(lost, _)| *lost > 0).map(|(lost, what)| count(lost.into(), what));
-    match losses.reduce(|providers, stores| format!("{providers} + {stores}")) {
+    match describe_losses(policy) {
         _ if under_target > 0 => "fewer losses than it should".into(),
         Some(losses) => format!("the loss of {losses}{condition}"),
         None => "damage within a store, but is not protected from the loss of one".into(),

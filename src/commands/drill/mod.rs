@@ -75,7 +75,9 @@ fn skip_retired(gone: &mut Gone, nodes: &[NodeRecord], global: &Global) {
         }
         !has_left
     };
-    gone.region.retain(|name| is_present(name, &|node| node.region.as_str() == name));
+    for regions in [&mut gone.region, &mut gone.store] {
+        regions.retain(|name| is_present(name, &|node| node.region.as_str() == name));
+    }
     gone.provider.retain(|name| is_present(name, &|node| node.region.provider() == name));
     gone.node
         .retain(|name| is_present(name, &|node| node.name.as_str() == name || node.id.to_string() == *name));

@@ -12,6 +12,7 @@ use crate::input::profile;
 use crate::input::retention::{parse_rules, parse_series};
 use crate::install::identity::Identity;
 use crate::jobs::file::JobsFile;
+use crate::output::terminal::typed_advice;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
 use farshore_client::__private::{History, Saved, Selection, forget_and_purge, kept_from_early_purge};
@@ -217,7 +218,10 @@ async fn remove(
         let days = repository.settings().await?.0.trash_ms() / 86_400_000;
         print_info(
             global,
-            &format!("{count} moved to the trash for {days} days; use farshore undelete to recover"),
+            &format!(
+                "{count} moved to the trash for {days} days{}",
+                typed_advice("; use farshore undelete to recover")
+            ),
         );
     }
     if args.prune {

@@ -16,6 +16,7 @@ use crate::install::membership::growth;
 use crate::install::node::roster::{self, Roster};
 use crate::jobs::control::Notes;
 use crate::output::json;
+use crate::output::terminal::is_for_console;
 use crate::output::terminal::{print_info, warn};
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
@@ -35,7 +36,7 @@ use std::path::{Path, PathBuf};
 /// Runs `farshore setup`. After an interruption it can be run again.
 pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> Result<u8, Exit> {
     args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
-    if flags.for_console {
+    if is_for_console() {
         // The parser's own error could quote a key.
         args.keys.0 =
             serde_json::from_reader(stdin()).map_err(|_| Exit::failure("cannot read the stores' keys"))?;
@@ -167,7 +168,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             (false, _) => "status",
         };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
-        let next = if notes.info.is_empty() && !flags.for_console {
+        let next = if notes.info.is_empty() && !is_for_console() {
             format!("Next: farshore {next}")
         } else {
             String::new()
@@ -175,7 +176,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         print_info(global, &format!("{advice}\n  {}\n{next}", path.display()));
     }
     notes.print(global);
-    if lacks_store && !flags.for_console {
+    if lacks_store && !is_for_console() {
         print_info(
             global,
             "A store is missing. To survive another loss, add one: farshore setup PROVIDER/PLACE=NEW-STORE",

@@ -180,7 +180,7 @@ fn catalogue(site: &Site, config: &RepoConfig, p: &Profile) -> Figure {
         bytes(site.kept() * p.grid.overhead()),
         rows.chunks,
         rows.packs,
-        describe(config)
+        describe(config, false)
     );
     CATALOGUE_SIZE.figure(rows.bytes(), bytes(rows.bytes()).to_string(), inputs)
 }

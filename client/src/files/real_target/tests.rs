@@ -201,3 +201,19 @@ async fn a_file_that_its_owner_may_not_read_is_opened_for_its_attributes() {
     target(dir.path(), WriteMode::default()).await.root.open_unreadable(&path).unwrap();
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o400);
 }
+
+/// A user's restore to `/` passes through `/home`, whose times only root can set.
+#[tokio::test]
+async fn a_foreign_directory_is_reported_only_if_its_mode_or_owner_differs() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    if std::os::unix::fs::chown(dir.path(), Some(1), Some(1)).is_err() {
+        return crate::testing::skip("only root can give a directory away");
+    }
+    let mut target = target(dir.path(), WriteMode::default()).await;
+    Arc::get_mut(&mut target.root).unwrap().privileged = false;
+    for (mode, uid, is_harmless) in [(0o755, 1, true), (0o700, 1, false), (0o755, 2, false)] {
+        let meta = Meta { mode, uid, gid: 1, ..Meta::default() };
+        assert_eq!(target.root.is_foreign_and_as_saved(&target.root.fd, &meta), is_harmless);
+    }
+}

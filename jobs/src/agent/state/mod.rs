@@ -127,6 +127,11 @@ impl JobState<'_> {
         }
     }
 
+    /// Whether a restore would end its pause.
+    pub fn waits_for_files(self) -> bool {
+        self.job.has_files() && self.hold() == Some(Hold::Source)
+    }
+
     /// What it waits for after a recovery, and the next step.
     pub fn describe_hold(self) -> Option<(&'static str, String)> {
         Some(self.hold()?.describe(&self.job.name, self.job.has_files().then(|| self.restore_command())))

@@ -268,7 +268,7 @@ impl<'a> Upload<'a> {
         let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;
         if !floor_holds(&sent.shards, scheme, self.floor) {
             let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));
-            return Err(WorkFailed(format!("too few nodes take the export{why}")));
+            return Err(WorkFailed(format!("too few stores take the export{why}")));
         }
         self.record.bytes += len;
         self.record.parts.push(ExportPart { pack, len, scheme, shards: sent.shards });

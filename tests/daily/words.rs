@@ -1,0 +1,28 @@
+//! The messages of the commands that the model in `tests/life/` does not draw.
+
+use crate::harness::home::{Home, STORES};
+use crate::harness::terms::find_internal_term;
+
+#[test]
+fn one_machine_needs_no_internal_terms() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    for line in [
+        "config",
+        "policy",
+        "doctor",
+        "drill",
+        "drill --lose=store=a/x",
+        "drill --lose=store=typo",
+        "--stale snapshots",
+        "init --repo=other",
+        "forget latest",
+        "prune --erase --dry-run",
+    ] {
+        let text = home.text(&Vec::from_iter(line.split(' ')));
+        assert!(!text.is_empty() && !text.contains("--help"), "{line}: {text}");
+        assert_eq!(find_internal_term(&text), None, "{line}: {text}");
+    }
+    assert!(home.ok(&["init", "--repo=third", "--survive=1 store"]).contains("created"));
+    assert!(home.ok(&["policy", "--repo=third"]).contains("survive 1 store"));
+}
