@@ -234,6 +234,10 @@ class Life(Visitor):
         self.finish("identified", "Go to the overview")
         self.sees("3 of 3 stores working")
         expect(self.page.get_by_role("button", name="It is another machine")).to_have_count(0)
+        # The next snapshot carries the answer.
+        self.click("Jobs")
+        self.click("Run now", "button")
+        self.sees("The backup succeeded")
 
     def find_original_location(self):
         self.click("Files")

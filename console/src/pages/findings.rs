@@ -90,11 +90,12 @@ fn of_job(code: Code, job: &JobView) -> Option<Markup> {
 fn resume_button(job: &JobView) -> Option<Markup> {
     let config = JobsFile::read(None).ok()?.config;
     let state = config.state_of(config.job(&job.name).ok()?);
+    let resume = |label| post_button(&link("resume-job", &job.name), label);
     match state.describe_hold() {
-        None => Some(post_button(&link("resume-job", &job.name), "Resume it")),
-        Some(_) => {
-            state.waits_for_files().then(|| link_button(&Link::to("restore-all"), "Restore the files…"))
-        }
+        None => Some(resume("Resume it")),
+        Some(_) => state.waits_for_files().then(|| {
+            html! { (link_button(&Link::to("restore-all"), "Restore the files…")) (resume("They are back; resume it")) }
+        }),
     }
 }
 

@@ -4,7 +4,6 @@ use super::disks::DiskJson;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
-use crate::output::text::count;
 use crate::output::text::describe_losses;
 use farshore_client::__private::COLLAPSED_TAG;
 use farshore_client::api::ClusterStatus;
