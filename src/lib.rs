@@ -4,6 +4,10 @@
 //! implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --workspace --lib` then regenerates the command
 //! reference and the JSON schemas.
 
+#![cfg_attr(
+    windows,
+    allow(dead_code, unused_imports, reason = "only modules for Linux use some shared items")
+)]
 #![expect(
     clippy::disallowed_methods,
     reason = "the command reads local files itself, and passes the real host to the libraries"
@@ -14,6 +18,7 @@ extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
 #[doc(hidden)]
+#[cfg(unix)]
 pub mod readers;
 
 mod commands;
@@ -25,10 +30,12 @@ mod rewriting;
 pub use install::cost;
 
 use farshore_cli::__private::{args, exit, input, output, trace, version};
+#[cfg(unix)]
 use farshore_console::__private as console;
 use farshore_install::__private as install;
 use farshore_jobs::__private as jobs;
 use farshore_monitor::__private as monitor;
+#[cfg(unix)]
 use farshore_operator::__private as operator;
 
 /// For tests that choose ports beside `farshore dev`.
@@ -62,6 +69,9 @@ pub fn main() -> ExitCode {
     if is_cut_short() {
         let text = "this command has Windows line endings, which cut it short; write it on one line";
         return fail(&Exit::failure(text), false);
+    }
+    if let Some(exit) = commands::hosting::refusal() {
+        return fail(&exit, std::env::args_os().any(|arg| arg == "--json"));
     }
     let cli = match args::parse() {
         Ok(cli) => cli,

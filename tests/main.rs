@@ -10,6 +10,7 @@ mod buckets;
 mod client;
 mod cluster;
 mod compat;
+mod conformance;
 mod daily;
 mod docs;
 mod harness;

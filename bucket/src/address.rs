@@ -4,7 +4,7 @@
 use crate::environment::Environment;
 use crate::provider::{BucketOptions, BucketUrl, Provider};
 use crate::transport::addressing::VIRTUAL_HOSTED_DOMAINS;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 
 /// Domains that serve buckets. A name in one of them is neither a bucket nor a directory.
 const DOMAINS: [&str; 6] = [
@@ -34,6 +34,10 @@ impl Address {
     /// Parses Farshore's and restic's spellings. An error shows the right one, and never quotes the
     /// text, which may hold a password.
     pub fn parse(text: &str) -> Result<Self, String> {
+        // A drive letter is no scheme.
+        if matches!(Path::new(text).components().next(), Some(Component::Prefix(_))) {
+            return Ok(Address::Path(text.into()));
+        }
         let first = text.split('/').next().unwrap_or_default();
         if Provider::ALL.iter().any(|provider| text.starts_with(&format!("{}//", provider.scheme()))) {
             return Err(format!("it lacks a colon; write {first}://BUCKET/PREFIX"));

@@ -4,6 +4,7 @@
 use crate::environment::Environment;
 use async_trait::async_trait;
 use configparser::ini::Ini;
+use farshore_core::__private::os;
 use farshore_core::limits::{BUCKET_PROFILE_MS, BUCKET_REQUEST_MS};
 use farshore_core::text::decode_string;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
@@ -168,12 +169,12 @@ struct ProcessOutput {
 
 /// Runs a `credential_process` with the store's `AWS_*` variables, and without the passphrase.
 async fn run_process(command: &str, env: &Environment) -> Result<AwsCredential, String> {
-    let mut shell = tokio::process::Command::new("sh");
+    let mut shell = tokio::process::Command::from(os::shell(command));
     for name in Environment::of_process().0.keys().filter(|name| name.starts_with("AWS_")) {
         shell.env_remove(name);
     }
     shell.envs(&env.0).env_remove("FARSHORE_PASSWORD");
-    let output = shell.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = shell.stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(Duration::from_millis(BUCKET_REQUEST_MS), output).await;
     let output = output.map_err(|_| "credential_process does not end")?;
     let output = output.map_err(|error| format!("credential_process: {error}"))?;

@@ -1,6 +1,7 @@
 //! The variables that configure a bucket's client: credentials, region and endpoint. Several stores
 //! of one provider need different values in one process.
 
+use farshore_core::__private::os;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -13,6 +14,7 @@ impl Environment {
     /// The variables of this process, without those that are not UTF-8.
     pub fn of_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            let name = if os::IGNORES_CASE { name.to_ascii_uppercase() } else { name };
             name.into_string().ok().zip(value.into_string().ok())
         };
         Environment(std::env::vars_os().filter_map(text).collect())

@@ -22,6 +22,10 @@
 //!
 //! Any future may be dropped, and the repository stays consistent; see [`Backup::run`] and [`Restore::run`].
 //! A file that cannot be read or written is no [`Error`]: the summary counts it.
+#![cfg_attr(
+    windows,
+    allow(dead_code, unused_imports, reason = "only modules for Linux use some shared items")
+)]
 
 // Hidden items are internal to this project's crates, or are names that a release offered.
 //
@@ -50,6 +54,7 @@ pub mod copy;
 #[doc(hidden)]
 pub mod removal;
 
+#[cfg_attr(windows, path = "windows/vm.rs")]
 pub mod vm;
 
 #[doc(hidden)]
@@ -94,7 +99,10 @@ pub mod backup;
 
 pub mod retention;
 
+#[cfg_attr(windows, path = "windows/system.rs")]
 mod system;
+
+mod sources;
 
 mod history;
 
@@ -162,8 +170,6 @@ pub mod progress;
 
 mod budget;
 
-mod huge_pages;
-
 mod wording;
 
 mod spawn;
@@ -223,8 +229,10 @@ pub mod __private {
         History, HomeMove, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of,
     };
     pub use crate::paths::{is_within, overlap};
+    pub use crate::pattern::local::LOCAL_CASE;
     pub use crate::retention::plan::{Selection, plan_history};
-    pub use crate::system::{Sources, can_snapshot, describe_mounts, unread_mounts};
+    pub use crate::sources::Sources;
+    pub use crate::system::{can_snapshot, describe_mounts, unread_mounts};
     pub use crate::wording::shell_quoted;
 }
 

@@ -5,6 +5,7 @@
 )]
 
 use crate::error::{Error, Result};
+use farshore_core::__private::os;
 use farshore_core::host::Host;
 use farshore_core::host::real::{self, LocalNet};
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
@@ -14,10 +15,8 @@ use farshore_proto::profile::{Profile, up_dir};
 use farshore_proto::proxy::ProxyNet;
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, reset_system_time_zone_cache};
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -70,12 +69,12 @@ pub fn read_bounded(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 
 /// Returns this machine's host name.
 pub fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    os::host_name()
 }
 
 /// Returns the current user's name.
 pub fn user_name() -> String {
-    std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).unwrap_or_else(|_| "root".into())
+    os::user_name()
 }
 
 /// Splits `~/REST` or `~USER/REST` into that home directory and `/REST`. `None` for any other text,
@@ -91,7 +90,7 @@ pub fn split_home(text: &[u8]) -> Option<(Option<PathBuf>, &[u8])> {
         let mut fields = line.split(|byte| *byte == b':');
         fields.next().filter(|name| *name == user).and(fields.nth(4))
     });
-    Some((Some(OsStr::from_bytes(home?).into()), rest))
+    Some((Some(os::from_bytes(home?).into()), rest))
 }
 
 /// Returns the local time zone's UTC offset at an instant, in minutes. An unknown zone counts as

@@ -9,8 +9,8 @@ pub(crate) mod stored;
 pub use list::PatternList;
 
 use crate::local::split_home;
+use farshore_core::__private::os;
 use glob::Glob;
-use std::os::unix::ffi::OsStrExt;
 
 /// Text that is not a valid pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +27,13 @@ pub enum Case {
     Kept,
     /// Case-insensitive, for all of Unicode.
     Ignored,
+}
+
+pub(crate) mod local {
+    use super::{Case, os};
+
+    /// The case of a pattern that is typed on this system.
+    pub const LOCAL_CASE: Case = if os::IGNORES_CASE { Case::Ignored } else { Case::Kept };
 }
 
 /// One pattern. It keeps only its text, because a list may have a million of them.
@@ -129,7 +136,7 @@ pub(crate) fn expand_home(text: &[u8]) -> Result<Option<Vec<u8>>, BadPattern> {
     let Some((home, rest)) = split_home(text) else { return Ok(None) };
     let why = "this user has no home directory; set HOME";
     let home = home.ok_or_else(|| BadPattern { text: String::from_utf8_lossy(text).into(), why })?;
-    Ok(Some([&glob::escape(home.as_os_str().as_bytes()), rest].concat()))
+    Ok(Some([&glob::escape(&os::stored_path(&home)), rest].concat()))
 }
 
 /// Makes an anchored pattern start at `root`. `None` if it names nothing there.
@@ -137,7 +144,7 @@ pub(crate) fn relative_to(text: &[u8], root: &[u8]) -> Option<Vec<u8>> {
     let mut parts = names(text).peekable();
     for name in names(root) {
         let Some(part) = parts.next_if(|part| *part != b"**") else { break };
-        if part != name && !Pattern::parse(part, Case::Kept).ok()?.matches(&[name]) {
+        if part != name && !Pattern::parse(part, local::LOCAL_CASE).ok()?.matches(&[name]) {
             return None;
         }
     }

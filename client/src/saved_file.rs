@@ -6,11 +6,11 @@ use crate::format::{Content, Node};
 use crate::list::Snapshot;
 use crate::vfs::chunks::ChunkCache;
 use bytes::{Buf, Bytes};
+use farshore_core::__private::os;
 use farshore_core::limits::VIEW_AHEAD_BYTES;
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 use std::io::{self, SeekFrom};
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl Repository {
     /// Opens a regular file or a saved stream, by its absolute path in the snapshot.
     pub async fn open_file(&self, snapshot: &Snapshot, path: impl AsRef<Path>) -> Result<SavedFile> {
         let path = path.as_ref();
-        let entry = self.entry(snapshot, path.as_os_str().as_bytes()).await?;
+        let entry = self.entry(snapshot, &os::stored_path(path)).await?;
         let Some(Node::File { size, content }) = entry.map(|entry| entry.node) else {
             return Err(Error::Invalid(format!("{} is not a regular file", path.display())));
         };

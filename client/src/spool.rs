@@ -1,10 +1,10 @@
 //! An append-only sequence of records that moves from memory to a temporary file as it grows.
 
+use farshore_core::__private::os::FileExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 /// Bytes that stay in memory.
 const MEMORY_BYTES_MAX: usize = if cfg!(test) { 256 } else { 16 << 20 };

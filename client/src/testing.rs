@@ -16,6 +16,7 @@ use crate::format::{
 use crate::progress::{Event, Progress};
 use async_trait::async_trait;
 use bytes::Bytes;
+use farshore_core::__private::os;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
     ChunkRecord, PackCommit, PackKind, PackRecord, RepoChange, RepoRecord, RepoSettings, ShardRecord,
@@ -622,7 +623,7 @@ pub fn entry(name: &[u8], node: Node) -> Entry {
     let mode = if matches!(node, Node::Dir { .. }) { 0o755 } else { 0o644 };
     let time = FileTime { secs: 1_700_000_000, nanos: 123_456_789 };
     // Use our own ids, so that the test needs no privileges.
-    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let (uid, gid) = (os::user_id(), os::group_id());
     let meta = Meta { mode, uid, gid, mtime: time, ctime: time, nlink: 1, ..Meta::default() };
     Entry { name: name.to_vec(), node, meta, inconsistent: false }
 }

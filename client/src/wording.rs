@@ -1,5 +1,6 @@
 //! Writes paths and lists into messages.
 
+use farshore_core::__private::os;
 use std::path::Path;
 
 /// Items that one message names.
@@ -7,7 +8,7 @@ const NAMED_MAX: usize = 10;
 
 /// Quotes a path for a shell.
 pub fn shell_quoted(path: &Path) -> String {
-    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+    os::quote(&path.to_string_lossy())
 }
 
 /// The first few; `None` if there are none.

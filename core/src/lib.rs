@@ -42,6 +42,8 @@ pub mod host;
 #[doc(hidden)]
 pub mod transfer;
 
+mod os;
+
 pub mod units;
 
 pub mod duration;
@@ -65,6 +67,11 @@ pub mod __private {
     pub use crate::retention::lineage::{
         Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
     };
+
+    /// The interface to the operating system.
+    pub mod os {
+        pub use crate::os::*;
+    }
 
     /// Starts the id of a session that saves a stream. That cannot be read again, so it gets a longer lease.
     pub const STREAM_SESSION_PREFIX: &[u8] = b"\xffstm";

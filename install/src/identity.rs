@@ -5,13 +5,13 @@ use crate::exit::Exit;
 use farshore_client::__private::{HomeMove, Installation};
 use farshore_client::local::host_name;
 use farshore_core::__private::Lineage;
+use farshore_core::__private::os;
 use farshore_core::host::real::{OsEntropy, SystemClock};
 use farshore_core::host::{WallClock, random};
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -36,12 +36,10 @@ struct Place {
 
 impl Place {
     fn of(state: &Path) -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
-        let dir = state.metadata().ok();
-        let created = dir.as_ref().and_then(|dir| dir.created().ok());
-        let disk =
-            Disk { machine_id: read("/etc/machine-id"), inode: dir.map_or(0, |dir| dir.ino()), created };
-        Place { host: host_name(), boot_id: read("/proc/sys/kernel/random/boot_id"), disk }
+        let created = state.metadata().and_then(|dir| dir.created()).ok();
+        let inode = os::file_id(state).map_or(0, |(_, inode)| inode);
+        let disk = Disk { machine_id: os::machine_id(), inode, created };
+        Place { host: host_name(), boot_id: os::boot_id(), disk }
     }
 }
 
@@ -101,7 +99,7 @@ impl Identity {
     pub fn update(state: &Path, change: impl FnOnce(&mut Identity)) -> Result<Self, Exit> {
         files::make_dir(state)?;
         // A network file system may have no locks on directories.
-        let _lock = File::open(state).inspect(|dir| _ = dir.lock());
+        let _lock = os::open_dir_lock(state).inspect(|dir| _ = dir.lock());
         let place = Place::of(state);
         let old = Self::stored(state);
         let mut new =

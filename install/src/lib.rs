@@ -1,13 +1,19 @@
 //! Installs clusters: on this machine (`local`), on others through SSH (`machines`), and one `node` at a time.
 
 #![doc(hidden)]
+#![cfg_attr(
+    windows,
+    allow(dead_code, unused_imports, reason = "only modules for Linux use some shared items")
+)]
 #![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
 
 #[macro_use]
 extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
+#[cfg(unix)]
 mod guide;
+#[cfg(unix)]
 mod machines;
 
 mod local;
@@ -27,6 +33,7 @@ pub mod __private {
     pub mod cost {
         pub use crate::cost::*;
     }
+    #[cfg(unix)]
     pub mod guide {
         pub use crate::guide::{
             LOCK_OPTION, answers, find_member, given_stores, key_provider, offers_locks, parse_label,
@@ -37,8 +44,9 @@ pub mod __private {
         pub use crate::identity::{FILE, Identity};
     }
     pub mod local {
-        pub use crate::local::{RETRY_FILE, approval, flags, labels, run, sheet, unit};
+        pub use crate::local::*;
     }
+    #[cfg(unix)]
     pub mod machines {
         pub use crate::machines::{clients, is_meant, remote, setup, trust};
     }
@@ -46,7 +54,7 @@ pub mod __private {
         pub use crate::membership::{grants, growth, invitation, joining, topology};
     }
     pub mod node {
-        pub use crate::node::{addresses, bucket, enrol, installed, ready, roster, systemd};
+        pub use crate::node::*;
     }
     pub mod ssh {
         pub use crate::ssh::{GivenNode, Login, is_valid_machine};

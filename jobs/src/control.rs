@@ -13,11 +13,10 @@ use crate::install::local::sheet;
 use crate::output::terminal::warn;
 use crate::record;
 use crate::{environment, timer};
+use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -110,8 +109,7 @@ pub async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
 
 /// Adds paths to a job's `--accept`, by default those that made its last backup incomplete. Returns them.
 pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<String>, Exit> {
-    let stored =
-        |path: &PathBuf| path_text(Path::new(OsStr::from_bytes(&paths::in_snapshot(path.as_os_str())?)));
+    let stored = |path: &PathBuf| path_text(&os::from_bytes(&paths::in_snapshot(path.as_os_str())?));
     let mut new: Vec<String> = given.iter().map(stored).collect::<Result<_, _>>()?;
     if given.is_empty() {
         new.extend(file.config.state_of(job).results().gaps.paths().cloned());

@@ -10,6 +10,7 @@ use crate::file::{JobsFile, path_text, suffix};
 use farshore_bucket::environment::Environment;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
+use farshore_core::__private::os;
 use farshore_sdk::{files, home, local_cluster, spawn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -80,7 +81,9 @@ pub(crate) fn runs_commands(config: &ConfigFile, job: &Job) -> bool {
 /// The names in `$NAME` and `${NAME}`.
 fn named_variables(text: &str) -> impl Iterator<Item = &str> {
     let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-    text.split('$').skip(1).filter_map(move |rest| rest.trim_start_matches('{').split(is_end).next())
+    text.split(['$', os::VARIABLE_SIGN])
+        .skip(1)
+        .filter_map(move |rest| rest.trim_start_matches('{').split(is_end).next())
 }
 
 /// What a change does to a job's commands.
@@ -139,6 +142,7 @@ pub fn pin(
     let is_here = runs_commands(config, job) && (change == Change::Replaces || job.directory.is_none());
     if let Some(dir) = args.directory.as_deref().or(is_here.then_some(Path::new("."))) {
         let found = dir.canonicalize().ok().filter(|dir| dir.is_dir());
+        let found = found.map(|dir| os::local_path(&os::stored_path(&dir)).into_owned());
         let missing =
             || Exit::failure(format!("{} is not a directory; give another --directory", dir.display()));
         edit::set(table, "directory", Some(path_text(&found.ok_or_else(missing)?)?.into()));
@@ -158,10 +162,13 @@ pub fn pin(
         // The variables of another shell must not redirect the commands that stay.
         match variables.0.get(&name) {
             Some(old) if name == "PATH" && change < Change::Replaces => {
-                let more = value
-                    .split(':')
-                    .filter(|dir| change > Change::Keeps && !old.split(':').any(|old| old == *dir));
-                variables.0.insert(name, Vec::from_iter(old.split(':').chain(more)).join(":"));
+                let more = value.split(os::PATH_SEPARATOR).filter(|dir| {
+                    change > Change::Keeps && !old.split(os::PATH_SEPARATOR).any(|old| old == *dir)
+                });
+                variables.0.insert(
+                    name,
+                    Vec::from_iter(old.split(os::PATH_SEPARATOR).chain(more)).join(os::PATH_SEPARATOR),
+                );
             }
             old if takes_all
                 || old.is_none() && named.contains(&name)
@@ -281,7 +288,7 @@ fn wanted(
             || has_commands && is_in(&OF_COMMANDS, name)
             || has_buckets && is_in(&OF_BUCKETS, name)
             || has_rclone && name == SSH_AGENT
-            || named.contains(name)
+            || named.iter().any(|named| named == name || os::IGNORES_CASE && named.eq_ignore_ascii_case(name))
     });
     all.0.into_iter().chain(inherited).collect()
 }

@@ -4,11 +4,11 @@ use crate::agent::config::{ConfigFile, invalid};
 use crate::agent::config_source::keep_copy;
 use crate::agent::runner::JOBS_FILE_VARIABLE;
 use crate::exit::Exit;
+use farshore_core::__private::os;
 use farshore_core::id::{hash_parts, hex};
 use farshore_sdk::{files, home};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
 
@@ -70,13 +70,13 @@ impl JobsFile {
         let dir = path.parent().unwrap_or(Path::new("/"));
         let failed = |why: io::Error| Exit::failure(format!("cannot write {}: {why}", path.display()));
         files::make_dir(dir)?;
-        let lock = File::open(dir).map_err(failed)?;
+        let lock = os::open_dir_lock(dir).map_err(failed)?;
         // A network file system may have no locks on directories.
         let _ = lock.lock();
         if read_if_present(&path)? != self.text {
             return Err(Exit::failure(format!("{} was changed meanwhile; try again", path.display())));
         }
-        replace(&path, dir, &text).and_then(|()| lock.sync_all()).map_err(failed)?;
+        replace(&path, dir, &text).and_then(|()| os::sync_dir(dir)).map_err(failed)?;
         keep_copy(&self.path, &text, true);
         (self.text, self.config) = (Some(text), config);
         Ok(())
@@ -116,12 +116,11 @@ fn template(path: &Path) -> Result<String, Exit> {
 
 /// Keeps the owner and the mode. A new file is private, since its targets may hold passwords.
 fn replace(path: &Path, dir: &Path, text: &str) -> io::Result<()> {
-    let mut new = tempfile::NamedTempFile::new_in(dir)?;
+    let mut new = tempfile::Builder::new().make_in(dir, |new| os::create_private(new, true))?;
     if let Ok(old) = fs::metadata(path) {
-        fchown(&new, Some(old.uid()), Some(old.gid()))?;
-        new.as_file().set_permissions(old.permissions())?;
+        os::copy_access(&old, new.as_file())?;
     }
     new.write_all(text.as_bytes())?;
     new.as_file().sync_all()?;
-    Ok(new.persist(path).map(drop)?)
+    os::replace(&new.into_temp_path(), path)
 }

@@ -22,11 +22,14 @@ mod credentials;
 mod environment;
 
 mod edit;
+#[cfg_attr(windows, path = "windows/timer.rs")]
 mod timer;
 mod view;
 
 mod file;
+#[cfg(unix)]
 mod systemd;
+mod wakeups;
 
 mod agent;
 mod machines;
@@ -75,6 +78,7 @@ pub mod __private {
     pub mod save {
         pub use crate::save::{new_name, save, set_targets};
     }
+    #[cfg(unix)]
     pub mod systemd {
         pub use crate::systemd::{Systemd, cron_variables, environment};
     }

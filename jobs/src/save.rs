@@ -9,7 +9,7 @@ use crate::edit::GROUP_BY;
 use crate::edit::given_hooks;
 use crate::exit::Exit;
 use crate::file::{self, JobsFile, path_text};
-use crate::input::{backup_options, paths, profile};
+use crate::input::{backup_options, disk_source, paths, profile};
 use crate::install::local::sheet;
 use crate::monitor::notify::{Message, Target, send};
 use crate::record;
@@ -17,14 +17,13 @@ use crate::{credentials, edit, environment, timer};
 use farshore_client::__private::describe_mounts;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
+use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
 use farshore_sdk::local_cluster;
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
 
@@ -191,9 +190,7 @@ fn path_notes(config: &ConfigFile, old: &Job, new: &Job) -> Vec<String> {
 
 fn command_warnings(job: &Job, args: &JobArgs) -> Vec<String> {
     let mut warnings = unused_backup_flags(backup_args(job, &[]));
-    if shell::bash().is_none() && given_hooks(args).any(|(_, text)| text.contains('|')) {
-        warnings.push("without bash, a command that fails within a pipe may go unnoticed".into());
-    }
+    warnings.extend(given_hooks(args).find_map(|(_, text)| shell::warning(text)).map(String::from));
     let dump = job.dump_command();
     if !args.paths.is_empty()
         && dump.iter().any(|word| word.contains('|'))
@@ -211,7 +208,7 @@ fn absolute(path: &Path) -> Result<PathBuf, Exit> {
     if ObjectUrl::is_url(path) || NbdUrl::is_url(path) {
         Ok(path.into())
     } else {
-        Ok(OsString::from_vec(paths::absolute(path.as_os_str())?).into())
+        Ok(os::local_path(&paths::absolute(path.as_os_str())?).into())
     }
 }
 
@@ -341,7 +338,7 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<
             .into_iter()
             .for_each(|files| files.retain(|file| !may_appear || file.exists()));
         let sources = backup_options::sources(&backup, false, global)?;
-        backup.disk_source()?;
+        disk_source::parse(&backup)?;
         if !sources.paths.is_empty() {
             mounts = describe_mounts(sources)
                 .or_else(|why| if may_appear { Ok(vec![why.to_string()]) } else { Err(why) })?;

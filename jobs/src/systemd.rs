@@ -3,6 +3,7 @@
 use crate::exit::Exit;
 use crate::install::local::unit::{quoted, variables};
 use farshore_bucket::environment::Environment;
+use farshore_core::__private::os;
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::{home, spawn};
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ pub struct Systemd {
 
 impl Systemd {
     pub(crate) fn new() -> Result<Self, Exit> {
-        let is_system = rustix::process::geteuid().is_root();
+        let is_system = os::is_root();
         let dir =
             if is_system { "/etc/systemd/system".into() } else { home::config_base()?.join("systemd/user") };
         Ok(Systemd { is_system, dir })
@@ -61,7 +62,7 @@ impl Systemd {
 
     /// A user's units stop at logout, unless that user lingers.
     pub(crate) async fn linger(&self) -> Option<String> {
-        let uid = rustix::process::geteuid().as_raw().to_string();
+        let uid = os::user_id().to_string();
         if self.is_system
             || run("loginctl", &["show-user", "--property=Linger", "--value", &uid])
                 .await

@@ -1,26 +1,18 @@
 //! Has systemd or cron run the jobs. The timer only calls `agent run --once`, which knows what is due. So
 //! retries, missed runs and changes by hand need no other unit.
 
-use crate::agent::check::upcoming;
 use crate::agent::config::ConfigFile;
-use crate::agent::state::{Heartbeat, Request, is_claimed};
+use crate::agent::state::Heartbeat;
 use crate::exit::Exit;
 use crate::file::suffix;
 use crate::install::local::unit::quoted;
 use crate::systemd::{Systemd, cron_variables, environment};
+use crate::wakeups::{interval, next_call};
 use farshore_bucket::environment::Environment;
-use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files::shell_word;
 use farshore_sdk::spawn;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
 
-/// The interval of the timer, if every scheduled time falls on it. Otherwise it is a minute.
-const MINUTES: u64 = 5;
-/// How long a started unit may take to run the program. It may first wait for the network.
-const PROOF_WAIT: Duration = Duration::from_secs(150);
-const PROOF_POLL: Duration = Duration::from_millis(100);
 const HEADER: &str = "# Written by `farshore schedule`. Make your own changes with `systemctl edit`.";
 
 /// Installs and starts the units, or returns a line for the crontab.
@@ -75,12 +67,6 @@ pub(crate) fn unit_files(path: &Path) -> Result<[PathBuf; 3], Exit> {
     Systemd::new().map(|systemd| names(path).map(|name| systemd.dir.join(name)))
 }
 
-fn interval(config: &ConfigFile) -> u64 {
-    let plans = config.jobs.iter().flat_map(|job| job.plan().ok().flatten());
-    let mut times = plans.flat_map(|plan| upcoming(&plan.calendar, SystemClock.now_ms()));
-    if times.all(|ms| ms.is_multiple_of(MINUTES * 60_000)) { MINUTES } else { 1 }
-}
-
 /// The timer, its service, and the service that replaces both if a job watches for changes.
 fn names(jobs: &Path) -> [String; 3] {
     [".timer", ".service", "-watch.service"].map(|end| format!("farshore-jobs{}{end}", suffix(jobs)))
@@ -90,20 +76,12 @@ fn names(jobs: &Path) -> [String; 3] {
 /// program. It may go on with jobs that are due.
 async fn prove(systemd: &Systemd, service: &str, state: &Path) -> Result<(), Exit> {
     let before = Heartbeat::read(state);
-    // An agent that is already at work answers this instead.
-    if is_claimed(state) {
-        Request::reload(state).submit()?;
-    }
-    let called = async {
-        while Heartbeat::read(state) == before {
-            sleep(PROOF_POLL).await;
-        }
-    };
+    let called = next_call(state)?;
     let scope = if systemd.is_system { "" } else { " --user" };
     let failed = |why: &str| Exit::failure(format!("{service} {why}; see systemctl{scope} status {service}"));
     let start = ["start", service];
     tokio::select! {
-        called = timeout(PROOF_WAIT, called) => called.map_err(|_| failed("was started, but has not run this program")),
+        called = called => called.map_err(|_| failed("was started, but has not run this program")),
         started = systemd.control(&start) => match started {
             // A job has failed, which the job's own history shows.
             Err(_) if Heartbeat::read(state) != before => Ok(()),

@@ -9,25 +9,18 @@
 )]
 
 use bytes::{BufMut, Bytes, BytesMut};
+use farshore_core::__private::os::{self, LocalListener, LocalStream};
 use farshore_core::host::task::{self, Owned};
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{FRAME_MS, SIDE_FRAME_BYTES, WORKER_PAUSE_MIN_MS};
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, recvmsg, sendmsg, sockopt,
-};
 use std::collections::BTreeMap;
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tonic::Request;
 
@@ -37,7 +30,7 @@ const TICKET_HEADER: &str = "farshore-ticket";
 const TIMEOUT: Duration = Duration::from_millis(FRAME_MS);
 
 /// The connections that wait for their calls, each with the means to end its expiry timer.
-type Waiting = Arc<Mutex<BTreeMap<u128, (UnixStream, oneshot::Sender<()>)>>>;
+type Waiting = Arc<Mutex<BTreeMap<u128, (LocalStream, oneshot::Sender<()>)>>>;
 
 /// A node's socket. Dropping it removes the socket.
 pub struct SideListener {
@@ -49,12 +42,9 @@ pub struct SideListener {
 impl SideListener {
     /// Listens in `dir`, which only this user may enter. Replaces the socket of an earlier run.
     pub fn bind(dir: &Path, node: NodeId, entropy: Arc<dyn Entropy>) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        fs::set_permissions(dir, Permissions::from_mode(0o700))?;
-        let (path, waiting) = (dir.join(node.to_string()), Waiting::default());
-        // If a socket stays, binding fails.
-        let _ = fs::remove_file(&path);
-        let listener = UnixListener::bind(short_path(&File::open(dir)?, node))?;
+        let listener = os::listen_in(dir, &node.to_string())?;
+        let path = dir.join(node.to_string());
+        let waiting = Waiting::default();
         Ok(SideListener {
             path,
             _accepting: Owned::spawn(accept(listener, waiting.clone(), entropy)),
@@ -78,12 +68,7 @@ impl Drop for SideListener {
     }
 }
 
-/// A path to a node's socket that fits the limit of 107 bytes. It is valid while `dir` is open.
-fn short_path(dir: &File, node: NodeId) -> String {
-    format!("/proc/self/fd/{}/{node}", dir.as_raw_fd())
-}
-
-async fn accept(listener: UnixListener, waiting: Waiting, entropy: Arc<dyn Entropy>) {
+async fn accept(listener: LocalListener, waiting: Waiting, entropy: Arc<dyn Entropy>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => issue_ticket(stream, u128::from_be_bytes(random(&*entropy)), waiting.clone()),
@@ -92,12 +77,12 @@ async fn accept(listener: UnixListener, waiting: Waiting, entropy: Arc<dyn Entro
     }
 }
 
-fn issue_ticket(stream: UnixStream, ticket: u128, waiting: Waiting) {
+fn issue_ticket(stream: LocalStream, ticket: u128, waiting: Waiting) {
     let (claim, claimed) = oneshot::channel();
     {
         // The ticket is sent under the lock, so that its call cannot come too early.
         let mut waiting = waiting.lock().expect("lock poisoned");
-        if rustix::net::send(&stream, &ticket.to_be_bytes(), SendFlags::NOSIGNAL).is_ok() {
+        if os::send_now(&stream, &ticket.to_be_bytes()).is_ok() {
             waiting.insert(ticket, (stream, claim));
         }
     }
@@ -108,14 +93,13 @@ fn issue_ticket(stream: UnixStream, ticket: u128, waiting: Waiting) {
 }
 
 /// The connection for the payload of one call.
-pub struct SideChannel(UnixStream);
+pub struct SideChannel(LocalStream);
 
 impl SideChannel {
     /// Connects to a node's socket in `dir`, and adds the ticket to `request`.
     pub(crate) async fn connect<T>(dir: &Path, node: NodeId, request: &mut Request<T>) -> io::Result<Self> {
-        let dir = File::open(dir)?;
-        let mut stream = UnixStream::connect(short_path(&dir, node)).await?;
-        sockopt::set_socket_send_buffer_size(&stream, SIDE_FRAME_BYTES)?;
+        let mut stream = os::connect_in(dir, &node.to_string()).await?;
+        os::set_send_buffer(&stream, SIDE_FRAME_BYTES)?;
         let ticket = stream.read_u128().await?.to_string();
         request.metadata_mut().insert(TICKET_HEADER, ticket.parse().map_err(io::Error::other)?);
         Ok(SideChannel(stream))
@@ -143,35 +127,11 @@ impl SideChannel {
 
     /// Begins the answer to a `Get` with the shard's file. Without one, the blocks follow.
     pub fn send_file(&self, file: Option<&File>) -> io::Result<()> {
-        let (mut space, file) =
-            ([MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))], file.map(File::as_fd));
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        if file.is_some() {
-            control.push(SendAncillaryMessage::ScmRights(file.as_slice()));
-        }
-        // The socket is empty, so this does not block.
-        Ok(sendmsg(&self.0, &[IoSlice::new(&[file.is_some().into()])], &mut control, SendFlags::NOSIGNAL)
-            .map(drop)?)
+        os::send_file(&self.0, file)
     }
 
     /// Receives what [`Self::send_file`] has sent.
     pub(crate) async fn receive_file(&self) -> io::Result<Option<File>> {
-        let receive = || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-            let mut control = RecvAncillaryBuffer::new(&mut space);
-            let mut count = [0];
-            recvmsg(&self.0, &mut [IoSliceMut::new(&mut count)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-            let file = control.drain().find_map(|message| match message {
-                RecvAncillaryMessage::ScmRights(mut files) => files.next().map(File::from),
-                _ => None,
-            });
-            // The kernel drops a descriptor that this process may not have, or has no number for.
-            if count == [u8::from(file.is_some())] {
-                Ok(file)
-            } else {
-                Err(io::Error::other("the descriptor was dropped"))
-            }
-        };
-        tokio::time::timeout(TIMEOUT, self.0.async_io(Interest::READABLE, receive)).await?
+        tokio::time::timeout(TIMEOUT, os::receive_file(&self.0)).await?
     }
 }

@@ -1,18 +1,16 @@
 //! The control socket of `farshore up`: one request, then replies, each a line of JSON. Only the
 //! cluster's user and root can reach it.
 
+use farshore_core::__private::os::{self, LocalListener, LocalStream};
 use farshore_core::host::real::LocalNet;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{UnixListener, UnixStream};
 
+const SOCKET: &str = "control";
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -54,34 +52,22 @@ pub struct Maintenance {
     pub errors: Vec<String>,
 }
 
-/// A path to the socket that fits the limit of 107 bytes. It is valid while the file is open.
-fn short_path(dir: &Path) -> io::Result<(File, String)> {
-    let sockets = File::open(dir.join(LocalNet::SOCKETS_DIR))?;
-    let path = format!("/proc/self/fd/{}/control", sockets.as_raw_fd());
-    Ok((sockets, path))
-}
-
 /// Replaces the socket of an earlier run. The caller has locked the directory.
-pub fn listen(dir: &Path) -> io::Result<UnixListener> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir.join(LocalNet::SOCKETS_DIR))?;
-    let (sockets, path) = short_path(dir)?;
-    sockets.set_permissions(Permissions::from_mode(0o700))?;
-    let _ = fs::remove_file(&path);
-    UnixListener::bind(path)
+pub fn listen(dir: &Path) -> io::Result<LocalListener> {
+    os::listen_in(&dir.join(LocalNet::SOCKETS_DIR), SOCKET)
 }
 
 #[non_exhaustive]
-pub struct Connection(BufReader<UnixStream>);
+pub struct Connection(BufReader<LocalStream>);
 
 impl Connection {
-    pub fn new(stream: UnixStream) -> Self {
+    pub fn new(stream: LocalStream) -> Self {
         Connection(BufReader::new(stream))
     }
 
     /// Sends a request to the cluster that runs in `dir`.
     pub async fn ask(dir: &Path, request: &Request) -> io::Result<Self> {
-        let (_sockets, path) = short_path(dir)?;
-        let mut connection = Connection::new(UnixStream::connect(path).await?);
+        let mut connection = Connection::new(os::connect_in(&dir.join(LocalNet::SOCKETS_DIR), SOCKET).await?);
         connection.send(request).await?;
         Ok(connection)
     }

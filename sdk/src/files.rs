@@ -3,18 +3,14 @@
 use crate::error::Error;
 use farshore_client::files::trusted_dir;
 use farshore_client::local::read_text;
+use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Creates a directory, and any missing parents, with mode 0700.
+/// Creates a directory, and any missing parents, for this user alone.
 pub fn make_dir(dir: &Path) -> Result<(), Error> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|e| Error::failure(format!("cannot create {}: {e}", dir.display())))
+    os::create_private_dir(dir).map_err(|e| Error::failure(format!("cannot create {}: {e}", dir.display())))
 }
 
 /// Creates a directory if needed, and checks that no other user controls it.
@@ -52,7 +48,7 @@ pub fn read_pem(path: &Path) -> Result<String, Error> {
     Ok(read(path)?.lines().map(|line| format!("{}\n", line.trim())).collect())
 }
 
-/// Writes a file atomically. A secret file gets mode 0600.
+/// Writes a file atomically. A secret file is for this user alone.
 pub fn write(path: &Path, text: &str, secret: bool) -> Result<(), Error> {
     write_bytes(path, text.as_bytes(), secret)
 }
@@ -74,16 +70,17 @@ pub fn shell_word(word: impl AsRef<Path>) -> String {
     let word = word.as_ref().to_string_lossy();
     let is_plain =
         !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:=@".contains(c));
-    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if is_plain { word.into() } else { os::quote(&word) }
 }
 
 /// Like [`write`], for any bytes.
 pub fn write_bytes(path: &Path, bytes: &[u8], secret: bool) -> Result<(), Error> {
     let temp = path.with_extension("new");
     let failed = |e: std::io::Error| Error::failure(format!("cannot write {}: {e}", path.display()));
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(if secret { 0o600 } else { 0o644 });
-    let mut file = options.open(&temp).map_err(failed)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-    fs::rename(&temp, path).map_err(failed)
+    let created = match secret {
+        true => os::create_private(&temp, false),
+        false => fs::File::options().write(true).create(true).truncate(true).mode(0o644).open(&temp),
+    };
+    created.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all())).map_err(failed)?;
+    os::replace(&temp, path).map_err(failed)
 }

@@ -3,8 +3,8 @@
 use crate::error::Error;
 use crate::files;
 use farshore_client::files::own::{JOBS, SECRETS};
+use farshore_core::__private::os::{self, MetadataExt};
 use serde::{Deserialize, Serialize};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// An XDG base directory. Without `HOME`, as under `env -i`, the user database names the home.
@@ -14,44 +14,50 @@ fn base(variable: &str, in_home: &str) -> Result<PathBuf, Error> {
     named.or_else(home).ok_or_else(|| Error::failure("this user has no home directory; set HOME"))
 }
 
+/// Joins with this system's separator.
+fn below(mut dir: PathBuf, names: &str) -> PathBuf {
+    dir.extend(names.split('/'));
+    dir
+}
+
 /// The configuration of all the user's programs.
 pub fn config_base() -> Result<PathBuf, Error> {
-    base("XDG_CONFIG_HOME", ".config")
+    base("XDG_CONFIG_HOME", os::CONFIG_HOME)
 }
 
 /// The jobs of `farshore schedule`.
 pub fn jobs_file() -> Result<PathBuf, Error> {
-    Ok(config_base()?.join("farshore/agent.toml"))
+    Ok(below(config_base()?, "farshore/agent.toml"))
 }
 
 /// Where `farshore setup` creates its cluster.
 pub(crate) fn cluster_dir() -> Result<PathBuf, Error> {
-    Ok(base("XDG_DATA_HOME", ".local/share")?.join("farshore/cluster"))
+    Ok(below(base("XDG_DATA_HOME", os::DATA_HOME)?, "farshore/cluster"))
 }
 
 /// Passphrases of jobs, and the keys of a machine that has joined. Backups leave it out.
 pub fn secrets_dir() -> Result<PathBuf, Error> {
-    Ok(base(SECRETS.variable, SECRETS.in_home)?.join(SECRETS.name))
+    Ok(below(base(SECRETS.variable, SECRETS.in_home)?, SECRETS.name))
 }
 
 /// The records of backups with `--bitmap`.
 pub fn bitmaps_dir() -> Result<PathBuf, Error> {
-    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/bitmaps"))
+    Ok(below(base("XDG_STATE_HOME", os::STATE_HOME)?, "farshore/bitmaps"))
 }
 
 /// The addresses that this user has learnt from each cluster.
 pub(crate) fn known_nodes_dir() -> Result<PathBuf, Error> {
-    Ok(unshared_base("XDG_STATE_HOME", ".local/state")?.join("farshore/nodes"))
+    Ok(below(unshared_base("XDG_STATE_HOME", os::STATE_HOME)?, "farshore/nodes"))
 }
 
 /// The state and the history of jobs. Backups leave it out.
 pub fn state_dir() -> Result<PathBuf, Error> {
-    Ok(base(JOBS.variable, JOBS.in_home)?.join(JOBS.name))
+    Ok(below(base(JOBS.variable, JOBS.in_home)?, JOBS.name))
 }
 
 /// The default directory of the local cache. `None` if this user has no home.
 pub fn cache_dir() -> Option<PathBuf> {
-    Some(unshared_base("XDG_CACHE_HOME", ".cache").ok()?.join("farshore"))
+    Some(below(unshared_base("XDG_CACHE_HOME", os::CACHE_HOME).ok()?, "farshore"))
 }
 
 /// Under `sudo -E`, root uses its own directory, since its files would lock the user out.
@@ -62,7 +68,7 @@ fn unshared_base(variable: &str, in_home: &str) -> Result<PathBuf, Error> {
 
 /// Whether root runs this, and the path is another user's or would be created in another user's directory.
 pub fn is_borrowed(path: &Path) -> bool {
-    rustix::process::geteuid().is_root()
+    os::is_root()
         && path.ancestors().find_map(|path| path.metadata().ok()).is_some_and(|found| found.uid() != 0)
 }
 
@@ -78,7 +84,7 @@ pub struct Defaults {
 
 impl Defaults {
     pub fn path() -> Result<PathBuf, Error> {
-        Ok(config_base()?.join("farshore/defaults.toml"))
+        Ok(below(config_base()?, "farshore/defaults.toml"))
     }
 
     pub fn load() -> Result<Option<Self>, Error> {
@@ -101,7 +107,7 @@ impl Defaults {
 pub fn require_profile(profile: Option<&Path>, is_default: bool) -> Result<&Path, Error> {
     let Some(path) = profile else {
         return Err(Error::failure(
-            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; \
+            "no cluster specified: run `farshore setup` or `farshore join`, or give --profile FILE or set FARSHORE_PROFILE; \
              without a cluster, --store reads the stores. A machine that was invited with --sudo needs sudo",
         ));
     };

@@ -23,10 +23,15 @@
 //!
 //! It needs a Tokio runtime with time and I/O enabled. It prints nothing; see [`process`].
 
+#![cfg_attr(
+    windows,
+    allow(dead_code, unused_imports, reason = "only modules for Linux use some shared items")
+)]
 #![expect(clippy::disallowed_methods, reason = "this crate passes the real host to the libraries below it")]
 
 // Top-down: a module uses only those below it. Hidden modules are internal to this project's crates.
 
+#[cfg(unix)]
 mod embedded;
 
 mod connector;
@@ -88,6 +93,7 @@ mod activity;
 mod error;
 
 pub use connector::Connector;
+#[cfg(unix)]
 pub use embedded::{Embedded, EmbeddedOptions};
 pub use error::{Error, ErrorKind, Result};
 /// The client library, for everything that is done with a repository.

@@ -4,12 +4,12 @@ use crate::control::{Connection, Maintenance, Reply, Request};
 use crate::error::Error;
 use crate::{files, spawn};
 use farshore_bucket::environment::Environment;
+use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{WallClock, real::SystemClock};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::process::Child;
@@ -118,7 +118,7 @@ async fn keep_attached(dir: PathBuf, starter: Starter, mut connection: Connectio
 
 /// Returns `None` if another user's cluster runs, whose socket is out of reach.
 async fn attach(dir: &Path, starter: &Starter) -> Result<Option<Connection>, Error> {
-    let is_ours = dir.metadata().is_ok_and(|dir| dir.uid() == rustix::process::geteuid().as_raw());
+    let is_ours = dir.metadata().is_ok_and(|dir| dir.uid() == os::user_id());
     let mut started: Option<(Child, Option<File>)> = None;
     loop {
         if let Ok(mut connection) = Connection::ask(dir, &Request::Hold).await {

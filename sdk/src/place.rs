@@ -1,6 +1,6 @@
 //! Identifies a local path by what it is, whatever symbolic link or bind mount leads to it.
 
-use std::os::unix::fs::MetadataExt;
+use farshore_core::__private::os;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -24,10 +24,7 @@ impl Place {
             let linked = || Some(real.parent()?.join(real.read_link().ok()?));
             real = real.canonicalize().ok().or_else(linked).unwrap_or(real);
         }
-        let identified = |dir: &Path| {
-            let meta = dir.metadata().ok()?;
-            Some(((meta.dev(), meta.ino()), real.strip_prefix(dir).ok()?.to_owned()))
-        };
+        let identified = |dir: &Path| Some((os::file_id(dir).ok()?, real.strip_prefix(dir).ok()?.to_owned()));
         Place(real.ancestors().filter_map(identified).collect())
     }
 

@@ -1,7 +1,7 @@
 //! Settings of the whole process: where warnings go, and how memory is allocated.
 
+use farshore_core::__private::os;
 use farshore_core::limits::DISK_THREADS_MAX;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{PoisonError, RwLock};
 use tokio::runtime::{Builder, Runtime};
 
@@ -43,8 +43,7 @@ pub enum Workload {
 pub fn tune(workload: Workload) {
     // A backup holds one directory open for each level of depth, a restore several hundred files, and a
     // node its connections.
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    if let Err(error) = os::raise_file_limit() {
         tracing::debug!(%error, "cannot raise the limit on open files");
     }
     tune_allocator(workload);
@@ -72,12 +71,7 @@ pub fn cluster_runtime() -> std::io::Result<Runtime> {
 /// Returns the allocator's free pages to the system.
 #[doc(hidden)]
 pub fn release_free_memory() {
-    #[cfg(target_env = "gnu")]
-    #[expect(unsafe_code, reason = "there is no safe interface to malloc_trim")]
-    // SAFETY: the call is thread-safe, and touches no memory that is in use.
-    unsafe {
-        libc::malloc_trim(0);
-    }
+    os::release_free_memory();
 }
 
 /// A client's malloc arenas.
@@ -98,7 +92,6 @@ const SPARE_BYTES: i32 = 16 << 20;
 const SPARE_BYTES_READING: i32 = 64 << 20;
 
 /// Other allocators than glibc's are left alone.
-#[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
 fn tune_allocator(workload: Workload) {
     let arenas = (processors() as i32 / PROCESSORS_PER_ARENA).clamp(ARENAS, 2 * ARENAS);
     let (arenas, spare) = match workload {
@@ -110,15 +103,5 @@ fn tune_allocator(workload: Workload) {
         Workload::Restore if processors() <= 2 => (Some(1), SPARE_BYTES_READING),
         Workload::Restore => (Some(arenas), SPARE_BYTES_READING),
     };
-    let mapped = MMAP_BYTES_MIN;
-    #[cfg(target_env = "gnu")]
-    {
-        #[expect(unsafe_code, reason = "there is no safe interface to mallopt")]
-        // SAFETY: the call sets one number inside the allocator, under its lock. A
-        // failure only costs memory or time.
-        let set = |option, value| _ = unsafe { libc::mallopt(option, value) };
-        arenas.into_iter().for_each(|arenas| set(libc::M_ARENA_MAX, arenas));
-        set(libc::M_MMAP_THRESHOLD, mapped);
-        set(libc::M_TRIM_THRESHOLD, spare);
-    }
+    os::tune_allocator(arenas, MMAP_BYTES_MIN, spare);
 }

@@ -3,9 +3,8 @@
 use crate::error::Error;
 use farshore_bucket::environment::Environment;
 use farshore_client::files::real_source::absolute;
+use farshore_core::__private::os;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::OnceLock;
@@ -54,27 +53,16 @@ fn find_program() -> Result<PathBuf, Error> {
         .map(|dir| dir.join(called.file_name().unwrap_or_default()));
     let links =
         std::iter::once(called.clone()).chain(on_path).filter_map(|link| absolute(link.as_os_str()).ok());
-    let mut links = links.map(|link| PathBuf::from(OsString::from_vec(link)));
+    let mut links = links.map(|link| os::local_path(&link).into_owned());
     Ok(links
         .find(|link| *link != path && link.canonicalize().is_ok_and(|target| target == path))
         .unwrap_or(path.clone()))
 }
 
-/// A program in a session of its own, with none of this process's open files. Cron would wait for
-/// an inherited pipe, and `flock` would keep its lock.
+/// A program in a session of its own, with none of this process's open files.
 pub fn detached(program: &Path) -> Command {
-    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let open: Vec<i32> =
-        open.filter_map(|fd| fd.file_name().to_str()?.parse().ok()).filter(|fd| *fd > 2).collect();
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    #[expect(unsafe_code, reason = "there is no safe way to run code between fork and exec")]
-    // SAFETY: the closure makes only async-signal-safe system calls. One on a closed descriptor fails.
-    unsafe {
-        command.pre_exec(move || {
-            open.iter().for_each(|fd| _ = libc::fcntl(*fd, libc::F_SETFD, libc::FD_CLOEXEC));
-            Ok(rustix::process::setsid().map(drop)?)
-        });
-    }
+    os::detach(command.as_std_mut());
     command
 }

@@ -11,6 +11,7 @@ use farshore_bucket::lock_period::LockPeriod;
 use farshore_bucket::rclone;
 use farshore_bucket::remote::{Remote, ShardOptions, parse_connections, storage_class};
 use farshore_bucket::versioned::VersionedBucket;
+use farshore_core::__private::os;
 use farshore_core::host::Disk;
 use farshore_core::units::Bytes;
 use farshore_node::disk::bucket::BucketDisk;
@@ -106,7 +107,7 @@ pub(crate) fn to_text(address: &OsStr) -> Result<&str, Error> {
 
 /// A label is a node's name or a region. It never starts like a path.
 fn split_label(text: &str) -> (Option<&str>, &str) {
-    let is_label = |label: &str| !label.starts_with(['/', '.', '~']) && !label.contains([':', '?']);
+    let is_label = |label: &str| !label.starts_with(['/', '\\', '.', '~']) && !label.contains([':', '?']);
     text.split_once('=').filter(|(label, _)| is_label(label)).map_or((None, text), |(a, b)| (Some(a), b))
 }
 
@@ -247,8 +248,7 @@ impl Store {
     /// cause of a full node unless the disk of `home` can be.
     pub(crate) fn free_bytes(&self, home: &Path) -> Option<u64> {
         let path = if self.is_directory() { PathBuf::from(&self.location) } else { home.into() };
-        let stat = with_deadline(move || rustix::fs::statvfs(&path))?.ok()?;
-        let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+        let free = with_deadline(move || os::disk_space(&path))?.ok()?.free;
         if self.is_directory() { Some(free) } else { (free >= HOME_FREE_BYTES_MIN).then_some(0) }
     }
 

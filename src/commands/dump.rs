@@ -8,11 +8,9 @@ use crate::output::progress::Notices;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::dump::{Archive, Dump};
 use farshore_client::error::Error;
-use std::fs::{File, Permissions};
+use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
+use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _};
-use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tokio::io::BufWriter;
 
@@ -22,10 +20,11 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Runs `farshore dump`.
 pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     args.target.iter().try_for_each(|target| paths::refuse_address("--target", target))?;
-    let what = ObjectUrl::stored_path(args.what.as_bytes()).unwrap_or_else(|| args.what.as_bytes().into());
+    let what = ObjectUrl::stored_path(args.what.as_encoded_bytes())
+        .unwrap_or_else(|| args.what.as_encoded_bytes().into());
     let repository = profile::open_for_transfer(global).await?;
     let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
-    let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
+    let (snapshot, root) = repository.resolve(args.snapshot.as_encoded_bytes(), &filter).await?;
     let dump = match repository.dump(&snapshot, root.as_deref(), &what).await {
         Ok(dump) => dump,
         Err(error) => return Err(name_other_snapshot(&repository, &filter, error).await),
@@ -48,9 +47,9 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
 }
 
 async fn to_stdout(dump: Dump, archive: Archive, notices: &Notices) -> Result<(), Exit> {
-    let stdout = io::stdout().as_fd().try_clone_to_owned();
+    let stdout = os::duplicate(io::stdout());
     let stdout = stdout.map_err(|e| Exit::failure(format!("cannot write to standard output: {e}")))?;
-    match write(dump, archive, File::from(stdout), notices).await {
+    match write(dump, archive, stdout, notices).await {
         // A reader that closes the pipe, such as `head`, is not a failure.
         Err(Failed::Library(Error::Local { source, .. })) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         Err(Failed::Library(error)) => {
@@ -69,7 +68,7 @@ async fn to_stdout(dump: Dump, archive: Archive, notices: &Notices) -> Result<()
 /// Pipes and terminals cannot be synced.
 async fn sync(file: &tokio::fs::File) -> io::Result<()> {
     match file.sync_all().await {
-        Err(e) if e.kind() != ErrorKind::InvalidInput => Err(e),
+        Err(e) if !os::cannot_sync(&e) => Err(e),
         _ => Ok(()),
     }
 }
@@ -98,15 +97,15 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
     let part = TempFile(target.with_file_name(temp_name));
     // The new file has the mode of the one it replaces from the start, so its contents are never
     // exposed.
-    let mode = existing.map(|existing| existing.permissions().mode() & 0o777);
+    let mode = existing.map(|existing| existing.mode() & 0o777);
     let made = mode.unwrap_or(0o666);
     let file = File::options().write(true).create_new(true).mode(made).open(&part.0).map_err(failed)?;
     if let Some(mode) = mode {
-        file.set_permissions(Permissions::from_mode(mode)).map_err(failed)?;
+        os::set_mode(&file, mode).map_err(failed)?;
     }
     let file = write(dump, archive, file, notices).await.map_err(describe)?;
     file.sync_all().await.map_err(failed)?;
-    std::fs::rename(&part.0, target).map_err(failed)
+    os::replace(&part.0, target).map_err(failed)
 }
 
 /// A temporary file that is removed unless it was renamed.

@@ -8,6 +8,7 @@ use crate::output::entry::EntryJson;
 use crate::output::entry::entry_text;
 use crate::output::json::{self, Id};
 use crate::output::{stdout, zone};
+use farshore_client::__private::LOCAL_CASE;
 use farshore_client::Error;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::find::Wanted;
@@ -23,7 +24,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
     let time = |flag: &str, text: Option<&str>| {
         text.map(zone::parse_signed_time).transpose().map_err(|e| Exit::failure(format!("{flag}: {e}")))
     };
-    let case = if args.ignore_case { Case::Ignored } else { Case::Kept };
+    let case = if args.ignore_case { Case::Ignored } else { LOCAL_CASE };
     let stored = args.patterns.iter().map(|text| ObjectUrl::stored_pattern(text.as_bytes(), b""));
     let include = patterns::parse_includes(&stored.collect::<Result<Vec<_>, _>>()?, case)?;
     let wanted = Wanted {

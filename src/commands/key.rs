@@ -12,13 +12,13 @@ use crate::output::{json, zone};
 use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotInfo};
+use farshore_core::__private::os;
 use farshore_core::host::real::OsEntropy;
 use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Runs a `farshore key` subcommand.
@@ -224,11 +224,11 @@ fn new_secret(args: &NewKeyArgs) -> Result<NewSecret, Exit> {
 /// Writes and syncs a key file. This precedes adding the key slot, so that a crash cannot leave a
 /// slot without its file.
 fn write_key_file(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = os::create_private(path, true)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    fs::File::open(dir)?.sync_all()
+    os::sync_dir(dir)
 }
 
 /// A key of the repository.

@@ -2,7 +2,6 @@
 //! modules.
 
 use crate::input::offline::as_of_ms;
-use crate::operator::{bench, cluster, demo, dev, node, plan};
 use crate::output::progress::show_activity;
 mod agent;
 mod backup;
@@ -18,15 +17,21 @@ mod drill;
 mod dump;
 mod find;
 mod forget;
+#[cfg_attr(windows, path = "../windows/hosting.rs")]
+pub(crate) mod hosting;
 pub mod import;
 mod init;
+#[cfg(unix)]
 mod invite;
 mod join;
 mod key;
 mod lock;
 mod ls;
+#[cfg(unix)]
 mod maintain;
+#[cfg(unix)]
 mod mount;
+#[cfg(unix)]
 mod nbd;
 mod notify;
 mod policy;
@@ -35,15 +40,19 @@ mod repair;
 mod restore;
 mod rewrite;
 mod schedule;
+#[cfg(unix)]
 mod setup;
+#[cfg(unix)]
 mod sim;
 mod snapshots;
 mod stats;
 mod status;
 mod tag;
 mod timeline;
+#[cfg(unix)]
 mod ui;
 mod undelete;
+#[cfg(unix)]
 mod up;
 mod version;
 mod versions;
@@ -114,29 +123,18 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
-        Command::Setup { cluster, machines } => Box::pin(setup::run(cluster, &machines, &global)).await,
         Command::Schedule(args) => Box::pin(schedule::run(args, &global)).await,
         Command::Status => status::run(&global).await,
-        Command::Maintain => maintain::run(&global).await,
-        Command::Invite(args) => invite::run(&args, &global).await,
         Command::Join(args) => join::run(&args, &global).await,
-        Command::Demo(args) => demo::run(args).await,
-        Command::Up(args) => up::run(args, &global).await,
-        Command::Dev(args) => dev::run(args).await,
-        Command::Node(command) => node::run(command, &global).await,
-        Command::Cluster(command) => cluster::run(command, &global).await,
         Command::Init(args) => init::run(args, &global).await,
         Command::Backup(args) => backup::run(args, &global).await,
         Command::Snapshots(args) => snapshots::run(args, &global).await,
         Command::Ls(args) => ls::run(args, &global).await,
         Command::Find(args) => find::run(args, &global).await,
         Command::Versions(args) => versions::run(args, &global).await,
-        Command::Ui(args) => ui::run(args, &global).await,
         Command::Diff(args) => diff::run(args, &global).await,
         Command::Cat(args) => cat::run(args, &global).await,
         Command::Dump(args) => dump::run(args, &global).await,
-        Command::Mount(args) => mount::run(args, &global).await,
-        Command::Nbd(args) => nbd::run(args, &global).await,
         Command::Restore(args) => restore::run(args, &global).await,
         Command::Stats(args) => stats::run(args, &global).await,
         Command::Tag(args) => tag::run(args, &global).await,
@@ -157,14 +155,11 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Agent(command) => agent::run(command, &global).await,
         Command::Notify(command) => self::notify::run(command, &global).await,
         Command::Drill(args) => drill::run(args, &global).await,
-        Command::Plan(args) => plan::run(args, &global).await,
         Command::Doctor(args) => doctor::run(args, &global).await,
-        Command::Bench(args) => bench::run(args, &global).await,
         Command::Completion(args) => completion::run(args),
         Command::Version => Ok(version::run(&global)),
-        Command::Remote => crate::install::machines::remote::serve(&global).await,
         Command::Unlock => Ok(exit::OK),
-        Command::Sim { args } => sim::run(args),
+        command => Box::pin(hosting::run(command, &global)).await,
     };
     match result {
         // Library errors identify nodes by id, but operators know them by name.

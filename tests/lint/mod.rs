@@ -1,3 +1,4 @@
 //! Checks of the source tree.
 
+mod portability;
 pub mod tidy;

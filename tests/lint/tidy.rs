@@ -128,7 +128,7 @@ pub fn sources() -> Vec<(String, String)> {
 }
 
 /// Test code is not shipped, so it may import any module.
-fn is_test(name: &str) -> bool {
+pub fn is_test(name: &str) -> bool {
     name.contains("/tests/")
         || ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
 }

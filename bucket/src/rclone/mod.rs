@@ -6,6 +6,7 @@
 mod api;
 mod errors;
 
+#[cfg_attr(windows, path = "windows/process.rs")]
 mod process;
 
 use crate::environment::Environment;

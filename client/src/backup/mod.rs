@@ -105,6 +105,7 @@ use chunker::Chunker;
 pub use context::Context;
 use coverage::Coverage;
 use disks::Disks;
+use farshore_core::__private::os;
 use farshore_core::catalogue::{Revision, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
@@ -134,7 +135,6 @@ use reuse::Reuse;
 pub use rules::{Exclude, Marker, Rules};
 use scan::{Comparison, Step};
 use std::collections::BTreeSet;
-use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, LazyLock, Mutex};
 use tokio::sync::{Semaphore, SetOnce, mpsc};
 use tokio::time::Instant;
@@ -217,7 +217,7 @@ pub(crate) struct Started {
 pub(crate) fn without_cache(options: &Options, cache: Option<&Cache>) -> Options {
     let mut options = options.clone();
     let cached = cache.into_iter().flat_map(Cache::own_dirs);
-    options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
+    options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(&os::stored_path(&dir))));
     options
 }
 

@@ -9,7 +9,7 @@ use super::parity::BUFFER_WAIT;
 use super::seal::SealedChunk;
 use crate::error::Result;
 use crate::format::Pool;
-use crate::huge_pages;
+use farshore_core::__private::os;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
 use farshore_core::limits::COMMIT_CHUNKS;
@@ -135,7 +135,7 @@ impl Fill<'_> {
     }
 
     fn new_buffer(&self) -> Vec<u8> {
-        huge_pages::advise(Vec::with_capacity(self.target + PADDING_BYTES))
+        os::with_huge_pages(Vec::with_capacity(self.target + PADDING_BYTES))
     }
 
     /// Waits for an upload slot. This backpressure bounds the backup's memory.

@@ -13,7 +13,7 @@ use super::scan::{Reread, Step};
 #[doc(hidden)]
 pub use crate::aliases::pipeline::read::*;
 use crate::error::{Error, Result};
-use crate::files::xattr::CAPABILITY;
+use crate::files::meta::CAPABILITY;
 use crate::files::{Fingerprint, Meta, Opened, SourceFile};
 use crate::format::{ContentChunk, Entry, NewChunk};
 use crate::progress::{Change, Event};

@@ -5,12 +5,10 @@ use crate::error::{Error, Result};
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
 use crate::pattern::{BadPattern, Case, Pattern, PatternList, names};
+use farshore_core::__private::os;
 use farshore_core::text;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
-use std::ffi::OsStr;
 use std::io::ErrorKind;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::sync::Arc;
 
 /// Maximum size of a gitignore-style file. A longer one is an error, because applying only some of
@@ -101,7 +99,7 @@ impl Rules {
         {
             return true;
         }
-        let (path, is_dir) = (Path::new(OsStr::from_bytes(path)), stat.kind == FileKind::Dir);
+        let (path, is_dir) = (&os::from_bytes(path), stat.kind == FileKind::Dir);
         // The innermost file with a matching rule wins.
         let verdicts = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
         verdicts.into_iter().find(|verdict| !verdict.is_none()).is_some_and(|verdict| verdict.is_ignore())
@@ -163,7 +161,8 @@ fn parse_ignore_file(dir: &[u8], bytes: &[u8]) -> std::result::Result<Gitignore,
     if bytes.len() > IGNORE_FILE_BYTES_MAX {
         return Err("it is too long to be a list of patterns".into());
     }
-    let mut builder = GitignoreBuilder::new(OsStr::from_bytes(dir));
+    let mut builder = GitignoreBuilder::new(os::from_bytes(dir));
+    builder.case_insensitive(os::IGNORES_CASE).map_err(|why| why.to_string())?;
     for line in text::lines(&text::decode(bytes).map_err(|why| why.to_string())?) {
         builder.add_line(None, &String::from_utf8_lossy(line)).map_err(|why| why.to_string())?;
     }

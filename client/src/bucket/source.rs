@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::{Bucket, Object, unsaved};
+use farshore_core::__private::os;
 use farshore_core::host::task;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use futures_util::future::join_all;
@@ -153,7 +154,7 @@ fn is_within(path: &str, dir: &str) -> bool {
 
 /// Objects have no owner, so they get the user who backs them up.
 fn stat(kind: FileKind, modified: i64, ino: u64) -> Stat {
-    let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
+    let (uid, gid) = (os::user_id(), os::group_id());
     let (mode, time) =
         (if kind == FileKind::Dir { 0o755 } else { 0o644 }, FileTime { secs: modified, nanos: 0 });
     Stat { kind, meta: Meta { mode, uid, gid, mtime: time, ctime: time, ino, nlink: 1, ..Meta::default() } }

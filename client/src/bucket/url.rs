@@ -7,6 +7,7 @@ use farshore_bucket::address::{Access, Address, split_known_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::Bucket;
 use farshore_bucket::provider::{BucketUrl, Provider};
+use farshore_core::__private::os;
 use std::ffi::OsStr;
 use std::fmt;
 use std::path::Path;
@@ -83,8 +84,15 @@ impl ObjectUrl {
     }
 
     /// The path in a snapshot that a bucket's URL stands for, or `None` if the text is no such URL.
-    /// Wildcards stay as they are.
+    /// Wildcards stay as they are. On Windows, it also translates a path with a drive or with backslashes.
     pub fn stored_path(text: &[u8]) -> Option<Vec<u8>> {
+        let local = os::from_bytes(text);
+        let translated =
+            Some(os::stored_path(&local)).filter(|path| **path != *local.as_os_str().as_encoded_bytes());
+        Self::stored_url(text).or(translated.map(Vec::from))
+    }
+
+    fn stored_url(text: &[u8]) -> Option<Vec<u8>> {
         let text = str::from_utf8(text).ok().filter(|text| text.contains(':'))?;
         let Ok(Address::Bucket(url, _)) = Address::parse(split_known_options(text).0) else { return None };
         let (scheme, rest) = url.split_once("://")?;
@@ -94,9 +102,14 @@ impl ObjectUrl {
     /// Rewrites a pattern that is a bucket's URL, or starts with `~/`, to match the stored paths below
     /// `root`, which is the `PATH` of `SNAPSHOT:PATH`. Other patterns stay as they are.
     pub fn stored_pattern(pattern: &[u8], root: &[u8]) -> Result<Vec<u8>> {
-        let (negation, text) = pattern.split_at(pattern.starts_with(b"!").into());
+        let (negation, typed) = pattern.split_at(pattern.starts_with(b"!").into());
+        let local = os::from_bytes(typed);
+        let text = &*os::stored_path(&local);
+        let on_drive = (local.is_absolute() && text != typed).then(|| text.into());
         let in_home = expand_home(text).map_err(|why| Error::Invalid(why.to_string()))?;
-        let Some(path) = in_home.or_else(|| Self::stored_path(text)) else { return Ok(pattern.into()) };
+        let Some(path) = in_home.or(on_drive).or_else(|| Self::stored_url(typed)) else {
+            return Ok([negation, text].concat());
+        };
         let root = Self::stored_path(root).unwrap_or_else(|| root.into());
         let below = relative_to(&path, &root).ok_or_else(|| {
             let [path, root] = [&path, &root].map(|path| String::from_utf8_lossy(path));

@@ -16,9 +16,11 @@ use crate::files::stream_source::{Stream, Verdict};
 use crate::files::{FileKind, RealSource, Source, StreamSource};
 use crate::format::scope::Origin;
 use crate::local;
-use crate::pattern::{Case, Pattern, PatternList};
+use crate::pattern::local::LOCAL_CASE;
+use crate::pattern::{Pattern, PatternList};
 use crate::progress::{Progress, Silent};
-use crate::system::{Sources, System};
+use crate::sources::Sources;
+use crate::system::System;
 use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
@@ -473,7 +475,7 @@ impl Backup {
         }
         options.paths.retain(|path| known.insert(path.clone()));
         for pattern in &self.exclude {
-            let exclude = Exclude::parse(&ObjectUrl::stored_pattern(pattern.as_bytes(), b"")?, Case::Kept);
+            let exclude = Exclude::parse(&ObjectUrl::stored_pattern(pattern.as_bytes(), b"")?, LOCAL_CASE);
             options.rules.exclude.push(exclude.map_err(|e| Error::Invalid(e.to_string()))?);
         }
         Ok(options)

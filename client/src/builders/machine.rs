@@ -7,7 +7,7 @@ use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::Meta;
 use crate::files::RelPath;
-use crate::files::real_target::shared::{SAVED_SUFFIX, Shared};
+use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
 use crate::history::{History, LastState, Part, Remark, RemarkKind, Wanted};
@@ -15,11 +15,9 @@ use crate::paths::PathMap;
 use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
+use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::id::SnapshotId;
 use std::collections::{BTreeMap, VecDeque};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -194,7 +192,7 @@ impl Progress for Watcher {
 
 /// A restore must not give the new home, or a directory above it, to the old user.
 fn take_local_owner(path: &[u8], meta: &mut Meta) {
-    if let Ok(local) = Path::new(OsStr::from_bytes(path)).metadata() {
+    if let Ok(local) = os::local_path(path).metadata() {
         *meta = Meta {
             mode: local.mode() & 0o7777,
             uid: local.uid(),
@@ -265,7 +263,7 @@ impl MachinePlan {
         );
         let mut shared = Shared { bytes_left: bytes.into(), ..Shared::default() };
         if let Some(files) = &self.state.files
-            && dir.canonicalize().is_ok_and(|dir| dir == Path::new("/"))
+            && os::is_top(dir)
         {
             shared.kept = Box::pin(live_system::machine_paths(
                 &self.repository(),

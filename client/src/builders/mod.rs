@@ -3,6 +3,7 @@
 
 mod backup;
 mod live_settings;
+#[cfg_attr(windows, path = "../windows/live_system.rs")]
 mod live_system;
 mod machine;
 mod open_restore;

@@ -24,7 +24,7 @@ impl Rename {
                 "--as needs exactly one path to back up; run a backup for each".into(),
             ));
         };
-        if !recorded.is_absolute() {
+        if !recorded.has_root() {
             return Err(Error::Invalid(format!("--as must be an absolute path: {}", recorded.display())));
         }
         let failed = |error| Error::local(recorded.display().to_string(), error);

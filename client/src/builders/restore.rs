@@ -8,20 +8,21 @@ use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
 use crate::files::accounts::AccountNames;
-use crate::files::real_target::shared::Shared;
+use crate::files::shared::Shared;
 use crate::files::source::join;
-use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, as_path, trusted_dir};
+use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::paths::is_within;
-use crate::pattern::{Case, Pattern};
+use crate::pattern::Pattern;
+use crate::pattern::local::LOCAL_CASE;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Options, Overwrite, Summary};
+use farshore_core::__private::os;
 use farshore_core::catalogue::Upkeep;
 use farshore_core::host::{compute, real};
 use farshore_core::topology::Region;
 use std::collections::BTreeMap;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -182,22 +183,22 @@ impl Restore {
     /// directory that another user has put into a shared one such as `/tmp`.
     pub async fn open(self) -> Result<OpenRestore> {
         let mut options = self.options.clone();
-        options.root = self.path.as_ref().map(|path| path.as_os_str().as_bytes().into()).or(options.root);
+        options.root = self.path.as_ref().map(|path| os::stored_path(path).into()).or(options.root);
         options.root = options.root.map(|root| ObjectUrl::stored_path(&root).unwrap_or(root));
         let root = options.root.as_deref().unwrap_or_default();
         options.select.include.extend(patterns(&self.include, root)?);
         options.select.exclude.extend(patterns(&self.exclude, root)?);
-        let root = &Path::new("/").join(as_path(root)).components().collect::<PathBuf>();
+        let root = &os::normalize(root);
         let warnings = match &self.warnings {
             Some(of_machine) => of_machine.clone(),
             None => Arc::new(Box::pin(self.own_warnings(root, &options)).await),
         };
         let target = match ObjectUrl::is_url(&self.dir) {
             true => Destination::Bucket(self.open_bucket().await?.into()),
-            false => Destination::Directory(self.open_dir(root.as_os_str().as_bytes(), &warnings).await?),
+            false => Destination::Directory(self.open_dir(root, &warnings).await?),
         };
         self.keep_settings(&mut options).await;
-        self.keep_runtime(root.as_os_str().as_bytes(), &mut options).await;
+        self.keep_runtime(root, &mut options).await;
         let progress = warnings.watch(self.progress);
         let warnings = self.warnings.is_none().then_some(warnings);
         Ok(OpenRestore {
@@ -210,12 +211,11 @@ impl Restore {
         })
     }
 
-    async fn own_warnings(&self, root: &Path, Options { select, .. }: &Options) -> Warnings {
+    async fn own_warnings(&self, root: &[u8], Options { select, .. }: &Options) -> Warnings {
         let shared = Shared { bytes_left: self.snapshot.info.stats.total_bytes.into(), ..Shared::default() };
         let mut warnings = Warnings::new(&self.dir, &select.include, shared);
         warnings.is_by_name = self.how.owners_by_name;
-        if self.dir.canonicalize().is_ok_and(|dir| dir == root) {
-            let root = root.as_os_str().as_bytes();
+        if os::resolve(&self.dir).is_ok_and(|dir| dir == os::from_bytes(root)) {
             warnings.replaced =
                 live_system::machine_paths(&self.repository, &self.snapshot, root, select, false).await;
         }
@@ -284,7 +284,7 @@ impl Restore {
 
     /// Ownership by name needs them. Root's other restores only check them.
     async fn acl_names(&self) -> Result<AccountNames> {
-        if !self.how.owners_by_name && !rustix::process::geteuid().is_root() {
+        if !self.how.owners_by_name && !os::is_root() {
             return Ok(AccountNames::default());
         }
         match self.repository.appended_fields(&self.snapshot).await {
@@ -341,7 +341,7 @@ impl Progress for FirstProblem {
 fn patterns(texts: &[String], root: &[u8]) -> Result<Vec<Pattern>> {
     let parse = |text: &String| {
         let pattern =
-            Pattern::parse_negatable(&ObjectUrl::stored_pattern(text.as_bytes(), root)?, Case::Kept);
+            Pattern::parse_negatable(&ObjectUrl::stored_pattern(text.as_bytes(), root)?, LOCAL_CASE);
         pattern.map_err(|e| Error::Invalid(e.to_string()))
     };
     texts.iter().map(parse).collect()

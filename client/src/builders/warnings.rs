@@ -2,7 +2,7 @@
 
 use crate::files::RelPath;
 use crate::files::accounts::{AccountId, AccountKind, Accounts};
-use crate::files::real_target::shared::{SAVED_SUFFIX, Shared};
+use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::pattern::{Pattern, PatternList, names};
 use crate::progress::{Event, Progress};
 use crate::wording::name_some;

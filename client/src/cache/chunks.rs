@@ -8,14 +8,13 @@ use super::evict::{BLOCK_BYTES, evict};
 use super::{if_found, modified_ms};
 use crate::local::read_bounded;
 use crate::progress::{Event, Progress};
+use farshore_core::__private::os;
 use farshore_core::host::WallClock;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{CHUNK_BYTES_MAX, LOCAL_CACHE_FREE_BYTES_MIN};
 use farshore_core::units::DAY_MS;
-use rustix::fs::{Mode, OFlags};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, UNIX_EPOCH};
@@ -55,7 +54,7 @@ impl LocalChunks {
 
     /// Reads a chunk and passes it to `verify`. Removes a chunk that fails.
     pub fn get<T>(&self, id: &ChunkId, verify: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
-        self.first_read.call_once(|| drop(File::open(&self.dir).and_then(|dir| self.touch(&dir))));
+        self.first_read.call_once(|| drop(os::open_dir(&self.dir).and_then(|dir| self.touch(&dir))));
         let path = self.path(id);
         let sealed = if_found(self.read(&path)).transpose()?;
         let verified = sealed.ok().and_then(|sealed| verify(&sealed));
@@ -80,7 +79,7 @@ impl LocalChunks {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let file = open(path, OFlags::RDONLY)?;
+        let file = os::open_to_touch(path)?;
         // A read-only cache is still usable.
         let _ = self.touch(&file);
         read_bounded(file, 2 * CHUNK_BYTES_MAX as u64)
@@ -95,9 +94,8 @@ impl LocalChunks {
     }
 
     fn write_all(&self, chunks: &[(ChunkId, impl AsRef<[u8]>)]) -> io::Result<()> {
-        let mut usage = create(&self.dir.join(USAGE), OFlags::APPEND)?;
-        let space = rustix::fs::fstatvfs(&usage)?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < LOCAL_CACHE_FREE_BYTES_MIN {
+        let mut usage = create(&self.dir.join(USAGE), OpenOptions::append)?;
+        if os::disk_space(&self.dir)?.free < LOCAL_CACHE_FREE_BYTES_MIN {
             return Err(io::Error::other("its disk is nearly full"));
         }
         let blocks: u64 =
@@ -105,7 +103,7 @@ impl LocalChunks {
         // Count first, so that a crash cannot hide any space.
         usage.write_all(&vec![0; blocks as usize])?;
         for (id, sealed) in chunks {
-            match create(&self.path(id), OFlags::EXCL) {
+            match create(&self.path(id), OpenOptions::create_new) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 file => file?.write_all(sealed.as_ref())?,
             }
@@ -121,9 +119,10 @@ impl LocalChunks {
         if is_recent && usage.metadata()?.len().saturating_mul(BLOCK_BYTES) <= self.max_bytes {
             return Ok(());
         }
-        create(&self.dir.join("CACHEDIR.TAG"), OFlags::TRUNC)?.write_all(TAG)?;
-        self.touch(&create(&self.dir.join(EVICTED), OFlags::empty())?)?;
-        usage.set_len(evict(&self.dir, self.max_bytes, now_ms)?)
+        create(&self.dir.join("CACHEDIR.TAG"), OpenOptions::truncate)?.write_all(TAG)?;
+        self.touch(&create(&self.dir.join(EVICTED), OpenOptions::read)?)?;
+        // Not every system truncates a file that is open for appending.
+        create(&self.dir.join(USAGE), OpenOptions::write)?.set_len(evict(&self.dir, self.max_bytes, now_ms)?)
     }
 
     fn path(&self, id: &ChunkId) -> PathBuf {
@@ -132,18 +131,12 @@ impl LocalChunks {
     }
 }
 
-/// Opens a file without following a symbolic link or waiting on a pipe.
-fn open(path: &Path, flags: OFlags) -> io::Result<File> {
-    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(rustix::fs::open(path, flags, Mode::from_raw_mode(0o600))?.into())
-}
-
-/// Opens a file for writing, and creates it and its directories if necessary.
-fn create(path: &Path, flags: OFlags) -> io::Result<File> {
-    let flags = flags | OFlags::WRONLY | OFlags::CREATE;
-    if let Some(file) = if_found(open(path, flags))? {
+/// Opens a file for writing, and creates it and its directories if necessary. `flag` is a further option.
+fn create(path: &Path, flag: fn(&mut OpenOptions, bool) -> &mut OpenOptions) -> io::Result<File> {
+    let open = || flag(os::unfollowed().write(true).create(true), true).open(path);
+    if let Some(file) = if_found(open())? {
         return Ok(file);
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
-    open(path, flags)
+    os::create_private_dir(path.parent().unwrap_or(path))?;
+    open()
 }

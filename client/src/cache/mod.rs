@@ -10,13 +10,13 @@ mod evict;
 pub(crate) use chunks::LocalChunks;
 
 use crate::progress::Progress;
+use farshore_core::__private::os::MetadataExt;
 use farshore_core::host::WallClock;
 use farshore_core::id::RepoId;
 use farshore_core::limits::LOCAL_CACHE_BYTES_DEFAULT;
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 //! done, so that a hostile slot cannot exhaust a client's memory or time.
 
 use super::recovery::{self, BadRecoveryKey};
-use crate::huge_pages;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use farshore_core::__private::os;
 use farshore_core::host::{Entropy, random};
 use std::fmt;
 use zeroize::Zeroize;
@@ -170,7 +170,7 @@ impl Secret {
 fn blocks(count: usize) -> Option<Vec<Block>> {
     let mut blocks = Vec::new();
     blocks.try_reserve_exact(count).ok()?;
-    let mut blocks = huge_pages::advise(blocks);
+    let mut blocks = os::with_huge_pages(blocks);
     blocks.resize(count, Block::default());
     Some(blocks)
 }

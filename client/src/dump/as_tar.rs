@@ -7,7 +7,6 @@ use super::{Capabilities, Format};
 use crate::files::{FileTime, Meta};
 use crate::format::Node;
 use bytes::Bytes;
-use rustix::fs::{major, minor};
 use std::io;
 use tar::{EntryType, Header};
 
@@ -99,8 +98,9 @@ fn headers(head: &Head) -> (Vec<u8>, u64) {
         // truncated.
         let fits = |number: u32| number & SHORT_MAX as u32;
         let ustar = header.as_ustar_mut().expect("the header is ustar");
-        ustar.set_device_major(fits(major(rdev)));
-        ustar.set_device_minor(fits(minor(rdev)));
+        // Snapshots have the device numbers of Linux.
+        ustar.set_device_major(fits((rdev >> 32 & 0xffff_f000 | rdev >> 8 & 0xfff) as u32));
+        ustar.set_device_minor(fits((rdev >> 12 & 0xffff_ff00 | rdev & 0xff) as u32));
     }
     pax.text("path", &name, NAME_BYTES_MAX);
     pax.text("linkpath", linked, NAME_BYTES_MAX);

@@ -25,6 +25,9 @@ impl FileTime {
 /// An extended attribute: name and value. ACLs and capabilities are attributes too.
 pub type Xattr = (Vec<u8>, Vec<u8>);
 
+/// The extended attribute with the capabilities of a program on Linux.
+pub(crate) const CAPABILITY: &[u8] = b"security.capability";
+
 /// The attributes stored for every entry of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Meta {

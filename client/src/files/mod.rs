@@ -2,12 +2,18 @@
 //! their implementations.
 
 #[doc(hidden)]
+#[cfg_attr(windows, path = "../windows/target/mod.rs")]
 pub mod real_target;
+
+mod target_options;
+
+pub(crate) mod shared;
 
 #[doc(hidden)]
 pub mod target;
 
 #[doc(hidden)]
+#[cfg_attr(windows, path = "../windows/source.rs")]
 pub mod real_source;
 
 #[doc(hidden)]
@@ -17,6 +23,7 @@ pub mod stream_source;
 pub mod source;
 
 #[doc(hidden)]
+#[cfg(unix)]
 pub mod xattr;
 
 #[doc(hidden)]
@@ -29,6 +36,7 @@ pub(crate) mod accounts;
 
 pub(crate) mod mounts;
 
+#[cfg_attr(windows, path = "../windows/syscalls.rs")]
 mod syscalls;
 
 #[doc(hidden)]
@@ -49,6 +57,8 @@ pub use real_target::{RealTarget, TargetOptions, WriteMode, XattrFilter};
 pub use source::{Listed, Listing, Opened, Source, SourceFile};
 #[doc(hidden)]
 pub use stream_source::StreamSource;
+#[cfg(unix)]
+pub(crate) use syscalls::as_path;
 #[doc(inline)]
 pub use target::{BadEntryName, ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
 
@@ -56,8 +66,4 @@ pub use target::{BadEntryName, ExistingEntry, MetaOutcome, ReadAt, RelPath, Targ
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     static ZEROS: [u8; 4_096] = [0; 4_096];
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
-}
-
-pub(crate) fn as_path(bytes: &[u8]) -> &std::path::Path {
-    <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(bytes).as_ref()
 }

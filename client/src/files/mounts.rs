@@ -1,10 +1,9 @@
 //! The mount table. Reading it touches no mounted file system, so a hung one cannot block.
-#![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
+use super::meta::Stat;
+use farshore_core::__private::os;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::io;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 /// With 16 hexadecimal digits, the name of whatever belongs to the file system snapshots of one backup.
@@ -72,6 +71,21 @@ impl MountEntry {
     }
 }
 
+/// Takes the place of a mount point's [`Stat`] in a listing, so that the rules apply before it is touched.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("it is a mount point, and was not examined")]
+pub(crate) struct Unexamined {
+    pub is_kernel: bool,
+    pub is_boundary: bool,
+    pub placeholder: Stat,
+}
+
+impl Unexamined {
+    pub fn of(stat: &io::Result<Stat>) -> Option<Self> {
+        stat.as_ref().err()?.get_ref()?.downcast_ref().cloned()
+    }
+}
+
 /// The mounts that no other hides.
 #[derive(Clone, Default, Debug)]
 #[non_exhaustive]
@@ -80,7 +94,7 @@ pub struct MountTable(BTreeMap<PathBuf, MountEntry>);
 impl MountTable {
     /// Reads the table of this process.
     pub fn read() -> io::Result<Self> {
-        Ok(Self::parse(&std::fs::read("/proc/self/mountinfo")?))
+        Ok(Self::parse(&os::mount_table()?))
     }
 
     /// Parses the format of `proc_pid_mountinfo(5)`.
@@ -98,7 +112,7 @@ impl MountTable {
             let siblings = children.remove(&parent).unwrap_or_default();
             for (point, (id, mount)) in &siblings {
                 let is_hidden = point.ancestors().skip(1).any(|above| siblings.contains_key(above));
-                if !is_hidden && !point.iter().any(|name| is_snapshot_name(name.as_bytes())) {
+                if !is_hidden && !point.iter().any(|name| is_snapshot_name(name.as_encoded_bytes())) {
                     visible.insert(mount.point.clone(), (*mount).clone());
                     parents.push(Some(*id));
                 }
@@ -172,7 +186,7 @@ fn unescape(field: &[u8]) -> PathBuf {
         path.push(digits.iter().fold(0, |byte, digit| byte << 3 | digit & 7));
         path.extend(rest);
     }
-    OsString::from_vec(path).into()
+    os::from_bytes(&path).into()
 }
 
 #[cfg(test)]

@@ -6,13 +6,9 @@
 //! what it could be, and a file beside or below it proves that. The calls block.
 
 use super::mounts::is_snapshot_name;
-use super::syscalls::{names, without_atime};
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
-use std::ffi::OsStr;
-use std::fs::File;
+use super::syscalls::{is_invisible, list_names, open_marker};
+use farshore_core::__private::os;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// The name of a file, and the bytes that it starts with.
@@ -38,10 +34,10 @@ pub struct UserDir {
 
 /// The passphrases of jobs, and the keys of a machine that has joined.
 pub const SECRETS: UserDir =
-    UserDir { variable: "XDG_DATA_HOME", in_home: ".local/share", name: "farshore/secrets" };
+    UserDir { variable: "XDG_DATA_HOME", in_home: os::DATA_HOME, name: "farshore/secrets" };
 /// The state and the history of jobs.
 pub const JOBS: UserDir =
-    UserDir { variable: "XDG_STATE_HOME", in_home: ".local/state", name: "farshore/jobs" };
+    UserDir { variable: "XDG_STATE_HOME", in_home: os::STATE_HOME, name: "farshore/jobs" };
 
 /// What an entry could be, by its name.
 #[derive(Clone, Copy)]
@@ -91,14 +87,14 @@ pub(crate) fn is_candidate(path: &[u8]) -> bool {
 }
 
 fn candidate_at(path: &Path) -> Option<Candidate> {
-    candidate(path.file_name()?.as_bytes())
+    candidate(path.file_name()?.as_encoded_bytes())
 }
 
 /// Whether an entry at this absolute path is Farshore's, or would be.
 fn is_own(path: &Path) -> io::Result<bool> {
     let Some((candidate, dir)) = candidate_at(path).zip(path.parent()) else { return Ok(false) };
     Ok(match candidate {
-        Candidate::Shard => is_shard(&path.to_string_lossy()),
+        Candidate::Shard => is_shard(&String::from_utf8_lossy(&os::stored_path(path))),
         Candidate::ShardDir => has(path, SHARDS_MARKER)? || has(dir, NODE_MARKER)?,
         Candidate::InShardDir => has(dir, SHARDS_MARKER)?,
         Candidate::InDataDir => has(dir, NODE_MARKER)?,
@@ -153,31 +149,24 @@ impl UserDir {
 
 /// Finds the directory of `dev`, and that of `up` after its `up.toml` was edited or lost.
 fn holds_nodes(dir: &Path) -> io::Result<bool> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let listed = rustix::fs::open(dir, flags, Mode::empty()).and_then(names);
-    let nodes = if_visible(listed.map_err(Into::into))?.unwrap_or_default();
-    any(nodes.iter().map(|node| has(&dir.join(OsStr::from_bytes(node)).join("data"), NODE_MARKER)))
+    let nodes = if_visible(list_names(dir))?.unwrap_or_default();
+    any(nodes.iter().map(|node| has(&dir.join(os::from_bytes(node)).join("data"), NODE_MARKER)))
 }
 
 fn has(dir: &Path, (name, start): Marker) -> io::Result<bool> {
     let (path, mut head) = (dir.join(name), Vec::new());
     // Opening a device or a pipe could have side effects.
-    if if_visible(path.metadata())?.is_some_and(|file| file.is_file()) {
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let opened = without_atime(flags, |flags| rustix::fs::open(&path, flags, Mode::empty()));
-        if let Some(file) = if_visible(opened.map_err(Into::into))? {
-            File::from(file).take(start.len() as u64).read_to_end(&mut head)?;
-        }
+    if if_visible(path.metadata())?.is_some_and(|file| file.is_file())
+        && let Some(file) = if_visible(open_marker(&path))?
+    {
+        file.take(start.len() as u64).read_to_end(&mut head)?;
     }
     Ok(head == start)
 }
 
 /// `None` if the path leads to nothing that this user may see. A failing disk stays an error.
 fn if_visible<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result.as_ref().err().and_then(Errno::from_io_error) {
-        Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS | Errno::NAMETOOLONG) => Ok(None),
-        _ => result.map(Some),
-    }
+    if result.as_ref().is_err_and(is_invisible) { Ok(None) } else { result.map(Some) }
 }
 
 fn any(mut tests: impl Iterator<Item = io::Result<bool>>) -> io::Result<bool> {
@@ -196,7 +185,8 @@ impl Sightings {
     const LISTED_MAX: usize = 12;
 
     pub fn add(&mut self, path: &[u8]) {
-        let dir = Path::new(OsStr::from_bytes(path)).parent().filter(|dir| !dir.as_os_str().is_empty());
+        let path = os::from_bytes(path);
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
         let dir = dir.unwrap_or(".".as_ref()).display().to_string();
         if self.0.len() <= Self::LISTED_MAX && !self.0.contains(&dir) {
             self.0.push(if self.0.len() < Self::LISTED_MAX { dir } else { "and more".into() });

@@ -8,14 +8,17 @@ mod listing;
 mod threads;
 pub(crate) mod view;
 
+pub use super::syscalls::list_names;
+
 use super::accounts::{AccountKind, Accounts};
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
 use super::mounts::MountTable;
 use super::source::{Listing, Opened, Source};
-use super::syscalls::{self, is_native, retry};
+use super::syscalls::{is_native, retry};
 use super::{as_path, own};
 use async_trait::async_trait;
 use attributes::{AttributeErrors, xattrs};
+use farshore_core::__private::os;
 use farshore_core::host::{Compute, compute};
 use farshore_core::limits::FILE_LEASE_WAIT_MS;
 use file::{fingerprint, open_file, open_quietly};
@@ -24,7 +27,7 @@ use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -97,7 +100,7 @@ impl RealSource {
         Ok(OsString::from_vec(self.requested.resolve(path)?).into())
     }
 
-    /// Lists mount points as [`view::Unexamined`], and reads from snapshots. Call it before anything is read.
+    /// Lists mount points as [`super::mounts::Unexamined`], and reads from snapshots. Call it before anything is read.
     pub(crate) fn set_mounts(&self, table: MountTable, redirects: Redirects) {
         assert!(self.requested.view.set(View::new(table, redirects)).is_ok(), "the source is in use");
     }
@@ -337,12 +340,6 @@ impl Source for RealSource {
     }
 }
 
-/// Lists a directory in sorted order, following symbolic links. Its access time is not updated.
-pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    Ok(retry(|| syscalls::names(rustix::fs::open(dir, flags, Mode::empty())?))?)
-}
-
 /// An open directory. It stays valid if its path is later renamed or replaced.
 struct OpenDir {
     fd: OwnedFd,
@@ -444,23 +441,7 @@ fn image(device: Stat, seen: &Fingerprint) -> Stat {
 /// Makes a path absolute and removes `.`, `..` and doubled slashes lexically, as restic does.
 /// Symbolic links are not resolved.
 pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
-    let mut whole = Vec::new();
-    if !path.as_bytes().starts_with(b"/") {
-        whole.extend_from_slice(std::env::current_dir()?.as_os_str().as_bytes());
-        whole.push(b'/');
-    }
-    whole.extend_from_slice(path.as_bytes());
-    // A file of paths may contain a NUL, which would fail every later call.
-    CString::new(whole.as_slice()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    let mut parts: Vec<&[u8]> = Vec::new();
-    for part in whole.split(|byte| *byte == b'/') {
-        match part {
-            b"" | b"." => {}
-            b".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    Ok([b"/".as_slice(), &parts.join(&b'/')].concat())
+    os::absolute(path.as_ref())
 }
 
 #[cfg(test)]

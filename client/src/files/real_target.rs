@@ -6,9 +6,10 @@
 mod file;
 mod groups;
 mod owners;
-pub(crate) mod shared;
 
-use super::accounts::{AccountNames, Accounts, is_acl};
+pub use super::target_options::{TargetOptions, WriteMode, XattrFilter};
+
+use super::accounts::{Accounts, is_acl};
 use super::meta::{FileKind, FileTime, Meta, Xattr};
 use super::own;
 use super::syscalls::{names, reopen_dir, without_atime};
@@ -27,7 +28,6 @@ use rustix::fs::{
     self, AtFlags, FileType, Mode, OFlags, StatxFlags, Timespec, Timestamps, UTIME_OMIT, XattrFlags,
 };
 use rustix::time::{ClockId, clock_gettime};
-use shared::Shared;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
@@ -74,42 +74,6 @@ struct Root {
 
 /// Maps the hash of a lowercased path to the hash of the spelling that claimed it.
 type Claimed = Mutex<BTreeMap<[u8; 8], [u8; 8]>>;
-
-/// How files are written into the target directory.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct WriteMode {
-    /// Leave runs of zeros as holes, even where there is space for them.
-    pub sparse: bool,
-    /// Keep unfinished files for the next restore to resume. Those of a killed process remain in
-    /// any case.
-    pub keep_begun: bool,
-    /// Restore owners and ACL entries by their recorded names where those exist locally, and by their
-    /// numeric ids otherwise.
-    pub owners_by_name: bool,
-}
-
-/// Selects extended attributes by name.
-pub type XattrFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
-
-/// Options in addition to [`WriteMode`].
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct TargetOptions {
-    /// Write only the differing blocks into existing files, instead of replacing them by new ones.
-    /// An interrupted restore then leaves a file that mixes old and new. A file with several
-    /// names is still replaced.
-    pub in_place: bool,
-    /// Extended attributes that it rejects are neither set nor removed.
-    pub xattr_filter: Option<XattrFilter>,
-    /// Further files that count as the live settings of Farshore.
-    #[doc(hidden)]
-    pub settings: Vec<PathBuf>,
-    /// The names of the users and groups in the snapshot's ACLs.
-    pub(crate) acl_names: AccountNames,
-    /// What is restored, as `ID:PATH`.
-    pub(crate) spec: Option<PathBuf>,
-    pub(crate) shared: Arc<Shared>,
-}
 
 impl RealTarget {
     /// Opens the directory, creating it and its parents if needed. Symbolic links in `path` itself

@@ -2,8 +2,13 @@
 
 use farshore_core::limits::SOURCE_RETRY_MS;
 use rustix::fd::{AsFd, AsRawFd, OwnedFd};
-use rustix::fs::{Advice, Dir, Mode, OFlags, SeekFrom};
+use rustix::fs::{Advice, AtFlags, CWD, Dir, Mode, OFlags, SeekFrom, StatxFlags, statx};
 use rustix::io::{Errno, Result};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::time::Duration;
 
 /// Magic numbers of network file systems: NFS, three of SMB, 9p and Ceph.
@@ -105,6 +110,40 @@ pub fn hole_at(fd: impl AsFd, offset: u64) -> u64 {
         found => found,
     };
     end.map_or(0, |end| end.saturating_sub(offset))
+}
+
+/// Lists a directory in sorted order, following symbolic links. Its access time is not updated.
+pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    Ok(retry(|| names(rustix::fs::open(dir, flags, Mode::empty())?))?)
+}
+
+/// Opens a file for reading, without blocking or updating its access time.
+pub fn open_marker(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(without_atime(flags, |flags| rustix::fs::open(path, flags, Mode::empty()))?.into())
+}
+
+/// Whether the path has led to nothing that this user may see.
+pub fn is_invisible(error: &io::Error) -> bool {
+    let invisible = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP, Errno::ACCESS, Errno::NAMETOOLONG];
+    Errno::from_io_error(error).is_some_and(|errno| invisible.contains(&errno))
+}
+
+/// `None` if the file system does not say.
+pub fn free_bytes(fd: impl AsFd) -> Option<u64> {
+    let on = rustix::fs::fstatvfs(fd).ok().filter(|on| on.f_blocks > 0)?;
+    Some(on.f_bavail.saturating_mul(on.f_frsize))
+}
+
+/// The id of the mount that contains a path. `None` on kernels before 5.8.
+pub fn mount_id(path: &Path) -> Option<u64> {
+    let stat = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
+    StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::MNT_ID).then_some(stat.stx_mnt_id)
+}
+
+pub fn as_path(bytes: &[u8]) -> &Path {
+    OsStr::from_bytes(bytes).as_ref()
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 //! create a path first, and then read or replace what is written there.
 #![expect(clippy::disallowed_methods, reason = "this module inspects the local file system")]
 
+use super::syscalls::mount_id;
 use crate::error::{Error, Result};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use farshore_core::__private::os::{self, MetadataExt};
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Creates a directory if needed, and checks it. It may itself belong to the user `given_to`.
@@ -17,7 +17,7 @@ pub fn create(dir: &Path, given_to: Option<u32>) -> Result<()> {
     for (inner, outer) in whole.ancestors().zip(whole.ancestors().skip(1)) {
         let is_open_to_all = fs::metadata(outer).map_err(failed)?.mode() & 0o1002 == 0o1002;
         let owner = fs::symlink_metadata(inner).map_err(failed)?.uid();
-        let is_ours = [0, rustix::process::geteuid().as_raw()].contains(&owner);
+        let is_ours = [0, os::user_id()].contains(&owner);
         let is_given = inner == whole && given_to == Some(owner);
         // A mount point is trusted, because mounting needs privileges.
         if is_open_to_all && !is_ours && !is_given && mount_id(inner) == mount_id(&outer.join(".")) {
@@ -28,10 +28,4 @@ pub fn create(dir: &Path, given_to: Option<u32>) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// The id of the mount that contains a path. `None` on kernels before 5.8.
-fn mount_id(path: &Path) -> Option<u64> {
-    let stat = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
-    StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::MNT_ID).then_some(stat.stx_mnt_id)
 }

@@ -7,7 +7,7 @@ use rustix::io::Errno;
 /// The Linux limit on the size of one attribute value, and of a list of names.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 /// The attribute that holds file capabilities.
-pub const CAPABILITY: &[u8] = b"security.capability";
+pub const CAPABILITY: &[u8] = super::meta::CAPABILITY;
 
 /// Returns the bytes that a call writes into a buffer. Tries a small buffer first, then the largest
 /// that Linux fills. Querying the length with an empty buffer does not work: rustix returns 0 for

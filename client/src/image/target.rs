@@ -1,15 +1,13 @@
 //! The block device or NBD export that an image is restored to.
-#![expect(clippy::disallowed_methods, reason = "a device is outside any simulation")]
 
 use crate::error::{Error, Result};
 use crate::nbd::{NbdClient, NbdUrl};
 use bytes::Bytes;
+use farshore_core::__private::os::{self, FileExt, MetadataExt};
 use farshore_core::host::{Host, waiting};
 use roaring::RoaringBitmap;
-use rustix::fs::{Advice, FlockOperation, OFlags, fadvise, fcntl_lock};
 use std::fs::File;
-use std::io::{self, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -42,13 +40,13 @@ impl BlockTarget {
                 && target.ancestors().find_map(device) == device("/dev".as_ref())
         };
         NbdUrl::is_url(target)
-            || target.metadata().map_or_else(|_| is_in_dev(), |file| file.file_type().is_block_device())
+            || target.metadata().map_or_else(|_| is_in_dev(), |file| os::is_block_device(file.file_type()))
     }
 
     /// Opens a block device. Fails if it or a partition is mounted or otherwise claimed, or if QEMU uses it.
     pub fn device(host: &Host, path: &Path) -> Result<Self> {
         let name = path.display().to_string();
-        let (file, size) = open_exclusively(path).map_err(|error| match error.kind() {
+        let (file, size) = os::open_device(path).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy | io::ErrorKind::WouldBlock => Error::Invalid(format!(
                 "{name} is mounted or in use, and was not changed; unmount it, or stop what uses it"
             )),
@@ -122,10 +120,7 @@ impl BlockTarget {
             Disk::Export(nbd, _) => nbd.flush().await,
             Disk::Device(file, host) => {
                 let file = file.clone();
-                waiting(&*host.compute, move || {
-                    file.sync_all().and_then(|()| Ok(fadvise(&*file, 0, None, Advice::DontNeed)?))
-                })
-                .await
+                waiting(&*host.compute, move || file.sync_all().and_then(|()| os::drop_cache(&file))).await
             }
         };
         flushed.map_err(|error| Error::local(format!("flush {}", self.name), error))
@@ -134,21 +129,4 @@ impl BlockTarget {
 
 fn map_blocks(offset: u64, len: u64) -> std::ops::Range<u32> {
     (offset / u64::from(MAP_BLOCK_BYTES)) as u32..(offset + len).div_ceil(MAP_BLOCK_BYTES.into()) as u32
-}
-
-/// Linux refuses `O_EXCL` on a claimed device. QEMU claims none, but locks a few bytes.
-fn open_exclusively(path: &Path) -> io::Result<(File, u64)> {
-    let mut file =
-        File::options().read(true).write(true).custom_flags(OFlags::EXCL.bits() as i32).open(path)?;
-    if !file.metadata()?.file_type().is_block_device() {
-        return Err(io::Error::other("it is not a block device"));
-    }
-    // A read-only device opens for writing, but refuses even an empty write.
-    if file.write_at(&[], 0).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
-        return Err(io::Error::other("it is read-only"));
-    }
-    fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
-    // Somebody may have written through a partition, whose cache is separate.
-    fadvise(&file, 0, None, Advice::DontNeed)?;
-    file.seek(SeekFrom::End(0)).map(|size| (file, size))
 }

@@ -2,13 +2,14 @@
 #![expect(clippy::disallowed_methods, reason = "an NBD server is outside the simulated cluster")]
 
 use crate::error::{Error, Result};
+use farshore_core::__private::os;
 use farshore_core::host::ByteStream;
 use percent_encoding::percent_decode_str;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::{fmt, io};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 const DEFAULT_PORT: u16 = 10_809;
 
@@ -54,7 +55,7 @@ impl NbdUrl {
 
     pub(super) async fn dial(&self) -> io::Result<Box<dyn ByteStream>> {
         Ok(match &self.server {
-            Server::Unix(socket) => Box::new(UnixStream::connect(socket).await?),
+            Server::Unix(socket) => Box::new(os::connect_local(socket).await?),
             Server::Tcp(address) => {
                 let stream = TcpStream::connect(address).await?;
                 stream.set_nodelay(true)?;

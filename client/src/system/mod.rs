@@ -10,13 +10,12 @@ mod program;
 mod snapshots;
 mod survey;
 
-pub use survey::Sources;
-
 use crate::error::{Error, Result};
 use crate::files::RealSource;
 use crate::files::accounts::{AccountNames, Accounts};
 use crate::files::real_source::view::Redirects;
 use crate::progress::{Event, Progress};
+use crate::sources::Sources;
 use crate::wording::{name_some, shell_quoted};
 use farshore_core::host::real::Processors;
 use farshore_core::host::{Host, random, waiting};

@@ -3,29 +3,12 @@
 use crate::files::mounts::{MountEntry, MountTable};
 use crate::files::{RealSource, as_path};
 use crate::history::excludes_below;
-use crate::pattern::{PatternList, names};
+use crate::pattern::names;
+use crate::sources::Sources;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// What a backup was asked to read.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct Sources {
-    /// Absolute paths.
-    pub paths: Vec<Vec<u8>>,
-    /// The path under which the only one is recorded.
-    pub recorded_as: Option<Vec<u8>>,
-    /// The exclude patterns.
-    pub excludes: PatternList,
-    /// The paths that may be read live.
-    pub accepted: PatternList,
-    /// Whether it stops at other file systems.
-    pub one_file_system: bool,
-    /// Whether it reads from file system snapshots.
-    pub uses_snapshots: bool,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fate {
@@ -151,6 +134,7 @@ impl Survey {
 mod tests {
     use super::*;
     use crate::pattern::Pattern;
+    use crate::pattern::PatternList;
 
     #[test]
     fn one_file_system_skips_other_subvolumes_and_all_below_them() {

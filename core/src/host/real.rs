@@ -11,6 +11,7 @@ pub use processors::Processors;
 use super::{ByteStream, Entropy, Kv, KvError, KvFactory, KvRole, Listener, Net, WallClock};
 use super::{Disk, DiskFile, Space};
 use crate::limits::{LINK_DEAD_MS, NODES_MAX, SOCKET_READ_BYTES};
+use crate::os;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -62,7 +63,7 @@ async fn bind_both_families(port: u16) -> io::Result<TcpListener> {
     let Ok(socket) = TcpSocket::new_v6() else {
         return TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await;
     };
-    rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    os::accept_both_families(&socket)?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
     socket.listen(LISTEN_BACKLOG)
@@ -146,7 +147,7 @@ impl Listener for TcpAccept {
 fn configure(stream: TcpStream) -> io::Result<Box<dyn ByteStream>> {
     stream.set_nodelay(true)?;
     // Only the kernel sees acknowledgements, so only it can tell a dead link from a slow one.
-    rustix::net::sockopt::set_tcp_user_timeout(&stream, LINK_DEAD_MS as u32)?;
+    os::set_ack_timeout(&stream, LINK_DEAD_MS as u32)?;
     Ok(Box::new(BufReader::with_capacity(SOCKET_READ_BYTES, stream)))
 }
 
@@ -155,10 +156,10 @@ pub fn read_at(file: &std::fs::File, offset: u64, len: usize) -> io::Result<Byte
     let mut bytes = Vec::with_capacity(len);
     while bytes.len() < len {
         let at = offset + bytes.len() as u64;
-        match rustix::io::pread(file, rustix::buffer::spare_capacity(&mut bytes), at) {
+        match os::read_more_at(file, &mut bytes, at) {
             Ok(0) => break,
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(e) => return Err(e.into()),
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+            _ => {}
         }
     }
     bytes.truncate(len);

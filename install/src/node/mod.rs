@@ -2,9 +2,12 @@
 
 pub mod addresses;
 pub mod bucket;
+#[cfg(unix)]
 pub(crate) mod discard;
 pub mod enrol;
+#[cfg(unix)]
 pub mod installed;
 pub mod ready;
 pub mod roster;
+#[cfg(unix)]
 pub mod systemd;

@@ -10,7 +10,7 @@ use crate::input::{profile, secret};
 use crate::output::text::span;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
-use rustix::fs::Access;
+use farshore_core::__private::os;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -55,18 +55,14 @@ pub async fn open_repositories(config: &ConfigFile, typed: &Global) -> Result<BT
     Ok(warnings)
 }
 
-fn lacks(access: Access, path: &Path) -> Option<std::io::Error> {
-    rustix::fs::access(path, access).err().map(Into::into)
-}
-
 fn unreadable(what: &str, path: &Path) -> Option<String> {
-    lacks(Access::READ_OK, path).map(|error| format!("cannot read {what} {}: {error}", path.display()))
+    os::check_readable(path).err().map(|error| format!("cannot read {what} {}: {error}", path.display()))
 }
 
 fn state_warning(state: &Path) -> Option<String> {
     let existing = state.ancestors().find(|dir| dir.exists())?;
     let why = if existing.is_dir() {
-        lacks(Access::WRITE_OK, existing)?.to_string()
+        os::check_writable(existing).err()?.to_string()
     } else {
         format!("{} is not a directory", existing.display())
     };

@@ -19,9 +19,9 @@ pub mod shared;
 pub mod config;
 pub mod config_source;
 pub mod due;
-mod power;
 mod process;
 pub mod schedule;
+#[cfg_attr(windows, path = "../windows/shell.rs")]
 pub mod shell;
 pub mod sources;
 pub mod state;
@@ -37,6 +37,7 @@ use crate::install::identity::Identity;
 use crate::monitor::notify::{Notifier, STATE_FILE};
 use config::ConfigFile;
 use config_source::{Loaded, keep_copy};
+use farshore_core::__private::os;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::{hash_parts, hex};
 use farshore_sdk::health::{Code, Finding, Subject};
@@ -121,7 +122,7 @@ pub(crate) fn open_state(config: &ConfigFile) -> Result<Option<Store>, Exit> {
 /// kept in the directory for temporary files.
 async fn report_state(config: &ConfigFile, error: Option<&Exit>) {
     let name = hex(&hash_parts(&[config.state.as_os_str().as_encoded_bytes()])[..8]);
-    let dir = std::env::temp_dir().join(format!("farshore-{}-{name}", rustix::process::geteuid().as_raw()));
+    let dir = std::env::temp_dir().join(format!("farshore-{}-{name}", os::user_id()));
     if config.notify.is_empty() || error.is_none() && !dir.exists() || files::own_dir(&dir).is_err() {
         return;
     }

@@ -4,8 +4,8 @@ use super::config::{ConfigFile, Job};
 use super::state::Hold;
 use crate::install::identity::Identity;
 use farshore_client::__private::Origin;
+use farshore_core::__private::os;
 use farshore_core::topology::Name;
-use std::os::unix::ffi::OsStrExt;
 
 pub(super) const VARIABLE: &str = "FARSHORE_ORIGIN";
 
@@ -23,8 +23,7 @@ pub fn of_machine(config: &ConfigFile) -> Origin {
         origin.installation = Some(own.installation);
     }
     let waiting = config.jobs.iter().filter(|job| config.state_of(job).has(Hold::Source));
-    origin.unrestored =
-        waiting.flat_map(|job| &job.paths).map(|path| path.as_os_str().as_bytes().into()).collect();
+    origin.unrestored = waiting.flat_map(|job| &job.paths).map(|path| os::stored_path(path).into()).collect();
     origin
 }
 

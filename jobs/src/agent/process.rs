@@ -1,9 +1,9 @@
 //! Runs a hook or a command of a job, and keeps the end of its output as the cause of a failure.
 
 use crate::exit::{self, Exit};
+use farshore_core::__private::os::{self, FileExt, ProcessGroup};
 use serde_json::Value;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -53,6 +53,7 @@ pub(super) async fn run(
     let mut child = spawned.map_err(|why| {
         Exit::failure(format!("cannot start {}: {why}", command.as_std().get_program().display()))
     })?;
+    let group = ProcessGroup::of(&child);
     let mut data = child.stdout.take().map(|stdout| BufReader::new(stdout).split(b'\n')).zip(on_data);
     let waited = async {
         while let Some((lines, on_data)) = &mut data
@@ -65,7 +66,7 @@ pub(super) async fn run(
     let (status, was_stopped) = tokio::select! {
         biased;
         status = waited => (status, false),
-        () = stop => (end(&mut child).await, true),
+        () = stop => (end(&mut child, group.as_ref()).await, true),
         () = output.follow() => unreachable!("following never ends"),
     };
     output.read(true);
@@ -75,7 +76,8 @@ pub(super) async fn run(
 /// Output in an unnamed file. With a pipe, a service that a hook starts would die of SIGPIPE once the
 /// agent has ended. Without space for the file, the process inherits the agent's output.
 struct Capture<'a> {
-    file: Option<File>,
+    /// For reading, and for the process.
+    file: Option<(File, File)>,
     offset: u64,
     tail: String,
     path_errors: u64,
@@ -84,22 +86,14 @@ struct Capture<'a> {
 
 impl<'a> Capture<'a> {
     fn new(on_line: &'a dyn Fn(&str)) -> Self {
-        let is_usable = |file: &File| {
-            file.write_at(b" ", 0).is_ok()
-                && file.set_len(0).is_ok()
-                && rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::APPEND).is_ok()
-        };
-        Capture {
-            file: tempfile::tempfile().ok().filter(is_usable),
-            offset: 0,
-            tail: String::new(),
-            path_errors: 0,
-            on_line,
-        }
+        Capture { file: unnamed_file().ok(), offset: 0, tail: String::new(), path_errors: 0, on_line }
     }
 
     fn stdio(&self) -> Stdio {
-        self.file.as_ref().and_then(|file| file.try_clone().ok()).map_or_else(Stdio::inherit, Stdio::from)
+        self.file
+            .as_ref()
+            .and_then(|(_, file)| file.try_clone().ok())
+            .map_or_else(Stdio::inherit, Stdio::from)
     }
 
     async fn follow(&mut self) {
@@ -111,7 +105,7 @@ impl<'a> Capture<'a> {
 
     /// Passes on the new lines, and at the end also an unfinished one.
     fn read(&mut self, is_end: bool) {
-        let Some(file) = &self.file else { return };
+        let Some((file, _)) = &self.file else { return };
         let len = file.metadata().map_or(0, |file| file.len());
         // `> /dev/stderr` truncates the file.
         let from = if len < self.offset { 0 } else { self.offset }.max(len.saturating_sub(READ_BYTES_MAX));
@@ -149,6 +143,14 @@ impl<'a> Capture<'a> {
     }
 }
 
+/// An empty file that is open twice. It fails on a full disk.
+fn unnamed_file() -> std::io::Result<(File, File)> {
+    let named = tempfile::NamedTempFile::new()?;
+    named.as_file().write_all_at(b" ", 0)?;
+    named.as_file().set_len(0)?;
+    Ok((File::open(&named)?, os::open_for_output(named.path())?))
+}
+
 /// The text of a line that `--json` writes to standard error. Other lines stay as they are.
 fn readable(line: &str, json: &Value) -> String {
     match (json["item"].as_str(), json["message"].as_str().or(json["error"]["message"].as_str())) {
@@ -159,21 +161,18 @@ fn readable(line: &str, json: &Value) -> String {
 
 /// The exit code of a process. Death by a signal counts as an interruption.
 fn code_of(status: Option<ExitStatus>) -> u8 {
-    let code = status.and_then(|status| status.code()).and_then(|code| u8::try_from(code).ok());
+    let code =
+        status.and_then(|status| status.code()).map(|code| u8::try_from(code).unwrap_or(exit::FAILURE));
     code.unwrap_or(exit::INTERRUPTED)
 }
 
-/// Sends SIGINT to a process and its group, then SIGKILL after the grace period.
-async fn end(child: &mut Child) -> Option<ExitStatus> {
-    let pid = child.id().and_then(|pid| rustix::process::Pid::from_raw(pid as i32))?;
-    // A hook leads its own process group. A backup does not.
-    if rustix::process::kill_process_group(pid, rustix::process::Signal::INT).is_err() {
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::INT);
-    }
+/// Asks a process and its group to stop, and kills them after the grace period.
+async fn end(child: &mut Child, group: Option<&ProcessGroup>) -> Option<ExitStatus> {
+    group.inspect(|group| group.interrupt());
     match tokio::time::timeout(KILL_GRACE, child.wait()).await {
         Ok(status) => status.ok(),
         Err(_) => {
-            let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
+            group.inspect(|group| group.kill());
             let _ = child.start_kill();
             // A process that waits for a hung mount may never end.
             tokio::time::timeout(KILL_GRACE, child.wait()).await.ok()?.ok()

@@ -5,10 +5,11 @@ use super::process::{self, Ended};
 use super::shared::{Agent, Scope};
 use super::state::{Kind, Recorder};
 use super::turns::Turn;
-use super::{lease, origin, power, shell};
+use super::{lease, origin, shell};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use farshore_bucket::environment::Environment;
+use farshore_core::__private::os;
 use farshore_sdk::{files, local_cluster};
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -90,7 +91,9 @@ impl<'a> Runner<'a> {
         self.config.state_of(self.job).refuse_if_held()?;
         self.environment_error.clone().map_or(Ok(()), Err)?;
         if let Some(environment) = &self.global.job_environment {
-            command.env_clear().envs(&environment.0).current_dir("/");
+            let of_system =
+                os::SYSTEM_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+            command.env_clear().envs(of_system).envs(&environment.0).current_dir("/");
         }
         if let Some(dir) = &self.job.directory {
             command.current_dir(dir);
@@ -148,7 +151,7 @@ impl<'a> Runner<'a> {
 
     /// What a due run must wait for, if anything. A condition that cannot be run is an error.
     pub async fn waits_for(&self) -> Result<Option<&'static str>, Exit> {
-        if self.job.on_ac_power && power::is_on_battery() {
+        if self.job.on_ac_power && os::is_on_battery() {
             return Ok(Some("mains power"));
         }
         match self.start_hook(Hook::Condition, &[], None).await? {
@@ -189,7 +192,8 @@ impl<'a> Runner<'a> {
             run.turn.progress(true);
         }
         let mut command = self.enter(shell::command(text, hook, self.job.hooks.strict.contains(&hook)))?;
-        command.process_group(0).env("FARSHORE_JOB", self.job.name.as_str());
+        os::lead_group(command.as_std_mut());
+        command.env("FARSHORE_JOB", self.job.name.as_str());
         command.envs(env.iter().map(|(name, value)| (name, value)));
         let (timeout, was_interrupted) = (self.job.hooks.timeout, Cell::new(false));
         let stop = async {

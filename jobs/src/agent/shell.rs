@@ -11,7 +11,13 @@ const STRICT_SHELLS: [&str; 4] =
 /// Makes every shell and subshell end with the code of its last failed command.
 const GO_ON: &str = r#"set -E -o pipefail; trap 'trap "exit $?" EXIT' ERR"#;
 
-pub(crate) fn bash() -> Option<PathBuf> {
+/// Which failures of this hook would not count.
+pub(crate) fn warning(text: &str) -> Option<&'static str> {
+    (bash().is_none() && text.contains('|'))
+        .then_some("without bash, a command that fails within a pipe may go unnoticed")
+}
+
+fn bash() -> Option<PathBuf> {
     STRICT_SHELLS.into_iter().map(PathBuf::from).find(|shell| shell.exists())
 }
 

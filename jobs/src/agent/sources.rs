@@ -7,14 +7,12 @@ use super::state::{Gap, Store};
 use crate::input::path_lists::named_dirs;
 use farshore_client::__private::MountTable;
 use farshore_client::files::real_source::list_names;
+use farshore_core::__private::os;
 use farshore_core::id::SnapshotId;
 use serde::Deserialize;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 /// Names the job's input as a whole, which also covers sources that are not paths.
@@ -132,7 +130,7 @@ pub(crate) fn check_kinds(job: &Job) -> Result<(), String> {
         };
         match (path.metadata().map(|file| file.file_type()), &target) {
             (Ok(kind), _) if args.image && !kind.is_dir() => {}
-            (Ok(kind), _) if kind.is_block_device() => {
+            (Ok(kind), _) if os::is_block_device(kind) => {
                 return Err(format!("{name} is a block device, whose contents need --image"));
             }
             _ if own.is_file() || own.is_dir() || own.is_symlink() && job.paths.iter().any(is_covered) => {}
@@ -184,7 +182,7 @@ fn has_data(root: &Path, list: List) -> Result<bool, String> {
             other => other.map(|_| Vec::new()),
         };
         match names {
-            Ok(names) => pending.extend(names.iter().map(|name| path.join(OsStr::from_bytes(name)))),
+            Ok(names) => pending.extend(names.iter().map(|name| path.join(os::from_bytes(name)))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => result = Err(format!("cannot read {}: {error}", path.display())),
         }

@@ -9,6 +9,7 @@ use crate::output::terminal::is_for_console;
 use crate::record::{self, Record, has_saved, own_home};
 use farshore_client::__private::{History, HomeMove, overlap};
 use farshore_client::Repository;
+use farshore_core::__private::os;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_sdk::files::shell_word;
 use std::path::{Path, PathBuf};
@@ -21,9 +22,10 @@ pub(super) fn given_move(
     history: &History,
     machine: Option<&str>,
 ) -> Result<Option<HomeMove>, Exit> {
+    let stored = |path: &Path| path_text(&os::from_bytes(&os::stored_path(path)));
     let mut moved = HomeMove::default();
-    moved.from = path_text(&PathBuf::from_iter(old.components()))?;
-    moved.to = own_home().unwrap_or_default();
+    moved.from = stored(&PathBuf::from_iter(old.components()))?;
+    moved.to = stored(own_home().unwrap_or_default().as_ref())?;
     let bad = |why: &str| Exit::failure(format!("--old-home {}: {why}", old.display()));
     if moved.from == moved.to {
         return Ok(None);
@@ -125,6 +127,7 @@ impl VisitMut for Mover<'_> {
 
 /// Replaces the old home wherever a path starts with it.
 pub(super) fn replace(text: &str, HomeMove { from, to, .. }: &HomeMove) -> String {
+    let [from, to] = &[from, to].map(|path| os::local_path(path.as_bytes()).display().to_string());
     let is_in_name = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     let mut new = text.to_owned();
     for (at, _) in text.rmatch_indices(from.as_str()) {

@@ -5,6 +5,7 @@ use crate::agent::lease;
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::exit::Exit;
 use crate::file::{self, JobsFile, path_text};
+use crate::input::disk_source;
 use crate::install::identity::Identity;
 use crate::monitor::notify::Target;
 use crate::record::Record;
@@ -72,7 +73,7 @@ impl<'a> Recorded<'a> {
     pub fn keep_host(&self, document: &mut DocumentMut, job: &Job) -> Result<(), Exit> {
         let own = Identity::machine(&job.state);
         if lease::host(job) == own && self.record.host != own {
-            let disks = job.backup().and_then(|args| args.disk_source().ok()?);
+            let disks = job.backup().and_then(|args| disk_source::parse(&args).ok()?);
             let host = disks.map_or_else(host_name, |disks| disks.host_name());
             let backup = BackupFlags::only("host", vec![host.replacen(&host_name(), &self.record.host, 1)]);
             edit::apply(document, job.name.as_str(), &JobArgs { backup, ..JobArgs::default() })?;

@@ -24,6 +24,7 @@ use crate::{credentials, edit, environment, save, timer};
 use farshore_client::__private::{History, HomeMove};
 use farshore_client::Repository;
 use farshore_client::local::user_name;
+use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
@@ -145,9 +146,10 @@ async fn choose_move(
     notes: &mut Notes,
 ) -> Result<Option<HomeMove>, Exit> {
     let machine = record.map(|record| &record.host).or(choices.host.as_ref());
-    let earlier = Identity::moves(&file.config.state)
-        .pop()
-        .filter(|last| Some(&last.machine) == machine && Some(&last.to) == record::own_home().as_ref());
+    let earlier = Identity::moves(&file.config.state).pop().filter(|last| {
+        Some(&last.machine) == machine
+            && record::own_home().is_some_and(|own| os::stored_path(own.as_ref()) == last.to.as_bytes())
+    });
     match (&choices.old_home, record) {
         (Some(old), _) => home::given_move(old, history, machine.map(String::as_str)),
         (None, Some(record)) if earlier.is_none() => {

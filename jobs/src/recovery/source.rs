@@ -16,13 +16,11 @@ use farshore_client::__private::{LastState, MachinePlan, Saved, Wanted, machine_
 use farshore_client::Repository;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
+use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::catalogue::JobSaved;
 use farshore_sdk::home::Defaults;
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tokio::sync::Notify;
 
 /// The jobs that wait for their source, and back up to this repository.
@@ -78,7 +76,7 @@ pub(super) async fn release_present(
         wanted.moves = identity::Identity::moves(&file.config.state);
         let displaces = |one: &Saved| {
             let overlaps = |path: &PathBuf| {
-                one.snapshot.info.paths.iter().any(|saved| overlap(saved, path.as_os_str().as_bytes()))
+                one.snapshot.info.paths.iter().any(|saved| overlap(saved, &os::stored_path(path)))
             };
             one.job() == Some(job.id().as_str())
                 || wanted.filter.hosts.contains(&one.machine) && job.paths.iter().any(overlaps)
@@ -104,7 +102,7 @@ async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool
     let stop = Notify::new();
     let mut differs = false;
     let mut each = |entry: ListedEntry| {
-        let path = Path::new(OsStr::from_bytes(&entry.path));
+        let path = &*os::local_path(&entry.path);
         let is_its = job.paths.is_empty() || job.paths.iter().any(|dir| path.starts_with(dir));
         if let Node::File { size, .. } = entry.node
             && is_its
@@ -127,7 +125,7 @@ async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool
 
 /// Whether a state has all of a job that any restore could give.
 fn is_settled(state: &LastState, job: &Job) -> bool {
-    let paths = Vec::from_iter(job.paths.iter().map(|path| path.as_os_str().as_bytes().to_vec()));
+    let paths = Vec::from_iter(job.paths.iter().map(|path| os::stored_path(path).to_vec()));
     state.is_settled(machine_of(&lease::host(job)), job.id().as_str(), &paths)
 }
 

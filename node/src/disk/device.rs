@@ -8,19 +8,13 @@
 //! - Only one caller at a time uses the handle, and an error goes to all waiters.
 //! - After the first error, files are synced individually, since each file's own handle still
 //!   reports that file's errors.
-#![expect(clippy::disallowed_methods, reason = "this file wraps the file system")]
 
+use farshore_core::__private::os;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// `syncfs` reports write errors since Linux 5.8, and the file system's own errors since 5.17.
-const KERNEL_MIN: (u32, u32) = (5, 17);
-/// ext2 to ext4, and XFS. Others, such as stacked and network file systems, may hide errors from
-/// the layers below.
-const TRUSTED: [u64; 2] = [0xef53, 0x5846_5342];
 
 /// The file systems below one directory, by device number. Usually there is one.
 pub(super) struct Devices {
@@ -40,7 +34,6 @@ struct Handle {
 impl Devices {
     /// `allowed` says whether to use `syncfs` at all.
     pub(super) fn new(allowed: bool) -> Self {
-        let allowed = allowed && kernel().is_some_and(|kernel| kernel >= KERNEL_MIN);
         Devices { by_number: Mutex::default(), allowed }
     }
 
@@ -63,7 +56,7 @@ impl Devices {
         if handle.failed {
             return None;
         }
-        let synced = rustix::fs::syncfs(&handle.file).map_err(io::Error::from);
+        let synced = os::sync_device(&handle.file);
         if let Err(why) = &synced {
             tracing::error!(%why, "a file system failed to sync; its files are synced one by one from now on");
             handle.failed = true;
@@ -79,18 +72,6 @@ impl Devices {
 
 impl Device {
     fn open(dir: &Path) -> Self {
-        let trusted = |file: &File| {
-            let stat = rustix::fs::fstatfs(file)?;
-            Ok::<_, io::Error>(TRUSTED.contains(&(stat.f_type as u64)))
-        };
-        let file = File::open(dir).ok().filter(|file| trusted(file).unwrap_or(false));
-        Device(file.map(|file| Arc::new(Mutex::new(Handle { file, failed: false }))))
+        Device(os::open_for_sync(dir).map(|file| Arc::new(Mutex::new(Handle { file, failed: false }))))
     }
-}
-
-/// Major and minor number of the running kernel.
-fn kernel() -> Option<(u32, u32)> {
-    let uname = rustix::system::uname();
-    let mut numbers = uname.release().to_str().ok()?.split(|c: char| !c.is_ascii_digit());
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }

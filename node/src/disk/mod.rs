@@ -28,13 +28,13 @@ mod device;
 use async_trait::async_trait;
 use bytes::Bytes;
 use device::Devices;
+use farshore_core::__private::os::{self, FileExt, MetadataExt};
 use farshore_core::host::{Disk, DiskFile, DiskFull, Space, dir_of, real};
 use farshore_core::id::sum_parts;
 use farshore_core::limits::{DISK_RESERVE_BYTES, DISK_THREADS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -350,7 +350,7 @@ fn list(path: &Path, sized: bool) -> io::Result<Vec<(String, Option<u64>)>> {
         if kind.is_dir() {
             name.push('/');
         }
-        entries.push((entry.ino(), name, (sized && kind.is_file()).then_some(entry)));
+        entries.push((os::disk_order(&entry), name, (sized && kind.is_file()).then_some(entry)));
     }
     if sized {
         // Stat in inode order, which follows the disk layout. Listings come in hash order.
@@ -448,9 +448,7 @@ fn change_stamp(path: &Path) -> io::Result<u64> {
 }
 
 fn space_at(path: &Path) -> io::Result<Space> {
-    let stat = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok(Space { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
+    os::disk_space(path).map(|space| Space { total: space.total, free: space.free })
 }
 
 /// Disk usage of a directory in bytes. Files that disappear during the walk are skipped.

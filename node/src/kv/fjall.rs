@@ -16,13 +16,13 @@ use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{blocking, io_error, journal};
 use async_trait::async_trait;
 use checkpoint::Checkpoint;
+use farshore_core::__private::os;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use farshore_core::limits::KV_KEY_BYTES_MAX;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use lsm_tree::Cache;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -132,7 +132,7 @@ impl FjallStore {
     fn sync_names(&self) -> Result<(), KvError> {
         let mut dirs = vec![self.path.join("keyspaces"), self.path.clone()];
         dirs.extend(self.path.parent().map(Path::to_path_buf));
-        dirs.iter().try_for_each(|dir| File::open(dir)?.sync_all()).map_err(io_error)
+        dirs.iter().try_for_each(|dir| os::sync_dir(dir)).map_err(io_error)
     }
 
     fn snapshot(&self) -> Snapshot {

@@ -3,6 +3,7 @@
 //! their own state.
 
 use async_trait::async_trait;
+use farshore_core::__private::os;
 use farshore_core::host::DiskFull;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
 use std::path::{Path, PathBuf};
@@ -34,10 +35,7 @@ pub(super) fn explain(error: KvError, root: &Path) -> KvError {
 
 fn is_full(root: &Path) -> bool {
     // A file system that reports no size does not report free space either.
-    let full = |stat: rustix::fs::StatVfs| {
-        stat.f_blocks > 0 && stat.f_bavail.saturating_mul(stat.f_frsize) < FULL_BYTES
-    };
-    rustix::fs::statvfs(root).is_ok_and(full)
+    os::disk_space(root).is_ok_and(|space| space.total > 0 && space.free < FULL_BYTES)
 }
 
 impl KvRead for Watched {

@@ -33,6 +33,7 @@
 //!   original.
 #![expect(clippy::disallowed_methods, reason = "this file reads and truncates the engine's files")]
 
+use farshore_core::__private::os::sync_dir;
 use farshore_core::host::kv::KvError;
 use farshore_core::limits::KV_JOURNAL_TAILS_KEPT;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -459,10 +460,6 @@ fn tails(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     }
     tails.sort();
     Ok(tails)
-}
-
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

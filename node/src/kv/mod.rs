@@ -26,11 +26,11 @@ pub(crate) mod testkit;
 
 use crate::disk::CATALOGUE_DIR;
 use async_trait::async_trait;
+use farshore_core::__private::os;
 use farshore_core::host::DiskFull;
 use farshore_core::host::kv::{Kv, KvError, KvFactory, KvRole};
 use farshore_core::limits::{KV_CATALOGUE_CACHE_BYTES, KV_INDEX_CACHE_BYTES};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -156,7 +156,7 @@ fn make_root(root: &Path) -> std::io::Result<()> {
         return Ok(());
     }
     std::fs::create_dir_all(root)?;
-    root.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    root.parent().map_or(Ok(()), os::sync_dir)
 }
 
 /// Renames a damaged store to `away`. After a crash it is under one of the two names.
@@ -166,13 +166,13 @@ fn put_away(root: &Path, path: &Path, away: &Path) -> std::io::Result<()> {
     }
     remove(root, away)?;
     std::fs::rename(path, away)?;
-    File::open(root)?.sync_all()
+    os::sync_dir(root)
 }
 
 fn remove(root: &Path, path: &Path) -> std::io::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e),
-        _ => File::open(root)?.sync_all(),
+        _ => os::sync_dir(root),
     }
 }
 

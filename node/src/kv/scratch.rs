@@ -4,27 +4,23 @@ use super::fjall::FjallStore;
 use super::io_error;
 use super::memory::MemoryKv;
 use async_trait::async_trait;
+use farshore_core::__private::os;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
 use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::sync::Arc;
 use tempfile::TempDir;
 
 /// Rows up to this size stay in memory, where they take about three times as much.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
-/// Removes a directory at the end of standard input, which comes however this process ends.
-const WATCHDOG: &str = r#"trap '' HUP INT TERM; read -r _; rm -rf "$0""#;
 
-/// An empty store for about this many bytes of rows. A large one is in `TMPDIR`, or else in
-/// `/var/tmp`, because `/tmp` is often in memory itself.
+/// An empty store for about this many bytes of rows. A large one is in `TMPDIR`, if that is set.
 pub(crate) fn open(bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
     if bytes <= MEMORY_BYTES_MAX {
         return Ok(Arc::new(MemoryKv::new()));
     }
-    let parent = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).unwrap_or("/var/tmp".into());
+    let parent = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).unwrap_or_else(os::large_temp_dir);
     // A rescue system may have nothing writable.
     let warn = |error: &KvError| tracing::warn!(%error, ?parent, "unpacking the catalogue in memory instead");
     let Ok(dir) = Dir::create((&parent).into()).inspect_err(warn) else {
@@ -55,12 +51,9 @@ struct Dir {
 
 impl Dir {
     fn create(parent: PathBuf) -> Result<Self, KvError> {
-        let mut builder = tempfile::Builder::new();
-        builder.prefix("farshore-catalogue").permissions(PermissionsExt::from_mode(0o700));
-        let temp = builder.tempdir_in(parent).map_err(io_error)?;
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WATCHDOG]).arg(temp.path()).process_group(0);
-        let watchdog = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+        let temp = TempDir::with_prefix_in("farshore-catalogue", parent).map_err(io_error)?;
+        os::open_dir(temp.path()).and_then(|dir| os::set_mode(&dir, 0o700)).map_err(io_error)?;
+        let watchdog = os::remove_at_exit(temp.path());
         Ok(Dir { temp, watchdog })
     }
 }

@@ -13,13 +13,13 @@ use crate::catalogue_rebuild::newest::Loaded;
 use crate::kv::fjall::FjallStore;
 use crate::kv::scratch::{Place, within};
 use crate::worker::WorkFailed;
+use farshore_core::__private::os;
 use farshore_core::host::{Kv, KvError};
 use farshore_core::id::StripeId;
 use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -64,7 +64,7 @@ impl Cache {
         let opened = opened.filter(|cached| cached.slot.dir == dir);
         let slot = match &opened {
             Some(cached) => Ok(cached.slot.clone()),
-            None => DirBuilder::new().recursive(true).mode(0o700).create(&dir).and_then(|()| Slot::lock(dir)),
+            None => os::create_private_dir(&dir).and_then(|()| Slot::lock(dir)),
         };
         let slot =
             slot.inspect_err(|why| tracing::info!(%why, "the catalogue's cache is unavailable")).ok()?;
@@ -97,16 +97,16 @@ impl Cached {
 /// The subdirectory of one cluster, which one process can use at a time.
 struct Slot {
     dir: PathBuf,
-    lock: File,
+    _lock: File,
 }
 
 impl Slot {
     fn lock(dir: PathBuf) -> io::Result<Arc<Self>> {
-        let lock = File::open(&dir)?;
+        let lock = os::open_dir_lock(&dir)?;
         lock.try_lock()?;
         // `farshore cache` takes this for the last use.
-        lock.set_modified(SystemTime::now())?;
-        Ok(Arc::new(Slot { dir, lock }))
+        os::open_dir(&dir)?.set_modified(SystemTime::now())?;
+        Ok(Arc::new(Slot { dir, _lock: lock }))
     }
 
     fn path(&self) -> PathBuf {
@@ -136,8 +136,7 @@ impl Slot {
 
     fn create(self: &Arc<Self>, bytes: u64) -> Result<Cached, WorkFailed> {
         self.clear();
-        let space = rustix::fs::fstatvfs(&self.lock)?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < 2 * bytes + SPARE_BYTES {
+        if os::disk_space(&self.dir)?.free < 2 * bytes + SPARE_BYTES {
             return Err(WorkFailed("its disk has too little free space".into()));
         }
         self.open()

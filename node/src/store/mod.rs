@@ -72,6 +72,7 @@ pub use space::Stats;
 
 use crate::kv::record::Records;
 use attachment::{Attachment, Audit};
+use farshore_core::__private::os;
 use farshore_core::host::{DiskFull, Host, KvError, KvRole, dir_of, task};
 use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX, SMALL_TRANSFER_BYTES};
@@ -173,8 +174,7 @@ impl StoreError {
 
 /// Whether a read error means damaged media, as opposed to a lack of resources in the process.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidData
-        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    error.kind() == io::ErrorKind::InvalidData || os::is_media_error(error)
 }
 
 /// Exclusive locks on a set of shards; see [`ShardStore::hold`].

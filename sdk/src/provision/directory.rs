@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::files;
 use crate::provision::setup::node_dir;
 use farshore_client::api::ClusterStatus;
+use farshore_core::__private::os;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::topology::{Name, NodeState};
@@ -12,8 +13,6 @@ use farshore_node::cohort::STOP_WAIT;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::TcpListener;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,7 +45,7 @@ pub async fn claim(dir: &Path, command: &str) -> Result<(PathBuf, [fs::File; 2])
 /// They still answer during their last export, and would be taken for the new ones.
 async fn lock_for_nodes(dir: &Path) -> std::io::Result<fs::File> {
     let file = fs::File::open(dir)?;
-    rustix::io::fcntl_setfd(&file, rustix::io::FdFlags::empty())?;
+    os::pass_to_children(&file)?;
     let deadline = Instant::now() + STOP_WAIT;
     while matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) && Instant::now() < deadline {
         tokio::time::sleep(POLL).await;
@@ -93,10 +92,9 @@ pub fn free_port() -> Result<TcpListener, Error> {
 }
 
 /// Keeps other clusters on this machine from choosing a port while its node is stopped. The
-/// reservation is an abstract socket, which ends with this process. Returns false if it is taken.
+/// reservation ends with this process. Returns false if it is taken.
 pub fn reserve_port(port: u16) -> bool {
-    let name = SocketAddr::from_abstract_name(format!("farshore-port-{port}"));
-    name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).is_ok()
+    os::reserve_name(&format!("farshore-port-{port}")).is_ok()
 }
 
 /// Quotes a path for a shell.

@@ -6,6 +6,7 @@ use crate::provision::bucket_claim;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
+use farshore_core::__private::os;
 use farshore_core::host::{Disk, Host, WallClock, real};
 use farshore_node::config::{Config, Options, Seed, parse_store};
 use farshore_node::disk::RealDisk;
@@ -122,12 +123,10 @@ pub const PARENT_VARIABLE: &str = "_FARSHORE_PARENT";
 
 /// Makes this process exit when the one that started it does.
 pub fn end_with_parent() -> Result<(), Error> {
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+    let parent = os::end_with_parent()
         .map_err(|e| Error::failure(format!("cannot set the parent-death signal: {e}")))?;
     match std::env::var(PARENT_VARIABLE) {
-        Ok(id) if id.parse() != Ok(std::os::unix::process::parent_id()) => {
-            Err(Error::failure("the parent process has ended"))
-        }
+        Ok(id) if id.parse() != Ok(parent) => Err(Error::failure("the parent process has ended")),
         _ => Ok(()),
     }
 }

@@ -7,6 +7,7 @@ use crate::provision::bucket_claim;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
+use farshore_core::__private::os::Signal;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Disk, Net};
 use farshore_node::__private::start_in_cohort;
@@ -21,7 +22,6 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use tokio::signal::unix::Signal;
 
 /// How often the certificate files are reloaded. SIGHUP reloads them at once.
 const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(30);

@@ -6,6 +6,7 @@ use crate::files::{self, make_dir};
 use crate::provision::local_node::move_away;
 use crate::provision::node_config::NodeConfig;
 use crate::provision::setup::{self, Layout, NewNode, Storage, node_dir};
+use farshore_core::__private::os;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
 use farshore_node::cohort::default_settings;
@@ -166,7 +167,7 @@ fn check_link(dir: &Path, member: &Member, node: &Node) -> Result<(), Error> {
 
 fn link(data: &Path, target: &Path) -> Result<(), Error> {
     let link = || {
-        std::os::unix::fs::symlink(target, data.join(SHARDS_DIR))?;
+        os::symlink(target, data.join(SHARDS_DIR))?;
         // The node takes the names above its own directories to be durable.
         let mut parents = target.ancestors().skip(1).take(3).chain(data.ancestors().take(3));
         parents.try_for_each(|parent| std::fs::File::open(parent).map_or(Ok(()), |dir| dir.sync_all()))

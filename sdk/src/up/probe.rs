@@ -5,6 +5,7 @@ use crate::process::warn;
 use crate::provision::object_lock;
 use crate::store::Store;
 use crate::stores::nodes_of;
+use farshore_core::__private::os;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::host::{Disk, DiskFull, publish, random};
 use farshore_core::topology::Region;
@@ -12,7 +13,6 @@ use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::offline::NodeDir;
 use futures_util::future::join_all;
-use rustix::fs::{Access, access};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -169,6 +169,6 @@ fn check_writable(dir: &Path) -> Result<(), Error> {
     if !existing.is_dir() {
         return Err(Error::failure(format!("{} is not a directory", existing.display())));
     }
-    access(existing, Access::WRITE_OK | Access::EXEC_OK)
+    os::check_writable(existing)
         .map_err(|why| Error::failure(format!("cannot write to {}: {why}", existing.display())))
 }

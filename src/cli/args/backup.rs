@@ -2,8 +2,6 @@
 
 use super::Excludes;
 use clap::{Args, ValueEnum};
-use farshore_client::nbd::NbdUrl;
-use farshore_client::vm::{DiskSource, ExportSource, Machine};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -180,18 +178,5 @@ impl BackupArgs {
             &excludes.iexclude_file,
         ];
         lists.into_iter().flatten().cloned().collect()
-    }
-
-    /// The machine or export that the flags name, without its bitmap.
-    pub fn disk_source(&self) -> Result<Option<DiskSource>, farshore_client::Error> {
-        let DiskArgs { qmp, disk, guest_agent, scratch_dir, nbd_socket, .. } = &self.disks;
-        if let Some(mut machine) = qmp.as_ref().map(Machine::new) {
-            (machine.disks, machine.guest_agent, machine.nbd_socket) =
-                (disk.clone(), guest_agent.clone(), nbd_socket.clone());
-            machine.scratch_dir = scratch_dir.clone().unwrap_or(machine.scratch_dir);
-            return Ok(Some(DiskSource::Machine(machine)));
-        }
-        let url = self.paths.iter().find(|path| !self.input.stdin_from_command && NbdUrl::is_url(path));
-        url.map(|url| Ok(DiskSource::Export(ExportSource::new(url.to_string_lossy().parse()?)))).transpose()
     }
 }

@@ -152,6 +152,11 @@ pub fn parse() -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
+/// The name of this process's command, even if its arguments are wrong.
+pub fn command_name() -> Option<String> {
+    Some(command().ignore_errors(true).try_get_matches().ok()?.subcommand_name()?.into())
+}
+
 /// Every value of `--store`. clap drops those before the command if there are some after it.
 fn all_stores(args: impl Iterator<Item = String>) -> Vec<String> {
     let (mut args, mut stores) = (args.take_while(|arg| arg != "--"), Vec::new());

@@ -13,9 +13,9 @@ use farshore_client::backup::{Options, Parent};
 use farshore_client::format::Compression;
 use farshore_client::local;
 use farshore_client::pattern::PatternList;
+use farshore_core::__private::os;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::units::Bytes;
-use std::os::unix::ffi::OsStrExt;
 
 /// The options that follow from the flags alone. An unattended run warns of fewer exclude patterns.
 pub fn options(args: &BackupArgs, is_unattended: bool, global: &Global) -> Result<Options, Exit> {
@@ -51,9 +51,9 @@ pub fn sources(args: &BackupArgs, is_unattended: bool, global: &Global) -> Resul
         .paths
         .iter()
         .filter(|_| !args.input.stdin_from_command)
-        .map(|path| path.as_bytes().into())
+        .map(|path| os::stored_path(path.as_ref()).into())
         .collect();
-    sources.recorded_as = args.recorded_as.as_ref().map(|path| path.as_os_str().as_bytes().into());
+    sources.recorded_as = args.recorded_as.as_ref().map(|path| os::stored_path(path).into());
     sources.excludes = rules.excludes();
     sources.accepted = PatternList::new(&patterns::accepted(&args.accept, global)?);
     sources.one_file_system = rules.one_file_system;
@@ -68,7 +68,7 @@ fn rules(args: &BackupExclusions, mut check: ExcludeCheck<'_>, global: &Global) 
     })?;
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
     for text in &args.exclude_if_present {
-        let mut parts = text.as_bytes().splitn(2, |b| *b == b':');
+        let mut parts = text.as_encoded_bytes().splitn(2, |b| *b == b':');
         let (name, header) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         if name.is_empty() || name.contains(&b'/') || header.len() > MARKER_BYTES_MAX {
             return Err(Exit::failure(format!(
@@ -81,7 +81,7 @@ fn rules(args: &BackupExclusions, mut check: ExcludeCheck<'_>, global: &Global) 
     let larger_than = args.exclude_larger_than.as_deref().map(str::parse::<Bytes>).transpose();
     let larger_than = larger_than.map_err(|e| Exit::failure(format!("--exclude-larger-than: {e}")))?;
     let git = args.git_ignore.then(|| b".gitignore".to_vec());
-    let named = args.custom_ignorefile.iter().map(|name| name.as_bytes().to_vec());
+    let named = args.custom_ignorefile.iter().map(|name| name.as_encoded_bytes().to_vec());
     Ok(Rules {
         exclude,
         larger_than: larger_than.map(|bytes| bytes.0),

@@ -6,8 +6,8 @@ use crate::args::{BackupArgs, Excludes};
 use farshore_client::__private::MountTable;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::pattern::{Case, Pattern};
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use farshore_core::__private::os;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 /// Pairs of a pattern and a source that are examined. Longer lists were not written by hand.
@@ -45,7 +45,7 @@ impl<'a> ExcludeCheck<'a> {
             .paths
             .iter()
             .filter(|path| !has_lists && !input.stdin_from_command && !ObjectUrl::is_url(path));
-        let paths = local.filter_map(|path| Some(PathBuf::from(OsString::from_vec(absolute(path).ok()?))));
+        let paths = local.filter_map(|path| Some(os::from_bytes(&absolute(path).ok()?).into_owned()));
         ExcludeCheck {
             sources: paths.map(|path| (path.clone(), args.recorded_as.clone().unwrap_or(path))).collect(),
             typed: (!is_unattended).then_some(&args.exclusions.excludes),
@@ -57,10 +57,10 @@ impl<'a> ExcludeCheck<'a> {
     pub fn warning(&mut self, text: &[u8], case: Case) -> Option<String> {
         self.checks_left = self.checks_left.checked_sub(self.sources.len().max(1))?;
         let pattern = Pattern::parse(text, case).ok().filter(|_| !text.starts_with(b"!"))?;
-        let text = OsStr::from_bytes(text);
+        let text = os::from_bytes(text);
         let why = self
-            .misses_its_spelling(&pattern, text.as_ref())
-            .or_else(|| self.cannot_match(&pattern, text))?;
+            .misses_its_spelling(&pattern, &text)
+            .or_else(|| self.cannot_match(&pattern, text.as_os_str()))?;
         Some(format!("the exclude pattern {} {why}", text.display()))
     }
 
@@ -84,9 +84,13 @@ impl<'a> ExcludeCheck<'a> {
         {
             return None;
         }
-        let is_typed = self
-            .typed
-            .is_some_and(|flags| flags.exclude.iter().chain(&flags.iexclude).any(|flag| flag == text));
+        let is_typed = self.typed.is_some_and(|flags| {
+            flags
+                .exclude
+                .iter()
+                .chain(&flags.iexclude)
+                .any(|flag| os::stored_path(flag.as_ref()) == text.as_encoded_bytes())
+        });
         let literal = PathBuf::from_iter(
             rest.iter().take_while(|name| !name.to_string_lossy().contains(['*', '?', '['])),
         );
@@ -123,10 +127,12 @@ impl<'a> ExcludeCheck<'a> {
     fn exists(&self, path: &Path) -> bool {
         let point = path.ancestors().find(|dir| self.mounts.is_mount_point(dir));
         let is_used = point.is_some_and(|point| self.sources.iter().any(|(read, _)| read.starts_with(point)));
-        point == Some(path) || (is_used || !self.mounts.may_hang(path)) && path.symlink_metadata().is_ok()
+        point == Some(path)
+            || (is_used || !self.mounts.may_hang(path))
+                && os::local_path(&os::stored_path(path)).symlink_metadata().is_ok()
     }
 }
 
 fn names(path: &Path) -> Vec<&[u8]> {
-    path.iter().skip(1).map(OsStr::as_bytes).collect()
+    path.iter().skip(1).map(OsStr::as_encoded_bytes).collect()
 }

@@ -9,7 +9,6 @@ use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
 use farshore_client::{Error, Repository};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 
 /// Snapshots that are searched for a path which another lacks.
 const SEARCHED_MAX: usize = 50;
@@ -93,7 +92,7 @@ pub fn parse_filter(args: FilterArgs) -> Result<Filter, Exit> {
 /// Like [`parse_filter`], but `--host` defaults to `FARSHORE_HOST`, as in restic, unless snapshots
 /// are named by id.
 pub fn filter_with_default_host(mut args: FilterArgs, named: &[impl AsRef<OsStr>]) -> Result<Filter, Exit> {
-    let by_id = named.iter().any(|name| Spec::parse(name.as_ref().as_bytes()).snapshot != LATEST);
+    let by_id = named.iter().any(|name| Spec::parse(name.as_ref().as_encoded_bytes()).snapshot != LATEST);
     if args.host.is_empty() && !by_id {
         args.host.extend(std::env::var("FARSHORE_HOST").ok());
     }

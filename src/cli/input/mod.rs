@@ -2,6 +2,8 @@
 
 pub mod backup_options;
 pub mod cache;
+#[cfg_attr(windows, path = "windows/disk_source.rs")]
+pub mod disk_source;
 mod exclude_check;
 pub mod filter;
 pub mod holds;

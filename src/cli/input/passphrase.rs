@@ -3,6 +3,7 @@
 use crate::args::Global;
 use crate::exit::{self, Exit, WRONG_CREDENTIAL};
 use farshore_client::local::read_bounded;
+use farshore_core::__private::os::{self, TerminalModes};
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
 use std::io::{BufRead, IsTerminal};
@@ -99,8 +100,7 @@ fn from_file(path: &Path) -> Result<Passphrase, Exit> {
 
 fn from_command(command: &str) -> Result<Passphrase, Exit> {
     let failed = |why: String| credential_error(format!("passphrase command failed: {why}"));
-    let output = std::process::Command::new("sh")
-        .args(["-c", command])
+    let output = os::shell(command)
         .stderr(std::process::Stdio::inherit())
         .output()
         .map_err(|e| failed(e.to_string()))?;
@@ -126,18 +126,15 @@ fn credential_error(why: impl std::fmt::Display) -> Exit {
 /// The `rpassword` crate is no substitute. It drops tabs, which existing passphrases may contain,
 /// and it needs a controlling terminal, which `su -c` does not provide.
 pub fn ask(prompt: &str) -> Result<String, Exit> {
-    use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let stdin = std::io::stdin();
     let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot prompt on the terminal: {e}"));
-    let before = tcgetattr(&stdin).map_err(|e| failed(&e))?;
-    let mut silent = before.clone();
-    silent.local_modes -= LocalModes::ECHO;
-    tcsetattr(&stdin, OptionalActions::Flush, &silent).map_err(|e| failed(&e))?;
+    let before = TerminalModes::get().map_err(|e| failed(&e))?;
+    before.clone().without_echo().set().map_err(|e| failed(&e))?;
     // Only now, so that nothing typed after the prompt is echoed or dropped.
     eprint!("{prompt}");
     let mut line = String::new();
     let read = stdin.lock().read_line(&mut line);
-    tcsetattr(&stdin, OptionalActions::Flush, &before).map_err(|e| failed(&e))?;
+    before.set().map_err(|e| failed(&e))?;
     eprintln!();
     match read.map_err(|e| failed(&e))? {
         0 => Err(Exit::code(exit::INTERRUPTED, "no input was entered")),

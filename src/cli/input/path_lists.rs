@@ -3,16 +3,17 @@
 use crate::args::BackupArgs;
 use crate::exit::Exit;
 use crate::input::paths::{entries, list_bytes, list_text};
+use farshore_client::__private::LOCAL_CASE;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
 use farshore_client::local::split_home;
-use farshore_client::pattern::{Case, Pattern, PatternList};
+use farshore_client::pattern::{Pattern, PatternList};
+use farshore_core::__private::os;
 use farshore_core::text;
 use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, MAIN_SEPARATOR, Path, PathBuf, is_separator};
 
 /// The result of expanding `--files-from` lists.
 #[derive(Default)]
@@ -54,33 +55,47 @@ pub fn named_dirs(BackupArgs { input, .. }: &BackupArgs) -> BTreeSet<PathBuf> {
 }
 
 /// A line of `--files-from`.
-struct Line<'a> {
-    /// What its leading `~` stands for, or empty.
-    home: PathBuf,
-    pattern: &'a [u8],
+struct Line {
+    /// Its drive or share, or what its leading `~` stands for, or empty.
+    start: PathBuf,
+    /// The rest, with slashes between the names.
+    pattern: Vec<u8>,
 }
 
-impl<'a> Line<'a> {
-    fn parse(line: &'a [u8]) -> Self {
-        match split_home(line) {
-            Some((Some(home), pattern)) if !exists(OsStr::from_bytes(line)) => Line { home, pattern },
-            _ => Line { home: PathBuf::new(), pattern: line },
+impl Line {
+    fn parse(line: &[u8]) -> Self {
+        let path = os::from_bytes(line);
+        let drive =
+            PathBuf::from_iter(path.components().next().filter(|part| matches!(part, Component::Prefix(_))));
+        let rest = line.iter().skip(drive.as_os_str().len());
+        let pattern =
+            Vec::from_iter(rest.map(|byte| if is_separator(char::from(*byte)) { b'/' } else { *byte }));
+        match split_home(&pattern) {
+            Some((Some(home), rest)) if !exists(&path) => Line { start: home, pattern: rest.into() },
+            _ => Line { start: drive, pattern },
         }
     }
 
+    /// With this system's separator.
+    fn with_start(&self, rest: &[u8]) -> OsString {
+        let rest =
+            Vec::from_iter(rest.iter().map(|byte| if *byte == b'/' { MAIN_SEPARATOR as u8 } else { *byte }));
+        OsString::from_iter([self.start.as_os_str(), os::from_bytes(&rest).as_os_str()])
+    }
+
     fn literal(&self) -> OsString {
-        OsStr::from_bytes(&[self.home.as_os_str().as_bytes(), self.pattern].concat()).into()
+        self.with_start(&self.pattern)
     }
 
     /// A name such as `photo [1].jpg` is also taken literally if that file exists.
     fn is_literal(&self) -> bool {
-        !has_wildcard(self.pattern) || exists(&self.literal())
+        !has_wildcard(&self.pattern) || exists(self.literal())
     }
 
     fn before_wildcard(self) -> PathBuf {
         let fixed = self.pattern.split_inclusive(|byte| *byte == b'/').take_while(|part| !has_wildcard(part));
         let pattern = &self.pattern[..fixed.map(<[u8]>::len).sum()];
-        Path::new(&Line { pattern, ..self }.literal()).components().collect()
+        Path::new(&self.with_start(pattern)).components().collect()
     }
 }
 
@@ -91,16 +106,16 @@ impl Expanded {
     }
 
     fn add(&mut self, line: &[u8]) -> Result<(), Exit> {
-        let literal = OsStr::from_bytes(line);
-        if ObjectUrl::is_url(literal) && ObjectUrl::stored_path(line).is_some() {
-            self.paths.push(literal.to_owned());
+        let literal = os::from_bytes(line).into_owned();
+        if ObjectUrl::is_url(&literal) && ObjectUrl::stored_path(line).is_some() {
+            self.paths.push(literal.into());
             return Ok(());
         }
         let line = Line::parse(line);
         let is_literal = line.is_literal();
         let before = (self.paths.len(), self.unlisted.len());
         self.paths.extend(is_literal.then(|| line.literal()));
-        match has_wildcard(line.pattern).then(|| self.expand(&line.home, line.pattern)) {
+        match has_wildcard(&line.pattern).then(|| self.expand(&line)) {
             Some(Err(bad)) if !is_literal => return Err(bad),
             _ if before == (self.paths.len(), self.unlisted.len()) => self.unmatched.push(line.literal()),
             _ => {}
@@ -108,18 +123,18 @@ impl Expanded {
         Ok(())
     }
 
-    /// Adds every existing path that matches, in order of name. An anchored pattern starts at `home`,
-    /// unless that is empty.
-    fn expand(&mut self, home: &Path, pattern: &[u8]) -> Result<(), Exit> {
-        let mut places = vec![if pattern.starts_with(b"/") { Path::new("/").join(home) } else { ".".into() }];
+    /// Adds every existing path that matches, in order of name.
+    fn expand(&mut self, line @ Line { pattern, .. }: &Line) -> Result<(), Exit> {
+        let mut places =
+            vec![if pattern.starts_with(b"/") { PathBuf::from(line.with_start(b"/")) } else { ".".into() }];
         let mut is_named = true;
         for part in pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
             if !has_wildcard(part) {
-                places.iter_mut().for_each(|place| place.push(OsStr::from_bytes(part)));
+                places.iter_mut().for_each(|place| place.push(os::from_bytes(part)));
                 continue;
             }
             let name = PatternList::new([
-                &Pattern::parse(&[b"/", part].concat(), Case::Kept).map_err(Exit::failure)?
+                &Pattern::parse(&[b"/", part].concat(), LOCAL_CASE).map_err(Exit::failure)?
             ]);
             places = places.iter().flat_map(|dir| self.matching(dir, &name, is_named)).collect();
             is_named = false;
@@ -142,7 +157,7 @@ impl Expanded {
         names
             .iter()
             .filter(|entry| name.matches(&[entry]))
-            .map(|entry| dir.join(OsStr::from_bytes(entry)))
+            .map(|entry| dir.join(os::from_bytes(entry)))
             .collect()
     }
 }
@@ -151,8 +166,8 @@ fn has_wildcard(text: &[u8]) -> bool {
     text.iter().any(|byte| b"*?[\\".contains(byte))
 }
 
-fn exists(path: &OsStr) -> bool {
-    Path::new(path).symlink_metadata().is_ok()
+fn exists(path: impl AsRef<Path>) -> bool {
+    path.as_ref().symlink_metadata().is_ok()
 }
 
 fn is_absent(error: &io::Error) -> bool {
@@ -164,9 +179,11 @@ fn is_absent(error: &io::Error) -> bool {
 pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
     let list = list_text(file)?;
     let lines = text::lines_with_cr(&list).zip(text::lines(&list));
-    let paths =
-        lines.map(|(raw, line)| if raw != line && exists(OsStr::from_bytes(raw)) { raw } else { line });
-    Ok(paths.filter(|path| !path.is_empty()).map(|path| OsStr::from_bytes(path).to_owned()).collect())
+    let paths = lines.map(|(raw, line)| if raw != line && exists(os::from_bytes(raw)) { raw } else { line });
+    Ok(paths
+        .filter(|path| !path.is_empty())
+        .map(|path| os::from_bytes(path).as_os_str().to_owned())
+        .collect())
 }
 
 /// Reads NUL-terminated paths.
@@ -184,7 +201,7 @@ pub fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
         if path.is_empty() {
             return Err(Exit::failure(format!("{}: the list contains an empty path", file.display())));
         }
-        paths.push(OsStr::from_bytes(path).to_owned());
+        paths.push(os::from_bytes(path).as_os_str().to_owned());
     }
     Ok(paths)
 }

@@ -4,10 +4,10 @@ use crate::exit::Exit;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source;
 use farshore_client::local::read_bounded;
+use farshore_core::__private::os;
 use farshore_core::limits::LIST_FILE_BYTES_MAX;
 use farshore_core::text;
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 /// Makes a path absolute and resolves `.` and `..` lexically.
@@ -18,7 +18,8 @@ pub fn absolute(path: &OsStr) -> Result<Vec<u8>, Exit> {
 /// The path in a snapshot of a local path, or of a bucket's URL.
 pub fn in_snapshot(path: &OsStr) -> Result<Vec<u8>, Exit> {
     // A name such as `a:b` may be that of a deleted file.
-    let is_url = ObjectUrl::stored_path(path.as_bytes()).is_some() || path.to_string_lossy().contains("://");
+    let is_url =
+        ObjectUrl::stored_path(path.as_encoded_bytes()).is_some() || path.to_string_lossy().contains("://");
     if is_url && ObjectUrl::is_url(path) { Ok(ObjectUrl::parse(path)?.path().into()) } else { absolute(path) }
 }
 
@@ -33,14 +34,14 @@ pub fn refuse_address(flag: &str, path: &Path) -> Result<(), Exit> {
 /// The cache directory: the given one, or the XDG default. `None` if the environment names none.
 pub fn cache_dir(given: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
     if let Some(dir) = given {
-        return Ok(Some(OsString::from_vec(absolute(dir.as_os_str())?).into()));
+        return Ok(Some(os::local_path(&absolute(dir.as_os_str())?).into()));
     }
     Ok(farshore_sdk::home::cache_dir())
 }
 
 /// Reads a list from a file, or from standard input for `-`.
 pub fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
-    let read = match path.as_os_str().as_bytes() {
+    let read = match path.as_os_str().as_encoded_bytes() {
         b"-" => read_bounded(std::io::stdin(), LIST_FILE_BYTES_MAX),
         _ => std::fs::File::open(path).and_then(|file| read_bounded(file, LIST_FILE_BYTES_MAX)),
     };

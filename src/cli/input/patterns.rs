@@ -4,11 +4,12 @@ use crate::args::{Excludes, Global, PathSelection};
 use crate::exit::Exit;
 use crate::input::paths::{entries, list_text};
 use crate::output::terminal::{display_path, warn};
+use farshore_client::__private::LOCAL_CASE;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_target::XattrFilter;
 use farshore_client::pattern::{BadPattern, Case, Pattern, PatternList};
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use farshore_core::__private::os;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub fn excludes<T>(
 ) -> Result<Vec<T>, Exit> {
     let mut all = Vec::new();
     for (flags, files, case) in [
-        (&args.exclude, &args.exclude_file, Case::Kept),
+        (&args.exclude, &args.exclude_file, LOCAL_CASE),
         (&args.iexclude, &args.iexclude_file, Case::Ignored),
     ] {
         for line in lines(flags, files, root, global)? {
@@ -34,7 +35,7 @@ pub fn excludes<T>(
 /// Parses the patterns of the include flags. An empty list would select every path, so flags that
 /// yield no pattern are an error.
 pub fn includes(args: &PathSelection, root: &[u8], global: &Global) -> Result<Vec<Pattern>, Exit> {
-    let mut all = parse_includes(&lines(&args.include, &args.include_file, root, global)?, Case::Kept)?;
+    let mut all = parse_includes(&lines(&args.include, &args.include_file, root, global)?, LOCAL_CASE)?;
     all.extend(parse_includes(&lines(&args.iinclude, &args.iinclude_file, root, global)?, Case::Ignored)?);
     let flags = args.include.len() + args.iinclude.len() + args.include_file.len() + args.iinclude_file.len();
     if all.is_empty() && flags > 0 {
@@ -46,14 +47,14 @@ pub fn includes(args: &PathSelection, root: &[u8], global: &Global) -> Result<Ve
 
 /// Parses the patterns of `--accept`.
 pub fn accepted(flags: &[OsString], global: &Global) -> Result<Vec<Pattern>, Exit> {
-    parse_includes(&lines(flags, &[], b"", global)?, Case::Kept)
+    parse_includes(&lines(flags, &[], b"", global)?, LOCAL_CASE)
 }
 
 /// The filter of `--include-xattr` or `--exclude-xattr`.
 pub fn xattr_filter(args: &PathSelection) -> Result<Option<XattrFilter>, Exit> {
     let includes = !args.include_xattr.is_empty();
     let texts = if includes { &args.include_xattr } else { &args.exclude_xattr };
-    let parsed = texts.iter().map(|text| Pattern::parse_negatable(text.as_bytes(), Case::Kept));
+    let parsed = texts.iter().map(|text| Pattern::parse_negatable(text.as_encoded_bytes(), Case::Kept));
     let list = PatternList::new(&parsed.collect::<Result<Vec<_>, _>>().map_err(Exit::failure)?);
     Ok((!list.is_empty())
         .then(|| Arc::new(move |name: &[u8]| list.matches(&[name]) == includes) as XattrFilter))
@@ -72,7 +73,7 @@ pub fn parse_includes(lines: &[impl AsRef<[u8]>], case: Case) -> Result<Vec<Patt
 /// The flags' patterns, then the files'. A line with a variable that is not set is skipped with a
 /// warning: without it, `$DIR/**` would match everything.
 fn lines(flags: &[OsString], files: &[PathBuf], root: &[u8], global: &Global) -> Result<Vec<Vec<u8>>, Exit> {
-    let mut lines: Vec<Vec<u8>> = flags.iter().map(|flag| flag.as_bytes().to_vec()).collect();
+    let mut lines: Vec<Vec<u8>> = flags.iter().map(|flag| flag.as_encoded_bytes().to_vec()).collect();
     for file in files {
         for line in entries(&list_text(file)?) {
             match expand_variables(line) {
@@ -127,7 +128,9 @@ fn expand_variables(text: &[u8]) -> Result<Vec<u8>, String> {
         match name {
             b"" => out.push(b'$'),
             name => out.extend(
-                std::env::var_os(OsStr::from_bytes(name)).ok_or_else(|| display_path(name))?.into_vec(),
+                std::env::var_os(&*os::from_bytes(name))
+                    .ok_or_else(|| display_path(name))?
+                    .into_encoded_bytes(),
             ),
         }
         rest = after;

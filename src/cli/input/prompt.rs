@@ -8,7 +8,7 @@ use crate::output::terminal::sanitize;
 use dialoguer::Select;
 use dialoguer::console::Term;
 use farshore_client::local::host_name;
-use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
+use farshore_core::__private::os::TerminalModes;
 use rustyline::error::ReadlineError;
 use rustyline::{Behavior, Config, DefaultEditor};
 use std::collections::BTreeSet;
@@ -123,11 +123,11 @@ pub async fn interruptible<T>(work: impl Future<Output = Result<T, Exit>>) -> Re
 async fn ask<T: Send + 'static>(
     prompt: impl FnOnce() -> Result<T, Exit> + Send + 'static,
 ) -> Result<T, Exit> {
-    let modes = tcgetattr(stdin());
+    let modes = TerminalModes::get();
     let answer =
         interruptible(async { tokio::task::spawn_blocking(prompt).await.map_err(Exit::failure)? }).await;
     if let (Err(_), Ok(modes)) = (&answer, modes) {
-        let _ = (tcsetattr(stdin(), OptionalActions::Now, &modes), Term::stderr().show_cursor());
+        let _ = (modes.set(), Term::stderr().show_cursor());
         eprintln!();
     }
     answer

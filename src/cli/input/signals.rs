@@ -3,10 +3,10 @@
 
 use crate::exit::{self, Exit};
 use crate::output::progress::Meter;
+use farshore_core::__private::os::{self, Signal, SignalKind};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Runs work until it finishes or a stop signal cancels it. Cancelling is safe, because partial
 /// work is never committed.
@@ -33,14 +33,13 @@ static STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Installs a handler for a signal, which replaces its default action for good.
 pub fn listen(kind: SignalKind) -> Result<Signal, Exit> {
-    signal(kind).map_err(|e| Exit::failure(format!("cannot listen for signals: {e}")))
+    os::listen(kind).map_err(|e| Exit::failure(format!("cannot listen for signals: {e}")))
 }
 
 /// Returns when the process is asked to stop.
 pub async fn stop_signal() -> Result<(), Exit> {
-    let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    let mut hangup =
-        HANGUP_STOPS.load(Ordering::Relaxed).then(|| listen(SignalKind::hangup())).transpose()?;
+    let (mut term, mut int) = (listen(SignalKind::Terminate)?, listen(SignalKind::Interrupt)?);
+    let mut hangup = HANGUP_STOPS.load(Ordering::Relaxed).then(|| listen(SignalKind::Hangup)).transpose()?;
     tokio::select! {
         biased;
         _ = term.recv() => {}
@@ -56,10 +55,10 @@ pub async fn with_hangup(
     is_service: bool,
     command: impl Future<Output = Result<u8, Exit>>,
 ) -> Result<u8, Exit> {
-    if is_hangup_ignored() {
+    if os::is_hangup_ignored() {
         return command.await;
     }
-    let mut hangup = listen(SignalKind::hangup())?;
+    let mut hangup = listen(SignalKind::Hangup)?;
     HANGUP_STOPS.store(!is_service, Ordering::Relaxed);
     let unhandled = async {
         hangup.recv().await;
@@ -75,20 +74,9 @@ pub async fn with_hangup(
     }
 }
 
-/// Whether the parent process, such as `nohup`, has set SIGHUP to be ignored.
-fn is_hangup_ignored() -> bool {
-    let mut action = std::mem::MaybeUninit::<libc::sigaction>::zeroed();
-    #[expect(unsafe_code, reason = "there is no safe way to ask for a signal's disposition")]
-    // SAFETY: without a new action the call only fills in `action`, and zeros are a valid one.
-    unsafe {
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), action.as_mut_ptr());
-        action.assume_init().sa_sigaction == libc::SIG_IGN
-    }
-}
-
 /// Listens for SIGUSR1, which requests a progress line. Without a handler it would end the process.
 pub fn listen_for_status_request() -> Result<Signal, Exit> {
-    listen(SignalKind::user_defined1())
+    listen(SignalKind::Status)
 }
 
 /// Like [`interruptible`], but also keeps the meter up to date and answers SIGUSR1.

@@ -9,7 +9,7 @@ use crate::input::backup_options::options;
 use crate::input::path_lists::{self, Expanded};
 use crate::input::paths::absolute;
 use crate::input::signals::run_with_progress;
-use crate::input::{patterns, profile, secret};
+use crate::input::{disk_source, patterns, profile, secret};
 use crate::jobs::agent::origin;
 use crate::jobs::file::JobsFile;
 use crate::jobs::record;
@@ -23,15 +23,14 @@ use farshore_client::client::Access;
 use farshore_client::format::UnreadablePath;
 use farshore_client::list::Filter;
 use farshore_client::{Backup, BackupReport, Client};
+use farshore_core::__private::os;
 use farshore_core::policy::Policy;
 use farshore_core::retention::BackupResult;
 use farshore_sdk::health::report::{Report, load_report};
 use farshore_sdk::health::status::until_full;
 use farshore_sdk::health::{Code, Subject};
 use farshore_sdk::local_cluster;
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileTypeExt;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -40,7 +39,7 @@ use summary::Outcome;
 /// Runs `farshore backup`.
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Validates the arguments before prompting or connecting.
-    let disks = disks::source(&args)?;
+    let disks = disk_source::parse(&args)?;
     let (paths, gaps) = if disks.is_some() { Default::default() } else { all_paths(&args, global)? };
     let mut options =
         Options { gaps, ..options(&args, global.quiet || origin::inherited().is_some(), global)? };
@@ -80,7 +79,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let meter = Arc::new(Meter::new(global, Work::Backup));
     let saved = run_with_progress(&meter, backup.progress(meter.clone()).run_with_report()).await;
     if let (Err(Exit { code: exit::INTERRUPTED, .. }), Some(disks)) = (&saved, &disks) {
-        disks::clean_up(disks, global).await;
+        disk_source::clean_up(disks, global).await;
     }
     Ok(report(saved?, (&client, policy), began_ms, &meter, args.dry_run, global).await)
 }
@@ -273,7 +272,8 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<OsString>, Gaps)
 }
 
 fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Global) {
-    let asked = || paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
+    let paths = Vec::from_iter(paths.iter().map(|path| os::local_path(path)));
+    let asked = || paths.iter().map(|path| &**path);
     // A symlink that is an ancestor of another source path is followed.
     let is_ancestor = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
     // Warns only about typed paths: a user usually means the link's target, while a generated list
@@ -287,7 +287,7 @@ fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Glob
         terminal::warn(global, &text);
     }
     let is_device =
-        |path: &&Path| path.symlink_metadata().is_ok_and(|file| file.file_type().is_block_device());
+        |path: &&Path| path.symlink_metadata().is_ok_and(|file| os::is_block_device(file.file_type()));
     for device in asked().take(args.paths.len()).filter(|_| !args.image).filter(is_device) {
         terminal::warn(
             global,
@@ -304,10 +304,9 @@ fn stream_path(args: &BackupArgs) -> OsString {
 fn of_stream(opened: &Access, args: &BackupArgs) -> Result<Option<Backup>, Exit> {
     let path = stream_path(args);
     if args.input.stdin {
-        use std::os::fd::AsFd as _;
-        let input = std::io::stdin().as_fd().try_clone_to_owned();
+        let input = os::duplicate(std::io::stdin());
         let input = input.map_err(|e| Exit::failure(format!("cannot read standard input: {e}")))?;
-        let input = tokio::fs::File::from_std(input.into());
+        let input = tokio::fs::File::from_std(input);
         return Ok(Some(Backup::of_stream(opened.clone(), path, input)));
     }
     if let (true, Some((program, arguments))) = (args.input.stdin_from_command, args.paths.split_first()) {

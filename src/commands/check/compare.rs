@@ -11,11 +11,10 @@ use farshore_client::Repository;
 use farshore_client::files::{RealTarget, WriteMode};
 use farshore_client::list::{Filter, Snapshot};
 use farshore_client::restore::{Compared, Options};
+use farshore_core::__private::os;
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// The result of comparing a path with a snapshot.
@@ -37,12 +36,12 @@ impl Comparison {
         let unusable = |e| {
             Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::display_path(&path)))
         };
-        let here = Path::new(OsStr::from_bytes(&path));
+        let here = &*os::local_path(&path);
         let is_dir = here.symlink_metadata().map_err(unusable)?.is_dir();
         let of_host = Filter { hosts: vec![host.clone()], ..Filter::default() };
         let snapshots = repository.snapshots(&of_host).await?;
         let has = |snapshot: &&Snapshot| {
-            snapshot.info.paths.iter().any(|saved| here.starts_with(OsStr::from_bytes(saved)))
+            snapshot.info.paths.iter().any(|saved| here.starts_with(os::local_path(saved)))
         };
         let Some(snapshot) = snapshots.iter().rev().find(has).cloned() else {
             let path = terminal::display_path(&path);

@@ -12,6 +12,7 @@ use crate::output::json;
 use crate::output::text::period;
 use farshore_bucket::environment::Environment;
 use farshore_client::local::{host_with_proxy, read_text};
+use farshore_core::__private::os;
 use farshore_core::host::{Disk, WallClock, real};
 use farshore_core::limits::CERTIFICATE_WARNING_DAYS;
 use farshore_core::units::{Bytes, rfc3339};
@@ -203,7 +204,7 @@ async fn bundle(file: &Path, args: &DoctorArgs, lines: &[Output], global: &Globa
     let mut bundle = Bundle {
         farshore: env!("CARGO_PKG_VERSION"),
         time: rfc3339(real::SystemClock.now_ms()),
-        system: rustix::system::uname().release().to_string_lossy().into(),
+        system: os::release(),
         findings: found.collect(),
         status: None,
         jobs: None,
@@ -356,9 +357,8 @@ async fn node(path: &Path, checks: &mut Checks) {
     let remote = local_node::read_store(path).ok().flatten();
     let (disk, offered) = (format!("disk of {}", config.data_dir.display()), Bytes(config.capacity));
     let next = "mount the right disk, or set `data_dir` and `capacity` in node.toml";
-    match rustix::fs::statvfs(&config.data_dir) {
-        Ok(space) => {
-            let (free, all) = (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize);
+    match os::disk_space(&config.data_dir) {
+        Ok(os::DiskSpace { free, total: all, .. }) => {
             let found = format!("{} of {} free, capacity {offered}", Bytes(free), Bytes(all));
             match config.capacity > all && remote.is_none() {
                 true => checks.fail(Code::NodeFull, disk, found, next),

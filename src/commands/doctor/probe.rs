@@ -4,6 +4,7 @@ use super::Checks;
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
+use farshore_core::__private::os;
 use farshore_sdk::__private::{Step, try_every_operation};
 use farshore_sdk::health::Code;
 use farshore_sdk::local_cluster;
@@ -13,7 +14,6 @@ use farshore_sdk::store::{self, Store};
 use farshore_sdk::up::state::{Member, State};
 use futures_util::FutureExt;
 use std::cell::Cell;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -64,7 +64,7 @@ fn restart_with_saved_variables(dir: &Path) -> Result<(), Exit> {
     if lacking.is_empty() {
         return Ok(());
     }
-    let why = Command::new(spawn::program()?).args(std::env::args_os().skip(1)).envs(lacking).exec();
+    let why = os::exec(Command::new(spawn::program()?).args(std::env::args_os().skip(1)).envs(lacking));
     Err(Exit::failure(format!("cannot start the probe: {why}")))
 }
 

@@ -7,9 +7,9 @@ use super::format::{Hash, Location};
 use super::index::Index;
 use super::restic::{PROCESSES_MAX, Restic};
 use super::spool::Spool;
+use farshore_core::__private::os::FileExt;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Whole packs kept in temporary files, for reads that were not planned.

@@ -1,10 +1,10 @@
 //! A temporary file of bounded size, divided into pages so that freed space can be reused. It has no
 //! name, so a killed process leaves nothing behind.
 
+use farshore_core::__private::os::FileExt;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
 const PAGE_BYTES: usize = 1_024;
 

@@ -5,19 +5,18 @@ mod ncdu;
 use crate::args::{Global, LsArgs, SortBy};
 use crate::exit::{self, Exit};
 use crate::input::filter::{filter_with_default_host, name_other_snapshot};
-use crate::input::paths::{absolute, in_snapshot};
+use crate::input::paths::in_snapshot;
 use crate::input::profile;
 use crate::output::entry::{EntryJson, entry_text, file_name, size};
 use crate::output::snapshot::{SnapshotJson, describe_gaps};
 use crate::output::terminal::warn;
 use crate::output::{json, stdout};
 use farshore_client::list::ListedEntry;
+use farshore_core::__private::os;
 use ncdu::Ncdu;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 
 /// Runs `farshore ls`.
 pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
@@ -28,7 +27,7 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
     let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, base) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
     // With `SNAPSHOT:PATH`, the arguments and the printed paths are relative to PATH.
-    let base = absolute(OsStr::from_bytes(&[b"/".as_slice(), &base.unwrap_or_default()].concat()))?;
+    let base = os::normalize(&base.unwrap_or_default());
     let base = base.strip_suffix(b"/").unwrap_or(&base);
     let mut roots: Vec<Vec<u8>> =
         args.paths.iter().map(|path| in_snapshot(path.as_os_str())).collect::<Result<_, _>>()?;

@@ -21,8 +21,8 @@ use farshore_client::__private::{
 };
 use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
+use farshore_core::__private::os;
 use farshore_core::units::Bytes;
-use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
@@ -33,7 +33,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let &Request { repository, args, global, .. } = request;
     let history = repository.history().await?;
     let wanted = wanted(request, &history).await?;
-    let is_in_place = args.target.canonicalize().is_ok_and(|target| target == Path::new("/"));
+    let is_in_place = os::is_top(&args.target);
     let file = JobsFile::read(None).ok().filter(|_| is_in_place);
     let forgotten = forgotten_jobs(request, &history, &wanted);
     let mut plan =
@@ -190,7 +190,9 @@ fn print_remarks(remarks: &[Remark], global: &Global) {
 fn in_place(step: &RestoreStep, file: &JobsFile, global: &Global) -> PathBuf {
     let snapshot = &step.part.snapshot;
     let job = job_of(&snapshot.info).and_then(|name| file.config.job(name).ok());
-    if !step.part.is_dump && job.is_none_or(|job| job.has_files()) || access("/", Access::WRITE_OK).is_ok() {
+    if !step.part.is_dump && job.is_none_or(|job| job.has_files())
+        || os::check_writable(Path::new("/")).is_ok()
+    {
         return "/".into();
     }
     let source = source_of(&snapshot.info);

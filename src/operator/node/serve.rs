@@ -5,16 +5,16 @@ use crate::exit::Exit;
 use crate::input::signals::{listen, stop_signal};
 use crate::monitor::notify::watch_node;
 use farshore_bucket::environment::Environment;
+use farshore_core::__private::os::SignalKind;
 use farshore_sdk::provision::local_node::end_with_parent;
 use farshore_sdk::provision::service::{Ended, Hosting, serve};
 use futures_util::FutureExt;
-use tokio::signal::unix::SignalKind;
 
 pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     if args.with_parent {
         end_with_parent()?;
     }
-    let hosting = Hosting::Alone { hangup: listen(SignalKind::hangup())? };
+    let hosting = Hosting::Alone { hangup: listen(SignalKind::Hangup)? };
     // A retired node exits successfully, or a service manager would restart it forever.
     let mut services = crate::monitor::http::services();
     services.watch = Some(|node, config, data_dir| Box::pin(watch_node(node, config, data_dir)));

@@ -3,7 +3,7 @@
 use super::{Outcomes, Position, SourceRef};
 use crate::backup::rules::{Inherited, Rules};
 use crate::error::Error;
-use crate::files::real_source::view::Unexamined;
+use crate::files::mounts::Unexamined;
 use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Stat};
 use crate::format::tree::name_is_sound;

@@ -1,6 +1,6 @@
 //! What a backup knows of its source's mounts, and which paths it reads from file system snapshots.
 
-use crate::files::mounts::MountTable;
+use crate::files::mounts::{MountTable, Unexamined};
 use crate::files::{FileKind, Meta, Stat, as_path};
 use rustix::fd::OwnedFd;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,21 +29,6 @@ pub(crate) struct Redirects {
     pub places: BTreeMap<PathBuf, Place>,
     /// The live device of each snapshot's. A new number would change every directory of the backup.
     pub devices: BTreeMap<u64, u64>,
-}
-
-/// Takes the place of a mount point's [`Stat`] in a listing, so that the rules apply before it is touched.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("it is a mount point, and was not examined")]
-pub(crate) struct Unexamined {
-    pub is_kernel: bool,
-    pub is_boundary: bool,
-    pub placeholder: Stat,
-}
-
-impl Unexamined {
-    pub fn of(stat: &io::Result<Stat>) -> Option<Self> {
-        stat.as_ref().err()?.get_ref()?.downcast_ref().cloned()
-    }
 }
 
 #[derive(Default)]

@@ -221,7 +221,8 @@ impl OpenFile {
                 make(&temp)?
             }
         };
-        let is_sparse = root.how.sparse || root.options.shared.lacks_space(&fd, size);
+        let is_sparse = root.how.sparse
+            || root.options.shared.lacks_space(size, || crate::files::syscalls::free_bytes(&fd));
         if !is_sparse && let Err(error) = preallocate(&fd, size) {
             // Remove it even with `keep_begun`: it has no data, and it holds all the free space.
             let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());

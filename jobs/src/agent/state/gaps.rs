@@ -2,6 +2,7 @@
 //! which the user is told when it begins and when it ends, and not every night.
 
 use crate::output::text::count;
+use farshore_core::__private::os;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -108,6 +109,7 @@ fn named<'a>(paths: impl ExactSizeIterator<Item = &'a String>) -> String {
 /// Where the program that changes a file changes others too, on other nights: its hidden directory, or else
 /// the file's directory. A file at the top of a source stands alone.
 fn area(file: &Path, sources: &[PathBuf]) -> String {
+    let file = &*os::local_path(file.as_os_str().as_encoded_bytes());
     let dir = file.parent().unwrap_or(file);
     let top = sources
         .iter()
@@ -127,7 +129,7 @@ fn area(file: &Path, sources: &[PathBuf]) -> String {
         None if dir.iter().count() <= top => file.into(),
         None => dir.into(),
     };
-    area.display().to_string()
+    String::from_utf8_lossy(&os::stored_path(&area)).into()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! readers can tell whether it was killed. No failure to write here fails a backup.
 
 use crate::exit::{self, Exit};
+use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
 use farshore_sdk::files;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub(super) const DIR: &str = "runs";
@@ -163,9 +163,10 @@ impl History {
         }
         let number = numbers.first().map_or(1, |last| last.saturating_add(1));
         let _ = files::make_dir(&self.dir);
-        let log = File::options().create(true).append(true).mode(0o600).open(self.path(number, "log"));
+        let log =
+            File::options().create(true).read(true).append(true).mode(0o600).open(self.path(number, "log"));
         let log = log
-            .and_then(|log| log.lock().map(|()| log))
+            .and_then(|log| os::lock_advisory(&log).map(|()| log))
             .inspect_err(|error| tracing::error!(%error, "cannot record this run"))
             .ok();
         let run = Run {
@@ -197,7 +198,7 @@ impl Recorder {
         run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
         let [new, path] = ["new", "json"].map(|extension| self.history.path(run.number, extension));
         let _ = fs::write(&new, crate::output::json::to_value(&*run).to_string())
-            .and_then(|()| fs::rename(new, path));
+            .and_then(|()| os::replace(&new, &path));
     }
 
     /// Logs a step of the run.

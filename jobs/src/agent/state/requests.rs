@@ -2,6 +2,7 @@
 //! that starts later.
 
 use crate::exit::Exit;
+use farshore_core::__private::os;
 use farshore_sdk::files;
 use std::path::{Path, PathBuf};
 
@@ -27,11 +28,7 @@ impl Request {
 
     /// A request that cannot be removed does not count, or it would be served forever.
     pub fn is_pending(&self) -> bool {
-        self.0.exists()
-            && self
-                .0
-                .parent()
-                .is_some_and(|dir| rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok())
+        self.0.exists() && self.0.parent().is_some_and(|dir| os::check_writable(dir).is_ok())
     }
 
     /// Removes the request, and returns whether it was there.

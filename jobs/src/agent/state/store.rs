@@ -3,13 +3,13 @@
 use super::history::History;
 use super::results::Results;
 use crate::exit::Exit;
+use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
 use farshore_sdk::files::make_dir;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -109,21 +109,22 @@ impl Store {
         let lock = options.open(dir.join("lock")).map_err(|e| failed("write into", &e))?;
         // Any user who can open the file can hold the lock, and earlier releases made it
         // world-readable.
-        let _ = lock.set_permissions(Permissions::from_mode(0o600));
+        let _ = os::set_mode(&lock, 0o600);
         match lock.try_lock() {
             Err(std::fs::TryLockError::WouldBlock) => return Ok(None),
             locked => locked.map_err(|e| failed("lock", &e))?,
         }
         let file = dir.join("agent.json");
         let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
-            // A restored file describes the run that backed it up. Running that run's `finally`
-            // hook could delete restored data.
-            Ok(_) if is_restored(&file) => BTreeMap::new(),
             // A corrupt file costs at most one run at the wrong time.
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
         };
+        // A restored file describes the run that backed it up. Running that run's `finally`
+        // hook could delete restored data.
+        let is_running = known.values().any(|record| record.memory.running);
+        let known = if is_restored(&file, is_running) { BTreeMap::new() } else { known };
         let store = Store { file, jobs: Mutex::new(known), lock };
         store.set_jobs(names, now_ms);
         Ok(Some(store))
@@ -205,8 +206,10 @@ impl Store {
 
 /// Whether the file was created well after its modification time, as a restored file is. The ctime
 /// would not do: `chown` changes it too.
-fn is_restored(file: &Path) -> bool {
-    let times = std::fs::metadata(file).and_then(|meta| Ok((meta.created()?, meta.modified()?)));
+/// Other programs may move the time of arrival, so that counts only if a hook is at stake.
+fn is_restored(file: &Path, is_running: bool) -> bool {
+    let made = |meta: &std::fs::Metadata| if is_running { os::arrival_time(file) } else { meta.created() };
+    let times = std::fs::metadata(file).and_then(|meta| Ok((made(&meta)?, meta.modified()?)));
     times.is_ok_and(|(made, changed)| made.duration_since(changed).is_ok_and(|late| late.as_secs() > 60))
 }
 
@@ -222,12 +225,15 @@ fn write(file: &Path, jobs: &BTreeMap<Name, Record>) -> std::io::Result<()> {
     let mut open = File::create(&new)?;
     open.write_all(&serde_json::to_vec_pretty(jobs)?)?;
     open.sync_all()?;
-    std::fs::rename(new, file)
+    drop(open);
+    os::replace(&new, file)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn state_survives_a_restart_and_is_locked_against_a_second_agent() {

@@ -2,7 +2,6 @@
 
 use crate::files::RelPath;
 use crate::files::accounts::AccountId;
-use rustix::fd::OwnedFd;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,15 +37,11 @@ impl Shared {
     }
 
     /// Counts a new file. Returns whether it and those after it may not fit with their zeros written out.
-    pub(super) fn lacks_space(&self, file: &OwnedFd, size: u64) -> bool {
+    pub(super) fn lacks_space(&self, size: u64, free_bytes: impl FnOnce() -> Option<u64>) -> bool {
         let left =
             self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(size));
         let needed = left.unwrap_or(size);
         size >= SPARSE_BYTES_MIN
-            && rustix::fs::fstatvfs(file).is_ok_and(|on| {
-                on.f_blocks > 0
-                    && on.f_bavail.saturating_mul(on.f_frsize)
-                        < needed.saturating_add(needed / OVERHEAD_SHARE)
-            })
+            && free_bytes().is_some_and(|free| free < needed.saturating_add(needed / OVERHEAD_SHARE))
     }
 }
