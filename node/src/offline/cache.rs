@@ -159,8 +159,10 @@ impl Slot {
             .await?
             .map_err(|(_, why)| WorkFailed(why))?;
         store.flush().await?;
-        store.prepare_for_reopen().await?;
-        // Without it, the next command only takes longer.
+        // Without these two, the next command only takes longer. Windows may refuse to replace the open journal.
+        if let Err(error) = store.prepare_for_reopen().await {
+            tracing::debug!(%error, "the cached catalogue keeps its journal");
+        }
         let _ =
             std::fs::write(self.dir.join(MANIFEST_FILE), Manifest::of(found.exports, found.stripes).encode());
         Ok(catalogue.view()?)
