@@ -36,7 +36,7 @@ struct Place {
 
 impl Place {
     fn of(state: &Path) -> Self {
-        let created = state.metadata().and_then(|dir| dir.created()).ok();
+        let created = os::birth_time(state);
         let inode = os::file_id(state).map_or(0, |(_, inode)| inode);
         let disk = Disk { machine_id: os::machine_id(), inode, created };
         Place { host: host_name(), boot_id: os::boot_id(), disk }

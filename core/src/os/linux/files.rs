@@ -131,3 +131,8 @@ pub fn open_for_output(path: &Path) -> io::Result<File> {
 pub fn arrival_time(path: &Path) -> io::Result<SystemTime> {
     path.metadata()?.created()
 }
+
+/// With [`file_id`], it tells a directory from a later one that has got the same inode.
+pub fn birth_time(dir: &Path) -> Option<SystemTime> {
+    arrival_time(dir).ok()
+}

@@ -226,3 +226,8 @@ pub fn arrival_time(path: &Path) -> io::Result<SystemTime> {
     let secs = basic_info(&open_attributes(path, 0, true)?)?.ChangeTime / TICKS_PER_SECOND - EPOCH_SECS;
     Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(secs.max(0) as u64))
 }
+
+/// Any program may set that time here, and an index of NTFS has a sequence number instead.
+pub fn birth_time(_: &Path) -> Option<SystemTime> {
+    None
+}
