@@ -40,6 +40,15 @@ def assert_same(one, other):
     assert not differences, [path for path, _ in differences]
 
 
+@contextlib.contextmanager
+def locked(windows, files):
+    with windows.start(windows.tests, "--ignored", "--nocapture", "hold_locks") as holder:
+        print(*map(windows.path, files), "", sep="\n", file=holder.stdin, flush=True)
+        next(line for line in holder.stdout if "all are locked" in line)
+        yield
+        holder.communicate()
+
+
 def join(stack, windows, linux):
     dev = linux.root / "dev"
     stack.enter_context(running([linux.program, "dev", "--dir", dev, "--grace", "1h"], env=linux.env, **QUIET))
@@ -66,9 +75,10 @@ def back_up(windows):
     # Newer times would be racy.
     time.sleep(3)
     first = windows.json("backup", "Source")
-    again = windows.json("backup", windows.path(source).lower().replace("\\", "/"))
+    with locked(windows, [path for path in source.rglob("*") if path.is_file() and path.name != "linked.txt"]):
+        again = windows.json("backup", windows.path(source).lower().replace("\\", "/"))
     assert (again["files_new"], again["files_changed"], again["files_unmodified"]) == (0, 0, first["files_new"]), again
-    print(f"{first['files_new']} files are saved, and unchanged in the next backup")
+    print(f"{first['files_new']} files are saved, and the next backup reads none")
     assert "/Source/docs/install.md" in windows.run("ls", "latest", windows.path(source / "docs"))
     assert "/Source/docs/install.md" in windows.run("find", r"DOCS\Install.*")
     assert windows.run("dump", "latest", windows.path(source / "Notes.txt")) == "notes"
@@ -90,10 +100,8 @@ def select_files(windows):
         saved = windows.json("backup", *arguments)
         assert saved["total_files_processed"] == files, saved
         windows.run("forget", saved["snapshot_id"])
-    with windows.start(windows.tests, "--ignored", "--nocapture", "hold_the_mailbox") as holder:
-        next(line for line in holder.stdout if "is locked" in line)
+    with locked(windows, [mail / "inbox.pst"]):
         assert "inbox.pst: another program has locked it" in windows.run("backup", "Mail", codes=(3,))
-        holder.communicate()
     windows.run("forget", "latest")
 
 
@@ -108,7 +116,7 @@ def run_a_job(windows, linux):
     assert (papers / "hook.txt").read_text().strip() == "my-papers"
     windows.run("schedule", "run", "my-papers")
     assert "Last backup" in windows.run("status")
-    assert "my-papers" in linux.run("cluster", "status")
+    assert "my-papers" in linux.run("agent", "status")
     windows.run("schedule", "pause", "my-papers")
     papers.rename(windows.work / "lost")
     windows.run("restore", "--all", "--target=/")
@@ -153,6 +161,10 @@ def restore_from_stores(windows, linux, stores, lose_first):
         linux.env |= keys
         linux.run("setup", *[f"{label}/x={store}" for label, store in zip("abc", stores, strict=True)])
         linux.shorten_linger()
+        # A catalogue of this size goes through the storage engine, and into the cache.
+        for number in range(12_000):
+            write(linux.home / f"many/{number}/file", b"")
+        linux.run("backup", "many")
         linux.run("backup", source)
     lose_first()
     flags = [f"--store={windows.path(store) if isinstance(store, Path) else store}" for store in stores]
@@ -162,7 +174,7 @@ def restore_from_stores(windows, linux, stores, lose_first):
         said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--delete", "--verify", env=keys, codes=(1,))
         assert said.count("renamed to") == 9 and "pipe: make special file: skipped" in said, said
         assert sorted(path.read_bytes() for path in target.parent.rglob("*") if path.is_file()) == sorted(AWKWARD), said
-    print(said)
+    assert any(windows.home.glob("AppData/Local/cache/farshore/**/manifest"))
     assert windows.execute(windows.program, *flags, "dump", "latest", source / "a:b", env=keys).stdout == "a:b"
 
 

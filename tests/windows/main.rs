@@ -83,11 +83,13 @@ async fn a_locked_file_is_listed_but_not_read() {
 }
 
 #[test]
-#[ignore = "it plays a mail program for check.py, until its input ends"]
-fn hold_the_mailbox() {
-    let _lock = File::options().write(true).share_mode(0).open("Mail/inbox.pst").unwrap();
-    println!("the mailbox is locked");
-    assert_eq!(std::io::stdin().lines().count(), 0);
+#[ignore = "it locks the files in its input for check.py, until that ends"]
+fn hold_locks() {
+    let mut lines = std::io::stdin().lines().map(Result::unwrap);
+    let lock = |path| File::options().read(true).share_mode(0).open(path).unwrap();
+    let _locks = Vec::from_iter(lines.by_ref().take_while(|line| !line.is_empty()).map(lock));
+    println!("all are locked");
+    assert_eq!(lines.next(), None);
 }
 
 /// Saves the attributes of `old`, and restores them as `new`.
