@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Backs up a Linux guest as it writes, deletes a store, and follows docs/recipes/start-vm.md.
+"""Backs up a Linux guest as it writes, deletes a store, and follows docs/recipes/vm.md.
 
     tests/vm/build-guest target/vm
     sudo tests/vm/boot.py FARSHORE target/vm [MIB_OF_DATA]
@@ -26,7 +26,7 @@ from vm.peers import Relay
 from vm.qemu import MIB, Monitor, compare, connect, tool
 from vm.user import disks, finish, new_user
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/recipes/start-vm.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs/recipes/vm.md").read_text().split("## Start a machine")[1]
 SERVE, BOOT, STREAM, MOUNT, DUMP, COPY, TO_DEVICE, TO_NBD = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 BOOT_ORIGINAL = """qemu-system-x86_64 $MACHINE -drive id=drive0,file=original.qcow2,if=virtio \
   -qmp unix:qmp,server=on,wait=off -qmp unix:control,server=on,wait=off \
