@@ -56,6 +56,12 @@ pub struct JobView {
     is_retry: bool,
     #[serde(skip)]
     pub is_requested: bool,
+    /// Whether a recovery keeps it from running.
+    #[serde(skip)]
+    pub is_held: bool,
+    /// Whether the user has yet to read its commands, on a terminal.
+    #[serde(skip)]
+    pub needs_consent: bool,
     /// Its source, in words.
     #[serde(skip)]
     pub source: String,
@@ -107,6 +113,8 @@ impl JobView {
         }));
         JobView {
             name: job.name.to_string(),
+            is_held: config.state_of(job).hold().is_some(),
+            needs_consent: config.state_of(job).has(state::Hold::Commands),
             cluster_name: cluster_name(job, &global).into(),
             repository: global.repo.unwrap_or_default(),
             paths: job.paths.iter().map(|path| path.display().to_string()).collect(),

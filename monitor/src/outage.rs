@@ -15,6 +15,7 @@ pub fn resolve(topology: &Topology, args: &Gone) -> Result<Vec<NodeId>, Exit> {
     let mut gone = BTreeSet::new();
     let stores = args.store.iter().map(|label| ("store", label));
     for (kind, region) in stores.chain(args.region.iter().map(|name| ("region", name))) {
+        let members = || members().filter(|node| kind == "region" || !node.is_witness());
         let of = members().filter(|node| node.region.as_str() == region).map(|node| node.id);
         if add(&mut gone, of) == 0 {
             let regions = known(members().map(|node| node.region.as_str()).collect());

@@ -17,7 +17,6 @@ use farshore_core::host::real::OsEntropy;
 use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 

@@ -36,7 +36,16 @@ pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
     if is_default {
         goal = Some(use_default(&client, found.id()).await?);
     } else if let Some(policy) = goal {
-        client.set_policy(found.id(), policy).await?;
+        client.set_policy(found.id(), policy).await.map_err(|error| match error {
+            Error::Policy(_) if profile::is_plain(global) => Exit::code(
+                error.exit_code(),
+                format!(
+                    "these stores cannot survive the loss of {}; add one, or see -v",
+                    describe_policy(policy, true)
+                ),
+            ),
+            error => error.into(),
+        })?;
     }
     let deadline = Instant::now() + wait.unwrap_or(Duration::ZERO);
     let mut report = client.prune(found.id(), true).await?;
@@ -90,18 +99,19 @@ async fn show(
             recode_bytes: report.recode_bytes,
         });
     } else if !global.quiet {
-        println!("survive {}", describe_policy(policy, profile::is_plain(global)));
+        let goal = describe_policy(policy, profile::is_plain(global));
+        println!("survive {goal}");
         match code {
             Ok(scheme) if profile::is_plain(global) => println!("{}", describe_overhead(scheme)),
             Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
             Err(error) => println!("new data gets as much redundancy as the stores allow: {error}"),
         }
-        let bytes = Bytes(report.bytes);
+        let bytes = Bytes(report.bytes.saturating_sub(report.dead_bytes + report.condemned_bytes));
         match report.recode {
             0 if was_set => println!("{bytes}: all encoded as the policy requires"),
             0 => println!(
-                "{bytes}: none awaits re-encoding; what was written to fewer stores stays so until you run \
-                 `farshore policy --survive \"{policy}\"`"
+                "{bytes}: none awaits re-encoding; if any was written to fewer stores, it stays so until you run \
+                 `farshore policy --survive \"{goal}\"`"
             ),
             _ => println!(
                 "{} of {bytes} still await re-encoding; they stay readable, and `farshore policy --wait 1h` waits for them",

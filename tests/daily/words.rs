@@ -14,6 +14,7 @@ fn one_machine_needs_no_internal_terms() {
         "drill",
         "drill --lose=store=a/x",
         "drill --lose=store=typo",
+        "drill --lose=store=a/x --lose=store=b/x",
         "--stale snapshots",
         "init --repo=other",
         "forget latest",
@@ -25,4 +26,5 @@ fn one_machine_needs_no_internal_terms() {
     }
     assert!(home.ok(&["init", "--repo=third", "--survive=1 store"]).contains("created"));
     assert!(home.ok(&["policy", "--repo=third"]).contains("survive 1 store"));
+    home.fails(&["policy", "--survive=3 stores"], 1, "these stores cannot survive the loss of 3 stores");
 }

@@ -22,10 +22,13 @@ fn summarize(error: &GatherError, nodes: &[NodeRecord]) -> Option<String> {
             ShardError::Corrupt(..) => "corrupt",
             ShardError::Refused(..) | ShardError::Full(..) => return None,
         };
-        regions.entry(fault).or_default().insert(nodes.iter().find(|node| node.id == *id)?.region.as_str());
+        let node = nodes.iter().find(|node| node.id == *id);
+        regions.entry(fault).or_default().extend(node.map(|node| node.region.as_str()));
     }
-    let faults =
-        regions.into_iter().map(|(fault, at)| format!("{fault} in {}", Vec::from_iter(at).join(" and ")));
+    let faults = regions.into_iter().map(|(fault, at)| match at.is_empty() {
+        true => fault.into(),
+        false => format!("{fault} in {}", Vec::from_iter(at).join(" and ")),
+    });
     let faults = faults.reduce(|all, next| format!("{all}, {next}"))?;
     Some(format!("parts of it are {faults}"))
 }

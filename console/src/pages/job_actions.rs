@@ -20,7 +20,7 @@ pub(super) fn buttons(job: &JobView) -> Markup {
         |route, label| link(route, &job.name).form("post", "", html! { button id=(route) { (label) } });
     html! {
         @if job.is_requested || job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none()) { (button("cancel-job", "Cancel run")) }
-        @if job.paused { (button("resume-job", "Resume")) } @else { (button("pause-job", "Pause")) }
+        @if !job.paused { (button("pause-job", "Pause")) } @else if !job.needs_consent { (button("resume-job", "Resume")) }
         a #delete .button href=(link("delete-job", &job.name)) { "Delete…" }
     }
 }

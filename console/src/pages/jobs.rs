@@ -69,7 +69,7 @@ pub(super) fn run_button(job: &JobView) -> Markup {
     link("run-job", &job.name).form(
         "post",
         "",
-        html! { button id={ "run-job-" (job.name) } disabled[is_running] { "Run now" } },
+        html! { button id={ "run-job-" (job.name) } disabled[is_running || job.is_held] { "Run now" } },
     )
 }
 

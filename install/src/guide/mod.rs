@@ -34,7 +34,8 @@ pub async fn test(
         store.variables.extend(keys);
     }
     if let Some(other) = others.iter().find(|other| other.overlaps(&store)) {
-        return Err(Exit::failure(format!("it overlaps {}; give each a place of its own", other.address())));
+        let advice = if recovers { "leave that one out first" } else { "give each a place of its own" };
+        return Err(Exit::failure(format!("it overlaps {}; {advice}", other.address())));
     }
     // A mistyped mount point would become a folder on this machine's own disk.
     let parent = Path::new(&store.location).parent().filter(|_| store.is_directory());

@@ -412,6 +412,15 @@ fn warn_of_stores(dir: &Path, state: &State, global: &Global) {
         .iter()
         .chain(&local::without_space(dir, state))
         .for_each(|text| warn(global, text));
+    let mut labels = std::collections::BTreeSet::new();
+    for Member { label, .. } in state.staying().filter(|member| !labels.insert(&member.label)) {
+        warn(
+            global,
+            &format!(
+                "several stores are labelled {label}, so they count as one place, and --remove takes them all"
+            ),
+        );
+    }
     for Member { label, store, .. } in state.staying().filter(|member| member.store.credentials.is_none()) {
         for name in ["AWS_SESSION_TOKEN", "AZURE_STORAGE_TOKEN"]
             .iter()

@@ -311,6 +311,8 @@ async fn ask_for_commands(
     }
     if choices.enables_commands || asks && prompt::confirm("Enable them?", false).await? {
         control::lift(&file.config, job, Hold::Commands)?;
+    } else if !asks {
+        print_info(global, "To agree to them: farshore schedule recover --yes");
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::output::table::{Table, left, right, wrapped};
 use crate::output::text::{count, span};
+use farshore_client::RestoreSource;
 use farshore_client::drill::Report;
 use farshore_client::list::Snapshot;
 use farshore_core::topology::Region;
@@ -131,7 +132,8 @@ impl Drill {
             results.row([format!("  {name}"), value]);
         }
         let mut regions = Table::new([left("  Place"), right("Read")]);
-        for from in &self.report.plan.sources {
+        let is_notable = |from: &&RestoreSource| from.bytes > 0 || self.lost_regions.contains(&from.region);
+        for from in self.report.plan.sources.iter().filter(is_notable) {
             let read = if self.lost_regions.contains(&from.region) {
                 "lost".into()
             } else {

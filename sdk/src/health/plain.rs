@@ -41,15 +41,14 @@ impl Report {
             }
             _ => return finding,
         };
-        if finding.code == Code::DataUnreadable && !finding.next.is_empty() {
+        if finding.code == Code::DataUnreadable && (!finding.next.is_empty() || self.has_store_down()) {
             finding.next = self.advice_for_unreadable().into();
         }
         finding
     }
 
-    /// The next step if no store is known to be down.
     fn advice_for_unreadable(&self) -> &'static str {
-        if self.status().stale {
+        if self.status().stale || self.has_store_down() {
             "bring the missing stores back"
         } else if self.protection().locking_nodes > 0 {
             "no store is missing, but the locked buckets may have older versions: see docs/one-machine/ransomware.md"

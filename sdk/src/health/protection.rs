@@ -1,6 +1,6 @@
 //! How long Object Lock protects the backups, by what the nodes have seen in their buckets.
 
-use crate::text::{count, span};
+use crate::text::span;
 use farshore_client::api::{NodeFacts, StatusDetails};
 use farshore_core::units::date_time;
 
@@ -34,9 +34,9 @@ impl Protection {
     /// The verdict, and whether the locked stores suffice. `None` if no store is locked.
     pub fn describe(&self) -> Option<[String; 2]> {
         let enough = match self.unprotected {
-            Some(0) => "yes".into(),
-            Some(short) => format!("NO, not of {}", count(short, "pack")),
-            None => "not counted yet".into(),
+            Some(0) => "yes",
+            Some(_) => "NO",
+            None => "not counted yet",
         };
         let verdict = match (self.until_ms, self.unprotected) {
             (Some(until_ms), _) => format!("protected until {}", date(until_ms)),
@@ -47,7 +47,7 @@ impl Protection {
             (None, _) => "protection is not confirmed yet".into(),
         };
         (self.locking_nodes > 0)
-            .then(|| [verdict, format!("locked stores alone hold enough shards: {enough}")])
+            .then(|| [verdict, format!("locked stores alone can restore everything: {enough}")])
     }
 }
 

@@ -58,6 +58,16 @@ impl Report {
         Some(format!("new data has one whole copy, in {}, until another store is back", only.info.label))
     }
 
+    /// The verdict on stores that are down, if the counts of packs do not show what that means.
+    pub(crate) fn describe_outages(&self) -> String {
+        match self.stores().iter().filter(|store| store.is_down()).count() {
+            down @ 2.. => {
+                format!("Your data may be at risk, or unreadable for now: {down} stores do not work.")
+            }
+            _ => "Your data may be at risk: a store does not work.".into(),
+        }
+    }
+
     /// Whether the counts of packs still include the shards of a store that is down.
     pub(crate) fn has_uncounted_outage(&self) -> bool {
         let is_counted = |node: &&NodeStatus| node.node.state.answers() && self.store_error(node).is_none();
@@ -332,7 +342,7 @@ impl StoreStatus<'_> {
             self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
         let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
         let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
-            Some(ms @ 1..) => {
+            Some(ms @ 1..) if self.report.status().unreadable == 0 => {
                 let what = self.report.wording("data is", "shards are");
                 format!(" within {}, after which its {what} rebuilt in the others", period(ms))
             }

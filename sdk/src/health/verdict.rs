@@ -79,7 +79,7 @@ impl Report {
         } else if status.packs == 0 {
             (Verdict::Empty, "Nothing is backed up yet.".into())
         } else if self.has_uncounted_outage() {
-            (Verdict::AtRisk, "Your data may be at risk: a store does not work.".into())
+            (Verdict::AtRisk, self.describe_outages())
         } else if status.endangered > 0 {
             (
                 Verdict::AtRisk,
@@ -88,7 +88,7 @@ impl Report {
         } else if status.under_target > 0 || self.has(Code::ExportWeak) {
             (Verdict::AtRisk, "Your data is readable, but has less redundancy than it should.".into())
         } else if self.has_store_down() {
-            (Verdict::AtRisk, "Your data may be at risk: a store does not work.".into())
+            (Verdict::AtRisk, self.describe_outages())
         } else if self
             .members()
             .any(|node| self.facts(node).is_some_and(|facts| facts.refused_reads.is_some()))

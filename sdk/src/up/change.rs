@@ -28,7 +28,11 @@ pub fn parse_stores<T: AsRef<OsStr>>(texts: &[T]) -> Result<Vec<(Region, Store)>
                 "store {store} needs a label: write PROVIDER/PLACE={store}, such as home/nas={store}"
             ))
         };
-        let bad = |why| Error::failure(format!("the label of store {store}: {why}"));
+        let bad = |_| {
+            Error::failure(format!(
+                "the label of store {store} must be two words of letters, digits and dashes, such as home/usb"
+            ))
+        };
         let label = label.map(|label| label.parse().map_err(bad)).transpose()?;
         Ok((label.or_else(|| super::label::of_bucket(&store)).ok_or_else(unlabelled)?, store))
     };
@@ -123,7 +127,7 @@ impl State {
         match self.staying().find(|member| member.label == *label && !is_given(member)) {
             None => Ok(()),
             Some(member) => Err(Error::failure(format!(
-                "{label} is {} already, and has not moved to {store}; to replace that store, add --remove {label}",
+                "{label} is {} already, and has not moved to {store}; if it has moved, give the folder that has FARSHORE-README.txt; to replace that store, add --remove {label}",
                 member.store
             ))),
         }

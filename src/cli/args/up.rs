@@ -142,7 +142,10 @@ impl SetupArgs {
     pub fn removed_labels(&self) -> Result<Vec<Region>, Exit> {
         self.remove
             .iter()
-            .map(|text| text.parse().map_err(|why| Exit::failure(format!("--remove: {why}"))))
+            .map(|text| {
+                text.parse()
+                    .map_err(|_| Exit::failure("--remove takes the label of a store, such as home/usb"))
+            })
             .collect()
     }
 }

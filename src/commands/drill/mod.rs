@@ -56,7 +56,9 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     if drill.report.passed() {
         return Ok(exit::OK);
     }
-    let cause = if drill.report.tried() {
+    let cause = if drill.report.tried() && !drill.lost.is_empty() {
+        "some paths could not be restored; they are listed above. The loss was only simulated"
+    } else if drill.report.tried() {
         "some paths could not be restored; they are listed above"
     } else {
         "there was no file to restore"
