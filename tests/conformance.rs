@@ -86,6 +86,18 @@ pub fn meta(mode: u32) -> Meta {
 }
 
 #[tokio::test]
+async fn a_file_is_replaced_while_it_is_read_only_and_open() {
+    let tree = Tree::new().await;
+    tree.write("file", b"old", meta(0o400)).await;
+    let _open = tree.target.open_file(&path("file")).await.unwrap();
+    tree.write("file", b"new", meta(0o400)).await;
+    assert_eq!(tree.target.set_file_meta(&path("file"), &meta(0o400)).await.unwrap().lost, [""; 0]);
+    assert_eq!(tree.read("file").await, b"new");
+    assert_eq!(tree.stat("file").await.meta.mode, 0o400);
+    assert_eq!(tree.names().await, [b"file"]);
+}
+
+#[tokio::test]
 async fn a_listing_comes_in_pages_and_in_the_order_of_bytes() {
     let tree = Tree::new().await;
     let some = ["a", "B", "_", "é", "e\u{301}", "\u{ff5e}", "😀", "文件"].map(String::from);

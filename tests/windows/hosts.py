@@ -64,7 +64,9 @@ class Wine(Windows):
         run("wine", "wineboot", "--init", **quiet)
         # The first boot leaves two service managers, which then start no service.
         run("wineserver", "--wait", **quiet)
-        run("wineserver", "--persistent", **quiet)
+        # The server opens the files, and as root it would write to those that are read-only.
+        as_user = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-all"] if os.getuid() == 0 else []
+        run(*as_user, "wineserver", "--persistent", **quiet)
         stack.callback(run, "wineserver", "--kill", **quiet)
         run("wine", "cmd", "/c", "exit", **quiet)
         self.work.mkdir()

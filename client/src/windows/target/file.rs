@@ -13,15 +13,26 @@ use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
-use windows_sys::Win32::Storage::FileSystem::{
-    FILE_ATTRIBUTE_NORMAL, FILE_BASIC_INFO, FILE_WRITE_ATTRIBUTES,
-};
 
-pub(super) struct ExistingFile(pub File);
+/// It is opened for each read, because not every file system can replace a file that is open.
+pub(super) struct ExistingFile {
+    place: PathBuf,
+    identity: [u64; 3],
+}
+
+impl ExistingFile {
+    pub fn open(place: PathBuf) -> io::Result<Self> {
+        Ok(ExistingFile { identity: win32::identity(&open_regular(&place)?)?, place })
+    }
+}
 
 impl ReadAt for ExistingFile {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        read_at(&self.0, offset, len).map(Vec::from)
+        let file = File::open(&self.place)?;
+        if win32::identity(&file)?[..2] != self.identity[..2] {
+            return Err(io::Error::other("it was replaced while it was read"));
+        }
+        read_at(&file, offset, len).map(Vec::from)
     }
 }
 
@@ -39,7 +50,7 @@ impl NewFile {
     pub fn open(target: &RealTarget, path: &RelPath, size: u64, is_resumed: bool) -> io::Result<Self> {
         let temp = temp_path(target, path)?;
         if !is_resumed {
-            let _ = fs::remove_file(&temp);
+            let _ = unlink(&temp);
         }
         let file =
             os::unfollowed().read(true).write(true).create_new(!is_resumed).share_mode(0).open(&temp)?;
@@ -95,19 +106,28 @@ fn replace(temp: &Path, place: &Path) -> io::Result<()> {
         Ok(old) if old.is_dir() => Err(ErrorKind::IsADirectory.into()),
         // No rename replaces a link to a directory.
         Ok(old) if old.is_symlink() => unlink(place).and_then(|()| os::replace(temp, place)),
-        Ok(old) if old.permissions().readonly() => {
-            make_writable(place)?;
-            os::replace(temp, place).inspect_err(|_| _ = fs::set_permissions(place, old.permissions()))
-        }
+        Ok(old) if old.permissions().readonly() => as_writable(place, || os::replace(temp, place)),
         Ok(_) => os::replace(temp, place),
         // A new name need not wait for the disk.
         Err(_) => fs::rename(temp, place).or_else(|_| os::replace(temp, place)),
     }
 }
 
-fn make_writable(place: &Path) -> io::Result<()> {
-    let writable = FILE_BASIC_INFO { FileAttributes: FILE_ATTRIBUTE_NORMAL, ..Default::default() };
-    win32::set_basic_info(&win32::open_attributes(place, FILE_WRITE_ATTRIBUTES, false)?, writable)
+/// If the entry is read-only and the call fails, it makes the entry writable and calls again.
+pub(super) fn despite_read_only<T>(place: &Path, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    call().or_else(|error| {
+        if place.symlink_metadata()?.permissions().readonly() { as_writable(place, call) } else { Err(error) }
+    })
+}
+
+/// The entry stays as it was if the call fails.
+#[expect(clippy::permissions_set_readonly_false, reason = "it only clears the attribute here")]
+fn as_writable<T>(place: &Path, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let old = place.symlink_metadata()?.permissions();
+    let mut writable = old.clone();
+    writable.set_readonly(false);
+    fs::set_permissions(place, writable)?;
+    call().inspect_err(|_| _ = fs::set_permissions(place, old))
 }
 
 /// Removes an entry with all below it, also what is read-only. It follows no link or junction.
@@ -115,15 +135,11 @@ pub(super) fn remove(place: &Path) -> io::Result<()> {
     if place.parent().is_none() {
         return Err(io::Error::other("it is a whole drive or share"));
     }
-    let is_dir = place.symlink_metadata()?.is_dir();
-    if is_dir {
-        list_names(place)?.iter().try_for_each(|name| remove(&child(place, name)))?;
+    if !place.symlink_metadata()?.is_dir() {
+        return unlink(place);
     }
-    let remove = || if is_dir { fs::remove_dir(place) } else { unlink(place) };
-    remove().or_else(|error| match place.symlink_metadata()?.permissions().readonly() {
-        true => make_writable(place).and_then(|()| remove()),
-        false => Err(error),
-    })
+    list_names(place)?.iter().try_for_each(|name| remove(&child(place, name)))?;
+    despite_read_only(place, || fs::remove_dir(place))
 }
 
 /// Unlike `join`, it takes no name for a drive. A disk that Linux has written may list any name.
@@ -133,7 +149,10 @@ fn child(dir: &Path, name: &[u8]) -> PathBuf {
 
 /// Removes a file or a link of any kind.
 pub(super) fn unlink(path: &Path) -> io::Result<()> {
-    fs::remove_file(path).or_else(|error| if path.is_symlink() { fs::remove_dir(path) } else { Err(error) })
+    despite_read_only(path, || {
+        fs::remove_file(path)
+            .or_else(|error| if path.is_symlink() { fs::remove_dir(path) } else { Err(error) })
+    })
 }
 
 impl Drop for NewFile {

@@ -10,7 +10,7 @@ mod places;
 pub use crate::aliases::pipeline::real_target::*;
 pub use crate::files::target_options::{TargetOptions, WriteMode, XattrFilter};
 
-use crate::files::syscalls::{DIR_MODE, KEPT, open_regular, read_meta, to_basic_info};
+use crate::files::syscalls::{DIR_MODE, KEPT, read_meta, to_basic_info};
 use crate::files::{ExistingEntry, FileKind, Meta, MetaOutcome, ReadAt, RelPath, Target, TargetFile, own};
 use async_trait::async_trait;
 use farshore_core::__private::os::{self, win32};
@@ -101,7 +101,9 @@ impl RealTarget {
             let found = place.symlink_metadata()?;
             let info = to_basic_info(&meta, found.file_attributes());
             let is_as_saved = found.is_dir() && (info.FileAttributes ^ found.file_attributes()) & KEPT == 0;
-            match win32::open_attributes(place, FILE_WRITE_ATTRIBUTES, false) {
+            match file::despite_read_only(place, || {
+                win32::open_attributes(place, FILE_WRITE_ATTRIBUTES, false)
+            }) {
                 // Only the times of a directory such as `C:\Users` stay as they are.
                 Err(error) if error.kind() == ErrorKind::PermissionDenied && is_as_saved => {}
                 file => win32::set_basic_info(&file?, info)?,
@@ -140,6 +142,10 @@ impl RealTarget {
 
     fn make_hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let first = self.places().entry(first)?;
+        // `CreateHardLinkW` may follow it, out of the target.
+        if first.is_symlink() {
+            return self.make_link(path, &os::stored_path(&first.read_link()?), meta);
+        }
         let temp = temp_path(self, path)?;
         let _ = unlink(&temp);
         let Err(why) = fs::hard_link(&first, &temp) else {
@@ -195,8 +201,8 @@ impl Target for RealTarget {
     }
 
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
-        let file = self.run(path, |target, path| open_regular(&target.places().entry(path)?)).await?;
-        Ok(Arc::new(ExistingFile(file)))
+        let file = self.run(path, |target, path| ExistingFile::open(target.places().entry(path)?)).await?;
+        Ok(Arc::new(file))
     }
 
     async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
@@ -246,7 +252,7 @@ impl Target for RealTarget {
             let place = places.entry(path)?;
             if places.namesakes.contains(&place) {
                 return Err(io::Error::other(
-                    "it is kept, because the snapshot has its name in another case",
+                    "it is kept, because the snapshot has its name in another case; rename or remove it, and restore again",
                 ));
             }
             places.forget_dirs();
