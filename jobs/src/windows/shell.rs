@@ -6,6 +6,10 @@ use tokio::process::Command;
 
 /// `cmd` would ignore every line but the first.
 const ONE_LINE: &str = "a hook of several lines fails on Windows; put them into a .cmd file";
+/// For an unknown command `cmd` exits with 1, as for a condition that is not met. Only its error level is 9009.
+/// `if errorlevel` means "at least", and the level after a crash is negative.
+const REPORT_UNKNOWN: &str = "(if errorlevel 9009 exit 127)& (if errorlevel 126 if not errorlevel 128 exit 127)& \
+    (if errorlevel 1 exit 1)& if not errorlevel 0 exit 127";
 
 pub(crate) fn warning(text: &str) -> Option<&'static str> {
     match text.replace("&&", "").replace(">&", "").contains(['|', '&']) {
@@ -15,7 +19,11 @@ pub(crate) fn warning(text: &str) -> Option<&'static str> {
     }
 }
 
-pub(super) fn command(text: &str, _: Hook, _is_strict: bool) -> Command {
-    let refusal = text.trim().contains('\n').then(|| format!("echo {ONE_LINE}& exit 126"));
-    os::shell(refusal.as_deref().unwrap_or(text.trim())).into()
+pub(super) fn command(text: &str, hook: Hook, _is_strict: bool) -> Command {
+    let line = match text.trim() {
+        text if text.contains('\n') => format!("echo {ONE_LINE}& exit 126"),
+        text if matches!(hook, Hook::Condition) => format!("{text}& {REPORT_UNKNOWN}"),
+        text => text.into(),
+    };
+    os::shell(&line).into()
 }
