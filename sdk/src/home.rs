@@ -123,5 +123,5 @@ pub fn require_profile(profile: Option<&Path>, is_default: bool) -> Result<&Path
 /// The name of the repository, unless there is none.
 pub fn require_repository(name: Option<&str>) -> Result<&str, Error> {
     let given = name.filter(|name| !name.is_empty());
-    given.ok_or_else(|| Error::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY; `farshore setup` creates a default one"))
+    given.ok_or_else(|| Error::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY; `farshore setup` or `farshore join` sets a default one"))
 }

@@ -96,8 +96,13 @@ def select_files(windows):
     patterns = ["-e", "*.tmp", "-e", windows.path(mail / "cache").upper(), "-e", r"OLD\20*"]
     share = windows.path(mail).replace("C:", r"\\localhost\c$")
     write(windows.work / "list.txt", (windows.path(mail) + "\\*.PST\r\n").encode("utf-16"))
-    for arguments, files in [(["Mail", *patterns], 2), ([share], 5), (["--files-from=list.txt"], 1)]:
-        saved = windows.json("backup", *arguments)
+    write(windows.work / "typed.txt", f'"%MAIL%\\kept"\n/C/{mail.relative_to(windows.drive)}/*.tmp\n'.encode())
+    write(windows.work / "ansi.txt", "Müll".encode("cp1252"))
+    assert "save it as UTF-8" in windows.run("backup", "Mail", "--exclude-file=ansi.txt", codes=(1,))
+    assert "put wildcards into --files-from" in windows.run("backup", r"Mail\*.pst", codes=(1,))
+    lists = [(["--files-from=list.txt"], 1), (["--files-from=typed.txt"], 2), (["Mail", "--exclude-file=typed.txt"], 3)]
+    for arguments, files in [(["Mail", *patterns], 2), ([share], 5), *lists]:
+        saved = windows.json("backup", *arguments, env={"MAIL": windows.path(mail)})
         assert saved["total_files_processed"] == files, saved
         windows.run("forget", saved["snapshot_id"])
     with locked(windows, [mail / "inbox.pst"]):

@@ -6,6 +6,7 @@ use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::pattern::{Pattern, PatternList, names};
 use crate::progress::{Event, Progress};
 use crate::wording::name_some;
+use farshore_core::__private::os::ESCAPE_ADVICE;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -127,8 +128,7 @@ fn word(kind: AccountKind) -> &'static str {
 
 fn describe_unmatched(include: &Pattern) -> String {
     let text = include.to_string();
-    let hint =
-        if text.contains(['[', '\\']) { r"; write \[ for a bracket and \\ for a backslash" } else { "" };
+    let hint = if text.contains(['[', '\\']) { format!("; {ESCAPE_ADVICE}") } else { String::new() };
     format!("nothing was restored for the include pattern {text}{hint}")
 }
 

@@ -21,7 +21,8 @@ use std::os::windows::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use windows_sys::Win32::Foundation::{
-    ERROR_BAD_NET_NAME, ERROR_BAD_NETPATH, ERROR_INVALID_DRIVE, ERROR_LOCK_VIOLATION, ERROR_SHARING_VIOLATION,
+    ERROR_BAD_NET_NAME, ERROR_BAD_NETPATH, ERROR_INVALID_DRIVE, ERROR_INVALID_NAME, ERROR_LOCK_VIOLATION,
+    ERROR_SHARING_VIOLATION,
 };
 use windows_sys::Win32::Storage::FileSystem::FILE_ATTRIBUTE_RECALL_ON_OPEN;
 
@@ -123,6 +124,10 @@ impl RealSource {
 /// A share that has gone must not pass for a deleted file.
 fn explain(error: io::Error) -> io::Error {
     match error.raw_os_error().map(i32::cast_unsigned) {
+        Some(ERROR_INVALID_NAME) => io::Error::new(
+            error.kind(),
+            "Windows has no such name; put wildcards into --files-from, and no backslash before a closing quote",
+        ),
         Some(ERROR_SHARING_VIOLATION | ERROR_LOCK_VIOLATION) => {
             io::Error::other("another program has locked it")
         }

@@ -206,7 +206,7 @@ impl StoredCluster {
 
     fn no_repository(&self, name: &str) -> Error {
         let known = self.repositories();
-        let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+        let known = if known.is_empty() { "none".into() } else { known.join(", ") + ". Choose with -r NAME" };
         Error::code(
             ErrorKind::RepositoryMissing.exit_code(),
             format!("these stores have no repository {name:?}; they have: {known}"),

@@ -71,7 +71,7 @@ impl<'a> ExcludeCheck<'a> {
         let mut paths = dirs.map(|dir| dir.join(text)).chain(in_home);
         let is_special = text.to_string_lossy().contains(['[', '\\']);
         let missed = paths.find(|path| is_special && !pattern.covers(&names(path)) && self.exists(path))?;
-        Some(format!(r"does not match {}; write \[ for a bracket and \\ for a backslash", missed.display()))
+        Some(format!("does not match {}; {}", missed.display(), os::ESCAPE_ADVICE))
     }
 
     fn cannot_match(&self, pattern: &Pattern, text: &OsStr) -> Option<String> {

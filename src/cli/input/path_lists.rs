@@ -64,10 +64,11 @@ struct Line {
 
 impl Line {
     fn parse(line: &[u8]) -> Self {
-        let path = os::from_bytes(line);
+        let line = os::expand_line(line);
+        let path = os::local_path(&line);
         let drive =
             PathBuf::from_iter(path.components().next().filter(|part| matches!(part, Component::Prefix(_))));
-        let rest = line.iter().skip(drive.as_os_str().len());
+        let rest = path.as_os_str().as_encoded_bytes().iter().skip(drive.as_os_str().len());
         let pattern =
             Vec::from_iter(rest.map(|byte| if is_separator(char::from(*byte)) { b'/' } else { *byte }));
         match split_home(&pattern) {

@@ -53,6 +53,10 @@ pub fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
     let bytes = list_bytes(path)?;
     let decoded =
         text::decode(&bytes).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))?;
+    // Where names are Unicode, a line in a legacy code page would match nothing.
+    if entries(&decoded).any(|line| os::from_bytes(line).as_os_str().as_encoded_bytes() != line) {
+        return Err(Exit::failure(format!("{} is in a legacy encoding; save it as UTF-8", path.display())));
+    }
     Ok(decoded.into_owned())
 }
 

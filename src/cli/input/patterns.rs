@@ -77,7 +77,7 @@ fn lines(flags: &[OsString], files: &[PathBuf], root: &[u8], global: &Global) ->
     for file in files {
         for line in entries(&list_text(file)?) {
             match expand_variables(line) {
-                Ok(line) => lines.push(line),
+                Ok(line) => lines.push(os::expand_line(&line).into()),
                 Err(name) => {
                     let (file, line) = (file.display(), display_path(line));
                     let advice = "write $$ for a dollar sign";

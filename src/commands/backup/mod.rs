@@ -297,7 +297,7 @@ fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Glob
 }
 
 fn stream_path(args: &BackupArgs) -> OsString {
-    Path::new("/").join(&args.input.stdin_filename).into()
+    Path::new("/").join(os::from_bytes(&os::stored_path(&args.input.stdin_filename))).into()
 }
 
 /// Opens standard input or the output of a command, if that is the source.

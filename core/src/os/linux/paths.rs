@@ -8,6 +8,13 @@ use std::path::{Path, PathBuf};
 
 /// Whether users expect names to match in any case.
 pub const IGNORES_CASE: bool = false;
+/// How a pattern names the characters that are special in it.
+pub const ESCAPE_ADVICE: &str = r"write \[ for a bracket and \\ for a backslash";
+
+/// Resolves what only this system's users write in a list of paths or patterns.
+pub fn expand_line(line: &[u8]) -> Cow<'_, [u8]> {
+    line.into()
+}
 
 /// The same text, with nothing translated. It undoes `OsStr::as_encoded_bytes`.
 #[inline]

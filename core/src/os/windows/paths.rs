@@ -9,6 +9,21 @@ use std::os::windows::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf, Prefix};
 
 pub const IGNORES_CASE: bool = true;
+pub const ESCAPE_ADVICE: &str = "write [[] for a bracket";
+
+/// Removes the quotes of Explorer's "Copy as path", and replaces each `%NAME%` that is set.
+pub fn expand_line(line: &[u8]) -> Cow<'_, [u8]> {
+    let bare = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);
+    let mut parts = bare.split(|byte| *byte == b'%').peekable();
+    let mut expanded = parts.next().unwrap_or_default().to_vec();
+    while let Some(part) = parts.next() {
+        expanded.extend(match parts.peek().and(std::env::var_os(&*from_bytes(part))) {
+            Some(value) => [value.as_encoded_bytes(), parts.next().unwrap_or_default()].concat(),
+            None => [b"%", part].concat(),
+        });
+    }
+    expanded.into()
+}
 
 /// Bytes that are not WTF-8 become U+FFFD.
 pub fn from_bytes(mut bytes: &[u8]) -> Cow<'_, Path> {
