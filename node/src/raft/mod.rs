@@ -26,6 +26,8 @@ pub mod calls;
 
 mod admission;
 
+mod pre_vote;
+
 pub mod network;
 
 mod election_backoff;
@@ -83,6 +85,7 @@ use farshore_core::id::NodeId;
 use farshore_core::limits::{CATALOGUE_CALL_MS, RAFT_SNAPSHOT_STALL_MS, RAFT_UNAPPLIED_ENTRIES_MAX};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -239,12 +242,14 @@ impl Consensus {
         (tuning, forgets_leader, roster): (RaftTuning, bool, Roster),
     ) -> Result<Self, RaftStoreError> {
         ScopedRuntime::seed(host.entropy.as_ref());
-        let log = LogStore::open(kv, host.disk.clone())
+        let mut log = LogStore::open(kv, host.disk.clone())
             .await?
             .never_ahead_of(catalogue.clone())
             .restarting_as_candidate(own)
             .forgetting_leader(forgets_leader);
         let voted = log.vote().unwrap_or_default().leader_id;
+        let own_last =
+            log.get_log_state().await.map_err(|e| RaftStoreError::Start(e.to_string()))?.last_log_id;
         let last_contact = LastContact::default();
         let pause = Duration::from_millis(tuning.heartbeat_ms);
         let (superseded, reachability) = (Superseded::default(), Reachability::default());
@@ -265,7 +270,8 @@ impl Consensus {
             .with_retention(retention.clone())
             .with_transfers(transfers.clone());
         let replies = machine.replies.clone();
-        let replica = Replica::new(own.0, Arc::new(tuning.config()?), network, log, machine).await;
+        let config = Arc::new(Config { enable_elect: false, ..tuning.config()? });
+        let replica = Replica::new(own.0, config, network.clone(), log, machine).await;
         // openraft reduces our errors to text, so ask the stores whether they found corruption.
         let failed = |why: String| match catalogue.damage().or_else(|| reader.damage()) {
             Some(_) => RaftStoreError::Corrupt(why),
@@ -283,11 +289,17 @@ impl Consensus {
         let watching = watch_leadership(own, replica.metrics(), send);
         let election_timeout = Duration::from_millis(tuning.election_max_ms);
         let backoff = election_backoff::run(replica.clone(), last_contact.clone(), election_timeout);
+        let candidate = replica.clone();
+        let elections = async move {
+            pre_vote::run(&candidate, network, own_last, election_timeout).await;
+            candidate.runtime_config().elect(true);
+            backoff.await;
+        };
         let watcher = Owned::spawn(async move {
             tokio::select! {
                 biased;
                 () = watching => {}
-                () = backoff => {}
+                () = elections => {}
             }
         });
         let inner = Inner {

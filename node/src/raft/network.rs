@@ -44,6 +44,7 @@ type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 type SnapshotError = StreamingError<Types, Fatal<u64>>;
 
 /// openraft's network factory. openraft asks for one [`Link`] per node and task.
+#[derive(Clone)]
 pub struct Network {
     pub(super) transfers: Transfers,
     pub(super) peers: Arc<Peers>,

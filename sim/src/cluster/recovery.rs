@@ -14,6 +14,7 @@ use farshore_node::identity::Identity;
 use farshore_node::recovery::{RecoveryNode, take_over};
 use farshore_sdk::__private::recovery::rebuild;
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const REBUILD_TIMEOUT: Duration = Duration::from_secs(400);
 /// The durable state of a machine at one moment.
 pub(crate) struct Image {
     pub id: NodeId,
+    pub voter_sets: Vec<BTreeSet<NodeId>>,
     files: DiskImage,
     tables: KvImage,
 }
@@ -31,11 +33,13 @@ fn is_in_store(name: &str) -> bool {
     name.starts_with("shards/")
 }
 
-impl Machine {
-    pub(crate) fn image(&self) -> Image {
-        Image { id: self.id, files: self.disk.image(|_| true), tables: self.stores.image() }
+impl Image {
+    pub(crate) fn is_of_sole_voter(&self) -> bool {
+        self.voter_sets == [BTreeSet::from([self.id])]
     }
+}
 
+impl Machine {
     pub(crate) fn roll_back_store(&self, image: &Image) {
         self.disk.restore(&image.files, is_in_store);
     }
@@ -48,6 +52,16 @@ impl Machine {
 }
 
 impl Cluster {
+    pub(crate) fn image(&self, at: usize) -> Image {
+        let Machine { id, disk, stores, .. } = &self.machines[at];
+        Image {
+            id: *id,
+            voter_sets: self.voter_sets(at),
+            files: disk.image(|_| true),
+            tables: stores.image(),
+        }
+    }
+
     /// Empties the data directories of the stopped machines, and rebuilds the catalogue from their
     /// stores. A machine that has never run its node takes no part.
     pub(crate) async fn rebuild_catalogue(&mut self, new_keys: bool) -> Result<(), Violation> {

@@ -41,6 +41,7 @@ const FURTHER: &[(&str, &str)] = &[
     ("machine-rolled-back", include_str!("../../scenarios/machine-rolled-back.json")),
     ("joint-voters-destroyed", include_str!("../../scenarios/joint-voters-destroyed.json")),
     ("slow-failed-compaction", include_str!("../../scenarios/slow-failed-compaction.json")),
+    ("sole-voter-rolled-back", include_str!("../../scenarios/sole-voter-rolled-back.json")),
     ("suspect-last-shard", include_str!("../../scenarios/suspect-last-shard.json")),
     ("voters-shrink-to-dead", include_str!("../../scenarios/voters-shrink-to-dead.json")),
 ];

@@ -21,6 +21,8 @@ use tokio::time::{Instant, sleep};
 const ROLLBACK_MS: u64 = 1_000;
 /// Time within which a rolled-back cluster must stop if it has lost anything.
 const STOP_WITHIN: Duration = Duration::from_secs(30);
+/// Time without faults in which a rolled-back sole voter catches up.
+const CATCH_UP: Duration = Duration::from_secs(15);
 /// Timeout for a leader after a recovery.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -35,10 +37,10 @@ impl Run<'_> {
                 let is_admitted =
                     |id| self.newest.as_ref().is_some_and(|n| matches!(n.view.node(id), Ok(Some(_))));
                 let admitted = self.cluster.machines.iter().enumerate().filter(|(_, m)| is_admitted(m.id));
-                self.images = admitted.map(|(at, machine)| (at, machine.image())).collect();
+                self.images = admitted.map(|(at, _)| (at, self.cluster.image(at))).collect();
                 Some(Injected::default())
             }
-            Accident::ReplicaRollback { node } => self.roll_back_replica(node % count),
+            Accident::ReplicaRollback { node } => self.roll_back_replica(node % count).await?,
             Accident::StoreRollback { node } => self.roll_back_store(node % count),
             Accident::ClusterRollback => self.lose_replicas(true).await?,
             Accident::ReplicasLost => self.lose_replicas(false).await?,
@@ -111,22 +113,39 @@ impl Run<'_> {
 
     /// Raft cannot survive a voter that forgets what a majority depends on. So the others must be a
     /// majority that has this node's term and log.
-    fn roll_back_replica(&mut self, at: usize) -> Option<Injected> {
+    async fn roll_back_replica(&mut self, at: usize) -> Result<Option<Injected>, Violation> {
         let status = |at| Some(self.cluster.node(at)?.consensus().status());
-        let own = status(at)?;
+        let Some(own) = status(at) else { return Ok(None) };
         let covers = |other| {
             let is_current = status(other)
                 .is_some_and(|its| its.leadership.term >= own.leadership.term && its.applied >= own.last_log);
             other != at && is_current
         };
         if !self.has_image(at) || !self.cluster.has_majority(covers) {
-            return None;
+            return Ok(None);
         }
+        if !self.images[&at].is_of_sole_voter() {
+            return Ok(Some(self.stop_and_roll_back(at)));
+        }
+        // A sole voter learns of its rollback only from a learner of that time, which must answer.
+        let was_learner = |other| self.has_image(other) && !self.images[&other].voter_sets.is_empty();
+        if !self.images.keys().any(|other| was_learner(*other) && covers(*other)) {
+            return Ok(None);
+        }
+        let began_us = self.world.now_us();
+        self.end_all_faults()?;
+        self.stop_and_roll_back(at).undo.into_iter().try_for_each(|undo| self.undo(undo))?;
+        self.process_until(Instant::now() + CATCH_UP).await?;
+        self.began_us += self.world.now_us() - began_us;
+        Ok(Some(Injected::at([at])))
+    }
+
+    fn stop_and_roll_back(&mut self, at: usize) -> Injected {
         let begun = self.down(at, true);
         self.cluster.machines[at].roll_back_directory(&self.images[&at]);
         let names = self.pick_shards(at, 1);
         self.note_strays(at, &names);
-        Some(begun)
+        begun
     }
 
     /// Loses or rolls back every data directory, and acts as the operator until the cluster runs

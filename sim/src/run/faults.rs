@@ -385,7 +385,7 @@ impl Run<'_> {
         })
     }
 
-    fn undo(&mut self, undo: Undo) -> Result<(), Violation> {
+    pub(super) fn undo(&mut self, undo: Undo) -> Result<(), Violation> {
         match undo {
             Undo::Release(hold) => {
                 if !self.faults.release(hold) {
