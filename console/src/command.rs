@@ -7,7 +7,7 @@ use crate::args::{Global, Keys};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::input::holds;
-use crate::output::terminal::CONSOLE_VARIABLE;
+use crate::output::terminal::{CONSOLE_VARIABLE, PROGRESS_PREFIX};
 use crate::query::Link;
 use crate::tasks::{Kind, Line, Outcome, Task};
 use crate::widgets::visible;
@@ -64,7 +64,7 @@ impl Command {
         let mut process = tokio::process::Command::new(spawn::program()?);
         process
             .args(&self.arguments)
-            .env("FARSHORE_PROGRESS_FPS", "0.1")
+            .env("FARSHORE_PROGRESS_FPS", "1")
             .env(CONSOLE_VARIABLE, "1")
             .kill_on_drop(true);
         let own = self.passphrase.clone().map(|passphrase| console.with_login(None, passphrase));
@@ -123,6 +123,10 @@ async fn run(mut process: tokio::process::Command, input: Vec<u8>, task: &Task) 
     }
     let mut lines = BufReader::new(Receiver::from_owned_fd(reader.into())?).split(b'\n');
     while let Some(line) = lines.next_segment().await? {
+        if let Some(progress) = line.strip_prefix(PROGRESS_PREFIX.as_bytes()) {
+            task.set_progress(visible(progress));
+            continue;
+        }
         let warning = line.strip_prefix(b"farshore: ");
         task.print(Line { is_warning: warning.is_some(), text: visible(warning.unwrap_or(&line)) });
     }

@@ -61,6 +61,8 @@ pub struct Counts {
     pub notices: Vec<String>,
     /// The last lines that a command has printed.
     pub lines: VecDeque<Line>,
+    /// How far a command says it has come.
+    pub progress: Option<String>,
 }
 
 pub struct Task {
@@ -95,6 +97,10 @@ impl Task {
         if lines.len() > LINES_MAX {
             lines.pop_front();
         }
+    }
+
+    pub fn set_progress(&self, text: String) {
+        lock(&self.counts).progress = Some(text);
     }
 
     pub fn cancel(&self) {

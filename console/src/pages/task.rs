@@ -38,7 +38,10 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
             @match outcome {
                 Some(Outcome::Cancelled) if is_command => p.dim { "It may be partly done. Repeat it to finish it. " a href="./" { "Go to the overview" } "." },
                 Some(outcome) => (result(outcome, &counts)),
-                None if is_command => p.dim { "With much data this takes long. It continues if you close this page." },
+                None if is_command => {
+                    @if let Some(progress) = &counts.progress { p { (progress) } }
+                    p.dim { "With much data this takes long. It continues if you close this page." }
+                },
                 None => (progress(&task, &counts)),
             }
             (messages(&counts))

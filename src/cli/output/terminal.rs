@@ -7,6 +7,8 @@ use std::io::IsTerminal;
 
 /// Set for the commands that the console runs.
 pub const CONSOLE_VARIABLE: &str = "FARSHORE_FOR_CONSOLE";
+/// Starts a line of progress for the console, which shows only the latest.
+pub const PROGRESS_PREFIX: &str = "progress: ";
 
 pub fn is_for_console() -> bool {
     std::env::var_os(CONSOLE_VARIABLE).is_some()

@@ -6,7 +6,7 @@ use super::status::{Status, Upload, share};
 use crate::args::Global;
 use crate::output::json;
 use crate::output::stderr::{ErrorDetail, StderrLine};
-use crate::output::terminal::{display_path, sanitize};
+use crate::output::terminal::{PROGRESS_PREFIX, display_path, is_for_console, sanitize};
 use crate::output::text::count;
 use farshore_client::format::SnapshotStats;
 use farshore_client::progress::{Change, Event, Progress};
@@ -170,7 +170,9 @@ impl Meter {
 
     /// Prints one status line, regardless of the interval and of `--quiet`.
     pub fn print_status(&self) {
-        if !self.json {
+        if is_for_console() {
+            eprintln!("{PROGRESS_PREFIX}{}", self.status());
+        } else if !self.json {
             let status = self.status();
             self.bar.suspend(|| eprintln!("[{}] {status}", clock(status.seconds)));
         } else if self.work == Work::Restore {
