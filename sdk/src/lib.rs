@@ -128,7 +128,8 @@ pub mod __private {
 
     pub mod machines {
         pub use crate::stores::machines::{
-            TOP, check_exists, describe, describe_folders, list, list_all, parse_name, part_of,
+            TOP, check_exists, check_is_store, describe, describe_folders, list, list_all, parse_name,
+            part_of,
         };
     }
 

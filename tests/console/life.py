@@ -100,6 +100,7 @@ class Life(Visitor):
         expect(self.page.locator("#state")).to_contain_text(re.compile("is complete|failed"))
         assert "is complete" in self.page.locator("#state").inner_text(), self.page.locator("main").inner_text()
         assert not re.search("farshore (undelete|restore|schedule)", self.page.locator("main").inner_text()), name
+        assert not re.search(r"progress: |\[\d+:\d\d]", self.page.locator("main").inner_text()), name
         self.look(name)
         if link:
             self.click(link)
@@ -260,7 +261,11 @@ class Life(Visitor):
 
     def recover(self):
         self.click("Recover")
-        self.add_directory("nas")
+        for name in ["one", "two"]:
+            shutil.copytree(self.root / "nas", self.root / "parent" / name)
+        self.add_directory("parent")
+        self.sees("one and two are stores")
+        self.submit("Test and use it", {"Directory": self.root / "nas"})
         self.add_bucket(self.servers[0], NEW_KEY)
         self.submit("Check the recovery", {"Passphrase": "typo"})
         self.sees("nothing was changed")

@@ -45,8 +45,8 @@ pub async fn test(
             missing.display()
         )));
     }
-    if !probe::test(&store).await? && recovers && machines::list(&store).await?.is_empty() {
-        return Err(Exit::failure("it holds no backups"));
+    if !probe::test(&store).await? && recovers {
+        machines::check_is_store(&store).await?;
     }
     Ok((address, store))
 }

@@ -1,13 +1,13 @@
 //! Machines that share a store. Each has a folder and a cluster of its own, and one may have the top level.
 
-use super::survey::unreadable;
+use super::survey::{nodes_of, unreadable};
 use crate::error::Error;
 use crate::store::Store;
 use farshore_core::topology::Name;
 use farshore_node::disk::SHARDS_DIR;
-use farshore_node::offline::survey;
+use farshore_node::offline::{clusters_in, survey};
 use futures_util::future::join_all;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of the machine that has no folder.
 pub const TOP: &str = ".";
@@ -63,6 +63,27 @@ pub async fn check_exists(stores: &[Store], parts: &[Store]) -> Result<(), Strin
         true => Ok(()),
         false => Err(format!("no backups of that machine were found; {}", describe_choice(&found))),
     }
+}
+
+/// Refuses an address without backups, and the parent of several stores, whose folders belong to one cluster.
+pub async fn check_is_store(store: &Store) -> Result<(), Error> {
+    let folders = list(store).await?;
+    if folders.is_empty() {
+        return Err(Error::failure("it holds no backups"));
+    }
+    let mut seen = BTreeMap::new();
+    for folder in folders.iter().filter(|_| !folders.contains(TOP)) {
+        // An unreadable folder may be another machine's.
+        let Some(node) = nodes_of(&store.below(folder)).await.unwrap_or_default().pop() else { continue };
+        for cluster in clusters_in(&*node.disk, &node.prefix).await.unwrap_or_default() {
+            if let Some(other) = seen.insert(cluster, folder) {
+                return Err(Error::failure(format!(
+                    "its folders {other} and {folder} are stores; give the address of each"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A machine's name for a list.
