@@ -200,6 +200,16 @@ pub trait Target: Send + Sync {
         }
         results
     }
+    /// For a dry run: fails if no entry can have this path, and leaves the notices that a write would.
+    #[doc(hidden)]
+    async fn check_write(&self, _path: &RelPath) -> io::Result<()> {
+        Ok(())
+    }
+    /// For a dry run: fails if [`Self::remove`] would refuse.
+    #[doc(hidden)]
+    async fn check_remove(&self, _path: &RelPath) -> io::Result<()> {
+        Ok(())
+    }
     /// Takes the notices for the operator that have accumulated since the last call.
     fn take_notices(&self) -> Vec<String> {
         Vec::new()

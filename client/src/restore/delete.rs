@@ -116,8 +116,9 @@ impl Deleter<'_> {
     }
 
     async fn remove(&self, path: &RelPath, writer: &mut Writer<'_>) -> io::Result<()> {
-        if !self.dry_run {
-            self.target.remove(path).await?;
+        match self.dry_run {
+            true => self.target.check_remove(path).await?,
+            false => self.target.remove(path).await?,
         }
         writer.removed(path);
         Ok(())

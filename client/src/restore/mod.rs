@@ -206,7 +206,7 @@ async fn restore(
         if options.dry_run {
             unreadable.extend(context.reader.estimate(&fetch, &mut writer.summary.by_node));
             writer.summary.unreadable_packs = unreadable.len() as u64;
-            writer.count_dry_run(&plan, &files, &fetch.missing);
+            writer.count_dry_run(&plan, &files, &fetch.missing).await;
             plan.after.retain(|step| matches!(step, After::Prune(..)));
             next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
         } else {

@@ -151,11 +151,13 @@ impl<'a> Writer<'a> {
 
     /// Counts what a window would restore, for a dry run. `missing` lists the chunks that the
     /// catalogue does not know.
-    pub fn count_dry_run(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
+    pub async fn count_dry_run(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
         for step in &window.before {
             match step {
-                Before::Dir(path) => self.done(path, 0, Counted::Dir),
-                Before::Symlink(path, ..) | Before::Special(path, ..) => self.done(path, 0, Counted::Other),
+                Before::Dir(path) => self.count_if_possible(path, 0, Counted::Dir).await,
+                Before::Symlink(path, ..) | Before::Special(path, ..) => {
+                    self.count_if_possible(path, 0, Counted::Other).await
+                }
             }
         }
         let missing: BTreeSet<&ChunkId> = missing.iter().collect();
@@ -165,7 +167,7 @@ impl<'a> Writer<'a> {
                 self.problem(&file.path, UNKNOWN);
             }
             match file.end {
-                FileEnd::Done if !lacks => self.done(&file.path, file.size, Counted::File),
+                FileEnd::Done if !lacks => self.count_if_possible(&file.path, file.size, Counted::File).await,
                 FileEnd::GoesOn if !lacks => {}
                 end => {
                     self.note_failed(&file.path, file.meta.nlink);
@@ -178,9 +180,18 @@ impl<'a> Writer<'a> {
         for step in &window.after {
             match step {
                 After::Link(first, path, ..) if self.failed.contains(first) => self.not_linked(first, path),
-                After::Link(_, path, _, size) => self.done(path, size.unwrap_or(0), Counted::name(*size)),
+                After::Link(_, path, _, size) => {
+                    self.count_if_possible(path, size.unwrap_or(0), Counted::name(*size)).await
+                }
                 After::DirMeta(..) | After::Prune(..) => {}
             }
+        }
+    }
+
+    async fn count_if_possible(&mut self, path: &RelPath, bytes: u64, counted: Counted) {
+        match self.target.check_write(path).await {
+            Ok(()) => self.done(path, bytes, counted),
+            Err(error) => self.problem(path, &error.to_string()),
         }
     }
 

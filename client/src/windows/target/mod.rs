@@ -249,12 +249,7 @@ impl Target for RealTarget {
     async fn remove(&self, path: &RelPath) -> io::Result<()> {
         let remove = |target: &Self, path: &RelPath| {
             let mut places = target.places();
-            let place = places.entry(path)?;
-            if places.namesakes.contains(&place) {
-                return Err(io::Error::other(
-                    "it is kept, because the snapshot has its name in another case; rename or remove it, and restore again",
-                ));
-            }
+            let place = places.removable(path)?;
             places.forget_dirs();
             file::remove(&place)
         };
@@ -286,6 +281,27 @@ impl Target for RealTarget {
             Ok(below_volume.map(|place| target.set_meta(&place, &meta)).unwrap_or_default())
         };
         self.run(path, set).await
+    }
+
+    async fn check_write(&self, path: &RelPath) -> io::Result<()> {
+        let check = |target: &Self, path: &RelPath| {
+            let mut places = target.places();
+            if path.split().is_none() || places.is_virtual(path) {
+                return Ok(());
+            }
+            match places.write(path, |_| Ok(())) {
+                // A real restore would have made its directory.
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                    Ok(())
+                }
+                place => place.map(drop),
+            }
+        };
+        self.run(path, check).await
+    }
+
+    async fn check_remove(&self, path: &RelPath) -> io::Result<()> {
+        self.run(path, |target, path| target.places().removable(path).map(drop)).await
     }
 
     fn take_notices(&self) -> Vec<String> {

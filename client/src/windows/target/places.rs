@@ -25,8 +25,8 @@ pub(super) struct Places {
     owners: BTreeMap<PathBuf, Vec<u8>>,
     /// The entries that have kept or got a substitute.
     renamed: BTreeSet<RelPath>,
-    /// The entries that have made one of them need it.
-    pub namesakes: BTreeSet<PathBuf>,
+    /// The entries for whose sake another needs a substitute.
+    namesakes: BTreeSet<PathBuf>,
     pub notices: Vec<String>,
 }
 
@@ -78,9 +78,20 @@ impl Places {
             let place = dir.join(os::from_bytes(&local));
             if is_usable(&place, &local)? && (!may_be_substitute(&local) || self.claim(&place, name)) {
                 return Ok(place);
+            } else if local == name
+                && let Ok(Some(listed)) = win32::listed_name(&place)
+            {
+                self.namesakes.insert(dir.join(listed));
             }
         }
         Err(io::Error::other("every name for it is taken"))
+    }
+
+    pub fn removable(&mut self, path: &RelPath) -> io::Result<PathBuf> {
+        let why = "it is kept, because the snapshot has its name in another case; rename or remove it, and restore again";
+        Some(self.entry(path)?)
+            .filter(|place| !self.namesakes.contains(place))
+            .ok_or_else(|| io::Error::other(why))
     }
 
     fn claim(&mut self, place: &Path, name: &[u8]) -> bool {
@@ -95,16 +106,17 @@ impl Places {
     ) -> io::Result<PathBuf> {
         let place = self.entry(path)?;
         write(&place)?;
+        if let &[letter] = path.as_bytes()
+            && *os::stored_path(&place) == [b'/', letter, b'/', letter]
+        {
+            self.notices.push(format!(r"the files of drive {path} go to {path}:\{path}; with the target /, they return to their own places"));
+        }
         if let Some((local, (_, name))) = place.file_name().zip(path.split())
             && local.as_encoded_bytes() != name
             && self.renamed.insert(path.clone())
         {
             let why = match is_possible(name) && is_ordinary(name) {
-                true => {
-                    let namesake = win32::listed_name(&place.with_file_name(&*os::from_bytes(name)))?;
-                    self.namesakes.extend(namesake.map(|listed| place.with_file_name(listed)));
-                    "Windows takes its name for that of another entry"
-                }
+                true => "Windows takes its name for that of another entry",
                 false => "Windows does not allow its name",
             };
             self.notices.push(format!("{path}: renamed to {}, because {why}", local.display()));
