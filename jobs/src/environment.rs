@@ -2,6 +2,7 @@
 
 use crate::agent::config::{ConfigFile, Hook, Job};
 use crate::agent::runner::saved_environment;
+use crate::agent::shell;
 use crate::args::{Global, JobArgs};
 use crate::edit;
 use crate::edit::given_hooks;
@@ -145,7 +146,9 @@ pub fn pin(
         let found = found.map(|dir| os::local_path(&os::stored_path(&dir)).into_owned());
         let missing =
             || Exit::failure(format!("{} is not a directory; give another --directory", dir.display()));
-        edit::set(table, "directory", Some(path_text(&found.ok_or_else(missing)?)?.into()));
+        let found = found.ok_or_else(missing)?;
+        shell::check_directory(&found)?;
+        edit::set(table, "directory", Some(path_text(&found)?.into()));
     }
     let path = own_path(file, job)?;
     match job.environment_file.as_ref().filter(|users| **users != path) {

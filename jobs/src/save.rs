@@ -326,7 +326,11 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<
     let mut new =
         job.paths.iter().filter(|path| path.is_absolute() && old.is_none_or(|old| !old.paths.contains(path)));
     let may_appear = job.hooks.before.is_some() || job.hooks.condition.is_some();
-    if let Some(path) = new.find(|path| !may_appear && matches!(path.try_exists(), Ok(false))) {
+    let is_mistyped = |path: &Path| match path.try_exists() {
+        Ok(exists) => !exists && !may_appear,
+        Err(error) => error.kind() == std::io::ErrorKind::InvalidFilename,
+    };
+    if let Some(path) = new.find(|path| is_mistyped(path)) {
         return Err(Exit::failure(format!("{} does not exist", path.display())));
     }
     let mut mounts = Vec::new();

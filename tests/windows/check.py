@@ -110,6 +110,33 @@ def select_files(windows):
     windows.run("forget", "latest")
 
 
+def preview_restores(windows):
+    write(windows.work / "Case/readme", b"saved")
+    spec = windows.json("backup", "Case")["snapshot_id"] + ":" + windows.path(windows.work / "Case")
+    write(windows.work / "other/README", b"other")
+    for flags in [["--dry-run"], [], ["--dry-run"]]:
+        assert "README: remove: it is kept" in windows.run("restore", spec, "--target=other", "--delete", *flags, codes=(1,))
+        assert "on no drive or share" in windows.run("restore", spec, "--target=/", *flags, codes=(1,))
+    assert (windows.work / "other/README").read_bytes() == b"other"
+    assert r"go to C:\C" in windows.run("restore", "latest", "--target=C:\\", "--dry-run")
+    windows.run("forget", "latest")
+
+
+def mistype_jobs(windows):
+    assert "does not exist" in windows.run("schedule", r"Mail\*.pst", "--no-timer", codes=(1,))
+    job = ["schedule", "Mail", "--name=mail", "--no-timer"]
+    share = windows.path(windows.work).replace("C:", r"\\localhost\c$")
+    assert "cannot start in the share" in windows.run(*job, "--before=echo", "--directory", share, codes=(1,))
+    windows.run(*job, "--before=echo Müll&& exit 5")
+    assert "hook failed: Müll" in windows.run("schedule", "run", "mail", codes=(1,))
+    jobs = windows.path(windows.home / "AppData/Local/farshore/agent.toml")
+    with windows.start(windows.program.with_name("farshorew.exe"), "agent", "run", "--config", jobs):
+        wait_for("the agent runs", lambda: windows.is_running("farshore.exe"))
+        windows.execute("taskkill.exe", "/f", "/im", "farshorew.exe")
+        wait_for("the agent ends with its task", lambda: not windows.is_running("farshore.exe"))
+    windows.run("schedule", "remove", "mail")
+
+
 def run_a_job(windows, linux):
     papers = windows.home / "My Papers"
     write(papers / "letter.txt", b"letter")
@@ -202,7 +229,9 @@ def main():
             join(cluster, windows, linux)
             snapshot = back_up(windows)
             select_files(windows)
+            preview_restores(windows)
             run_a_job(windows, linux)
+            mistype_jobs(windows)
             restore_without_a_region(windows, linux, snapshot, args.released)
         shutil.rmtree(windows.home / "AppData/Local/farshore")
         disks = [windows.work / f"disk{number}" for number in range(3)]

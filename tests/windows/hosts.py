@@ -83,6 +83,9 @@ class Wine(Windows):
         (self.work / "task.bat").write_text(" ".join(part.text for part in task.find(".//{*}Exec")))
         self.execute("cmd", "/c", "task.bat")
 
+    def is_running(self, name):
+        return name in self.execute("wmic", "process", "get", "name").stdout.replace("\0", "")
+
     def has_task(self):
         return any(self.drive.glob("windows/system32/[Tt]asks/farshore-jobs*"))
 
@@ -103,6 +106,9 @@ class Wsl(Windows):
 
     def play_scheduler(self):
         """The real one starts the task."""
+
+    def is_running(self, name):
+        return name in self.execute("tasklist.exe").stdout
 
     def has_task(self):
         return "farshore-jobs" in self.execute("schtasks.exe", "/query").stdout

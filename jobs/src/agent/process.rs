@@ -1,5 +1,6 @@
 //! Runs a hook or a command of a job, and keeps the end of its output as the cause of a failure.
 
+use super::shell;
 use crate::exit::{self, Exit};
 use farshore_core::__private::os::{self, FileExt, ProcessGroup};
 use serde_json::Value;
@@ -16,6 +17,13 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(200);
 const READ_BYTES_MAX: u64 = 256 << 10;
 /// The end of the output that is kept. It must fit a line of a notification.
 const TAIL_BYTES_MAX: usize = 250;
+
+/// A line that a process has printed.
+pub(super) struct Line<'a> {
+    pub text: &'a str,
+    /// Whether it is the error with which a `farshore` command has failed to do its work.
+    pub is_fatal: bool,
+}
 
 /// How a process has ended.
 pub(super) struct Ended {
@@ -43,7 +51,7 @@ impl Ended {
 pub(super) async fn run(
     mut command: Command,
     stop: impl Future<Output = ()>,
-    on_output: &dyn Fn(&str),
+    on_output: &dyn Fn(Line<'_>),
     on_data: Option<&mut dyn FnMut(String)>,
 ) -> Result<Ended, Exit> {
     let mut output = Capture::new(on_output);
@@ -81,11 +89,11 @@ struct Capture<'a> {
     offset: u64,
     tail: String,
     path_errors: u64,
-    on_line: &'a dyn Fn(&str),
+    on_line: &'a dyn Fn(Line<'_>),
 }
 
 impl<'a> Capture<'a> {
-    fn new(on_line: &'a dyn Fn(&str)) -> Self {
+    fn new(on_line: &'a dyn Fn(Line<'_>)) -> Self {
         Capture { file: unnamed_file().ok(), offset: 0, tail: String::new(), path_errors: 0, on_line }
     }
 
@@ -117,17 +125,19 @@ impl<'a> Capture<'a> {
             bytes[..read].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1)
         };
         self.offset = from + whole as u64;
-        for line in String::from_utf8_lossy(&bytes[..whole])
-            .split(['\n', '\r'])
-            .filter(|line| !line.trim().is_empty())
-        {
-            let json = serde_json::from_str::<Value>(line)
+        let lines = bytes[..whole].split(|byte| b"\n\r".contains(byte)).map(shell::decode);
+        for line in lines.filter(|line| !line.trim().is_empty()) {
+            let json = serde_json::from_str::<Value>(&line)
                 .ok()
                 .filter(|json| json["message_type"].is_string())
                 .unwrap_or_default();
             self.path_errors += u64::from(json["message_type"] == "error");
-            let line = readable(line, &json).replace(char::is_control, " ");
-            (self.on_line)(&line);
+            let line = readable(&line, &json).replace(char::is_control, " ");
+            let has_saved = json["code"] == exit::SOURCE_UNREADABLE || json["code"] == exit::UNDER_TARGET;
+            (self.on_line)(Line {
+                text: &line,
+                is_fatal: json["message_type"] == "exit_error" && !has_saved,
+            });
             self.keep(line.trim());
         }
     }

@@ -144,7 +144,13 @@ impl<'a> Runner<'a> {
                 () = enough => {}
             }
         };
-        process::run(self.command(args)?, stop, &|line| run.log.output(line), Some(on_line))
+        // `schedule run` prints that error itself, as the cause.
+        let on_output = |line: process::Line<'_>| match line.is_fatal && self.agent.scope == Scope::Requested
+        {
+            true => run.log.output_without_echo(line.text),
+            false => run.log.output(line.text),
+        };
+        process::run(self.command(args)?, stop, &on_output, Some(on_line))
             .await
             .map_err(|exit| self.explain(exit))
     }
@@ -191,6 +197,7 @@ impl<'a> Runner<'a> {
             run.log.note(&format!("running the {which} hook"));
             run.turn.progress(true);
         }
+        self.job.directory.as_deref().map_or(Ok(()), shell::check_directory)?;
         let mut command = self.enter(shell::command(text, hook, self.job.hooks.strict.contains(&hook)))?;
         os::lead_group(command.as_std_mut());
         command.env("FARSHORE_JOB", self.job.name.as_str());
@@ -202,7 +209,7 @@ impl<'a> Runner<'a> {
                 () = self.stopped(run), if !hook.is_cleanup() => was_interrupted.set(true),
             }
         };
-        let on_output = |line: &str| _ = run.inspect(|run| run.log.output(line));
+        let on_output = |line: process::Line<'_>| _ = run.inspect(|run| run.log.output(line.text));
         let ended = process::run(command, stop, &on_output, None).await.map_err(|exit| self.explain(exit))?;
         let (code, what) = match (ended.was_stopped, ended.code) {
             (false, exit::OK) => return Ok(Ok(())),

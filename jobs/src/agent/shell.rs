@@ -1,7 +1,9 @@
 //! The shell that runs a hook.
 
 use super::config::Hook;
-use std::path::PathBuf;
+use crate::exit::Exit;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 /// Debian's `/bin/sh` has no `pipefail`.
@@ -15,6 +17,16 @@ const GO_ON: &str = r#"set -E -o pipefail; trap 'trap "exit $?" EXIT' ERR"#;
 pub(crate) fn warning(text: &str) -> Option<&'static str> {
     (bash().is_none() && text.contains('|'))
         .then_some("without bash, a command that fails within a pipe may go unnoticed")
+}
+
+/// Refuses a directory in which the shell cannot start.
+pub(crate) fn check_directory(_: &Path) -> Result<(), Exit> {
+    Ok(())
+}
+
+/// The text of a line that a command has printed.
+pub(crate) fn decode(line: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(line)
 }
 
 fn bash() -> Option<PathBuf> {

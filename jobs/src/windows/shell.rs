@@ -1,7 +1,10 @@
 //! `cmd` runs a hook. It has no mode in which every failing command counts.
 
 use crate::agent::config::Hook;
+use crate::exit::Exit;
 use farshore_core::__private::os;
+use std::borrow::Cow;
+use std::path::Path;
 use tokio::process::Command;
 
 /// `cmd` would ignore every line but the first.
@@ -17,6 +20,22 @@ pub(crate) fn warning(text: &str) -> Option<&'static str> {
         true => Some("cmd reports only the last command of a hook; join commands with &&"),
         false => None,
     }
+}
+
+/// `cmd` would go to the directory of Windows instead, and run the hook there.
+pub(crate) fn check_directory(dir: &Path) -> Result<(), Exit> {
+    match os::stored_path(dir).starts_with(b"/UNC/") {
+        true => Err(Exit::failure(format!(
+            "a job's commands cannot start in the share {}; give a --directory on a local drive",
+            dir.display()
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// This program prints UTF-8, and those of Windows use the console's code page.
+pub(crate) fn decode(line: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(line).map_or_else(|_| os::from_oem(line).into(), Cow::from)
 }
 
 pub(super) fn command(text: &str, hook: Hook, _is_strict: bool) -> Command {

@@ -78,7 +78,7 @@ async fn schtasks(arguments: &[&str]) -> Result<(), Exit> {
             status if status.success() => Ok(()),
             status => Err(io::Error::other(format!(
                 "{} ({status})",
-                String::from_utf8_lossy(&fs::read(log)?).trim()
+                crate::agent::shell::decode(&fs::read(log)?).trim()
             ))),
         }
     };

@@ -1,19 +1,18 @@
 //! This process and its children: console events, `cmd` and job objects.
 
-use super::win32::check;
+use super::win32::{check, from_wide};
 use crate::os::SignalKind;
 use std::io::{self, stdin};
-use std::os::windows::io::{AsRawHandle, HandleOrNull, OwnedHandle};
+use std::os::windows::io::{AsRawHandle, HandleOrNull, OwnedHandle, RawHandle};
 use std::os::windows::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitStatus};
 use std::ptr::null;
 use std::task::{Context, Poll};
 use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close};
+use windows_sys::Win32::Globalization::{CP_OEMCP, MultiByteToWideChar};
 use windows_sys::Win32::System::Console::{ENABLE_ECHO_INPUT, GetConsoleMode, SetConsoleMode};
-use windows_sys::Win32::System::JobObjects::{
-    AssignProcessToJobObject, CreateJobObjectW, TerminateJobObject,
-};
+use windows_sys::Win32::System::JobObjects::*;
 use windows_sys::Win32::System::Threading::{CREATE_NEW_PROCESS_GROUP, CREATE_NO_WINDOW};
 
 pub const PATH_SEPARATOR: &str = ";";
@@ -90,12 +89,25 @@ pub struct ProcessGroup(OwnedHandle);
 
 impl ProcessGroup {
     pub fn of(child: &tokio::process::Child) -> Option<Self> {
+        Self::of_handle(child.raw_handle()?)
+    }
+
+    fn of_handle(child: RawHandle) -> Option<Self> {
         // SAFETY: the new handle is ours, and the child's is open until it has been waited for.
         unsafe {
             let job = OwnedHandle::try_from(HandleOrNull::from_raw_handle(CreateJobObjectW(null(), null())))
                 .ok()?;
-            (AssignProcessToJobObject(job.as_raw_handle(), child.raw_handle()?) != 0).then_some(Self(job))
+            (AssignProcessToJobObject(job.as_raw_handle(), child) != 0).then_some(Self(job))
         }
+    }
+
+    fn set_limits(&self, flags: JOB_OBJECT_LIMIT) {
+        let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
+        limits.BasicLimitInformation.LimitFlags = flags;
+        let class = JobObjectExtendedLimitInformation;
+        let size = size_of_val(&limits) as u32;
+        // SAFETY: the handle is open, and the buffer has the type and the size of this class.
+        unsafe { SetInformationJobObject(self.0.as_raw_handle(), class, (&raw const limits).cast(), size) };
     }
 
     /// Ctrl-C cannot be sent to one process. Every command survives a kill.
@@ -107,6 +119,26 @@ impl ProcessGroup {
         // SAFETY: the handle is open.
         unsafe { TerminateJobObject(self.0.as_raw_handle(), INTERRUPTED) };
     }
+}
+
+/// Runs a program that a kill of this process ends too, with its children.
+pub fn run_as_dependent(command: &mut Command) -> io::Result<ExitStatus> {
+    let mut child = command.spawn()?;
+    let group = ProcessGroup::of_handle(child.as_raw_handle());
+    group.iter().for_each(|group| group.set_limits(JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE));
+    let status = child.wait();
+    // A hook may have started a service, which must go on.
+    group.iter().for_each(|group| group.set_limits(0));
+    status
+}
+
+/// Decodes text in the code page with which a console starts.
+pub fn from_oem(text: &[u8]) -> String {
+    let len = i32::try_from(text.len()).unwrap_or(i32::MAX);
+    let mut units = vec![0; text.len()];
+    // SAFETY: both buffers have the given length.
+    unsafe { MultiByteToWideChar(CP_OEMCP, 0, text.as_ptr(), len, units.as_mut_ptr(), len) };
+    from_wide(&units).to_string_lossy().into()
 }
 
 pub fn detach(command: &mut Command) {

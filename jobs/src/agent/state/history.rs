@@ -211,6 +211,10 @@ impl Recorder {
         if self.echoes {
             eprintln!("{line}");
         }
+        self.output_without_echo(line);
+    }
+
+    pub fn output_without_echo(&self, line: &str) {
         match (self.logged.replace(self.logged.get().saturating_add(line.len() + 1)), self.logged.get()) {
             (_, ..=LOG_BYTES_MAX) => self.write(&format!("  {line}")),
             (..=LOG_BYTES_MAX, _) => self.write("  (further output is left out)"),
