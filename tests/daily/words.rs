@@ -28,3 +28,16 @@ fn one_machine_needs_no_internal_terms() {
     assert!(home.ok(&["policy", "--repo=third"]).contains("survive 1 store"));
     home.fails(&["policy", "--survive=3 stores"], 1, "these stores cannot survive the loss of 3 stores");
 }
+
+#[test]
+fn a_failure_is_explained_once() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    let text = home.text(&["restore", "--all", "--target=/dev/null/x"]);
+    assert!(text.matches("names a device").count() == 1 && text.contains("missing: "), "{text}");
+    home.ok(&["schedule", "--name=dump", "--no-timer", "--stdin-from-command", "--", "false"]);
+    let text = home.text(&["schedule", "run", "dump"]);
+    assert!(text.starts_with("farshore: job dump failed"), "{text}");
+    assert!(!home.text(&["doctor"]).contains("JOB_FAILED"));
+    assert!(home.text(&["doctor", "-v"]).contains("JOB_FAILED"));
+}

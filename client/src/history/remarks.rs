@@ -177,7 +177,7 @@ pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) ->
     let last = by_series(stack).into_iter().flat_map(last_with_a_path);
     let remark = |(saved, path): (&Saved, &[u8])| {
         let source = saved.job().map_or("a manual backup".into(), |_| source_of(saved.info()));
-        let text = format!("snapshot {} ({source}) is not mixed into newer ones", saved.snapshot.id.short());
+        let text = format!("snapshot {} ({source}) is superseded by newer ones", saved.snapshot.id.short());
         Remark::new(RemarkKind::Unused, path, saved.snapshot.id, text)
     };
     last.filter(|(saved, _)| !known.contains(&saved.snapshot.id)).map(remark).collect()

@@ -91,7 +91,8 @@ pub struct Global {
     /// Directory of the local cache
     ///
     /// The cache holds the directories of snapshots, encrypted, so that they are not downloaded
-    /// again. The default is farshore in $XDG_CACHE_HOME or ~/.cache.
+    /// again. The default is farshore in $XDG_CACHE_HOME or ~/.cache, and on Windows in
+    /// AppData/Local/cache.
     #[arg(long, global = true, env = "FARSHORE_CACHE_DIR", value_name = "DIR")]
     pub cache_dir: Option<PathBuf>,
     /// Size limit of a repository's cache

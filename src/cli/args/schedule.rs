@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub struct ScheduleArgs {
     #[command(subcommand)]
     pub command: Option<ScheduleCommand>,
-    /// The file of jobs [default: ~/.config/farshore/agent.toml]
+    /// The file of jobs [default: farshore/agent.toml in ~/.config, or on Windows in AppData/Local]
     #[arg(long, global = true, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[command(flatten)]

@@ -60,6 +60,7 @@ impl Output {
             return json::print(self);
         }
         let Output::Finding { severity, code, what, found, next } = self;
+        let code = code.filter(|_| !crate::input::profile::is_plain(global));
         println!(
             "{severity:<6} {what}: {found}{}",
             code.map(|code| format!(" ({code})")).unwrap_or_default()
@@ -326,7 +327,7 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
     match report.status().catalogue_ms.saturating_sub(real::SystemClock.now_ms()) {
         ..=SKEW_MS => checks.pass("clock", "not behind the cluster's"),
         behind => {
-            let next = "correct the clock: `timedatectl set-ntp true`";
+            let next = "correct the clock; on Linux: `timedatectl set-ntp true`";
             checks.fail(Code::ClockSkew, "clock", format!("{} behind the cluster's", period(behind)), next)
         }
     }

@@ -23,6 +23,7 @@ use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::__private::os;
 use farshore_core::units::Bytes;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
@@ -52,12 +53,13 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
             Err(exit) => {
                 warn(global, &format!("{}: {}", source_of(&step.part.snapshot.info), exit.message));
                 failure = failure.or(Some(exit.code));
+                request.shown_errors().insert(exit.message);
             }
         }
     }
     report_foreign(request, plan.foreign(&args.target)).await?;
     plan.warnings().iter().for_each(|text| warn(global, text));
-    print_remarks(&plan.state.remarks, global);
+    print_remarks(&plan.state.remarks, &request.shown_errors(), global);
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
@@ -166,7 +168,7 @@ fn list(state: &LastState, global: &Global) {
     );
 }
 
-fn print_remarks(remarks: &[Remark], global: &Global) {
+fn print_remarks(remarks: &[Remark], shown_errors: &BTreeSet<String>, global: &Global) {
     if global.json {
         for remark in remarks {
             StderrLine::Warning { message: &remark.to_string(), remark: Some(remark.into()) }.print();
@@ -175,7 +177,12 @@ fn print_remarks(remarks: &[Remark], global: &Global) {
     }
     let shown = if global.verbose > 0 { usize::MAX } else { REMARKS_SHOWN_MAX };
     for same in remarks.chunk_by(|a, b| a.kind == b.kind) {
-        same.iter().take(shown).for_each(|remark| warn(global, &remark.to_string()));
+        for mut remark in same.iter().take(shown).cloned() {
+            if shown_errors.contains(&remark.text) {
+                remark.text = "see the error above".into();
+            }
+            warn(global, &remark.to_string());
+        }
         if same.len() > shown {
             warn(
                 global,

@@ -28,7 +28,7 @@ use farshore_core::retention::BackupResult;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use summary::Outcome;
 
 /// Runs `farshore restore`.
@@ -72,7 +72,17 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let options =
         Options { select, overwrite, delete: args.delete, dry_run: args.dry_run, ..Options::default() };
     let had_entries = std::fs::read_dir(&args.target).is_ok_and(|mut entries| entries.next().is_some());
-    let request = Request { had_entries, repository, filter, options, target_options, args: &args, global };
+    let shown_errors = Mutex::default();
+    let request = Request {
+        had_entries,
+        shown_errors,
+        repository,
+        filter,
+        options,
+        target_options,
+        args: &args,
+        global,
+    };
     let has_entries = match &args.snapshot {
         None => Box::pin(all::run(&request)).await?,
         Some(name) => {
@@ -105,8 +115,16 @@ struct Request<'a> {
     target_options: TargetOptions,
     /// Whether the target was a directory with something in it.
     had_entries: bool,
+    /// The causes of failures that have been printed.
+    shown_errors: Mutex<BTreeSet<String>>,
     args: &'a RestoreArgs,
     global: &'a Global,
+}
+
+impl Request<'_> {
+    fn shown_errors(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.shown_errors.lock().expect("lock poisoned")
+    }
 }
 
 /// Resolves a snapshot. Says so if a plain `latest` is only one of its machine's jobs.
@@ -220,6 +238,7 @@ async fn restore(
     };
     let result = run_with_progress(&meter, counted).await;
     restore.clean_up().await;
+    request.shown_errors().extend(meter.failed_paths().into_iter().map(|(_, why)| why));
     let (summary, verified) = result?;
     let plan =
         if dry_run { Some(RestorePlan::new(repository.client(), summary.clone()).await?) } else { None };
