@@ -33,6 +33,7 @@ impl Consensus {
             identity,
             last_contact: shared.last_contact.clone(),
             superseded: shared.superseded.clone(),
+            diverged_from: shared.diverged_from.clone(),
             reachability: Default::default(),
             time: Default::default(),
             replies: Default::default(),

@@ -367,7 +367,7 @@ impl LogReader {
 
     /// Purges the log up to an applied entry, if it still has that. openraft must have stopped.
     pub(super) async fn purge_stopped(&self, index: u64) -> Result<(), RaftStoreError> {
-        let Some(upto) = self.read(index, index + 1)?.pop() else { return Ok(()) };
+        let Some(upto) = self.entry(index)? else { return Ok(()) };
         self.purge(upto.log_id).await
     }
 
@@ -409,6 +409,11 @@ impl LogReader {
     /// log.
     pub fn page(&self, from: u64) -> Result<Vec<Entry>, RaftStoreError> {
         self.read_some(from, u64::MAX, READ_BYTES_MAX)
+    }
+
+    /// One entry, unless it was purged or lies beyond the end.
+    pub(super) fn entry(&self, index: u64) -> Result<Option<Entry>, RaftStoreError> {
+        Ok(self.read(index, index + 1)?.pop())
     }
 
     /// The entries of `from..to` that lie within the log's bounds. A gap is an error.

@@ -20,6 +20,7 @@ pub mod voters;
 mod operations;
 
 mod callers;
+mod divergence;
 mod timers;
 
 pub mod calls;
@@ -195,6 +196,8 @@ struct Inner {
     identity: PeerIdentity,
     last_contact: LastContact,
     superseded: Superseded,
+    /// The leader whose log contradicts this replica's.
+    diverged_from: watch::Sender<Option<NodeId>>,
     reachability: Reachability,
     time: TimeKeeper,
     replies: Replies,
@@ -313,6 +316,7 @@ impl Consensus {
             identity,
             last_contact,
             superseded,
+            diverged_from: watch::Sender::default(),
             reachability,
             time: TimeKeeper::default(),
             replies,
@@ -575,6 +579,7 @@ impl Consensus {
             why = self.inner.catalogue.failed() => why,
             why = self.inner.catalogue.damaged() => why,
             why = self.inner.superseded.wait() => why,
+            why = self.diverged() => why,
         }
     }
 

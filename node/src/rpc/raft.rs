@@ -152,6 +152,7 @@ impl wire::raft_server::Raft for RaftService {
         if !append.vote.is_committed() {
             return Err(ApiError::Invalid("append of a candidate that was not elected".into()).into());
         }
+        self.consensus.check_same_history(&append)?;
         self.consensus.note_contact(from);
         if !append.entries.is_empty() {
             self.consensus.wait_for_apply().await;

@@ -255,6 +255,36 @@ async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_stops_and_keeps_its_state_if_its_leader_has_lost_entries() {
+    let mut machines = machines(2, Arc::new(TcpNet)).await;
+    let lead = async |machines: &[TestMachine], first_name: usize| {
+        let leader = machines[0].start(machines, tuning()).await;
+        leader.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
+        leader.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
+        for (n, machine) in machines.iter().enumerate() {
+            leader.put(machine, first_name + n).await.unwrap();
+        }
+        assert!(
+            leader.raft.reconcile(&leader.raft.catalogue().view().unwrap().nodes().unwrap()).await.unwrap()
+        );
+        leader
+    };
+    let learner = machines[1].start(&machines, tuning()).await;
+    let leader = lead(&machines, 0).await;
+    eventually("the learner has all", || learner.state() == leader.state()).await;
+    leader.kill().await;
+    let state = learner.state();
+    // The same leader writes other entries under the same ids.
+    machines[0].kv = Arc::new(MemoryKv::new());
+    machines[0].disk = SlotDisk::default();
+    let leader = lead(&machines, 5).await;
+    leader.put(&machines[0], 9).await.unwrap();
+    let why = tokio::time::timeout(Duration::from_secs(20), learner.raft.stopped()).await.unwrap();
+    assert!(why.contains("was rolled back"), "{why}");
+    assert_eq!(learner.state(), state);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_discarded_its_replica_resyncs_from_the_same_leader() {
     let mut machines = machines(2, Arc::new(TcpNet)).await;
     let leader = machines[0].start(&machines, tuning()).await;
