@@ -50,7 +50,7 @@ pub enum QuorumError {
     Damaged,
     /// The confirmation does not name this cluster.
     #[error(
-        "{0}\nnothing was changed. If the other voters are lost for good and no survivor has a \
+        "{0};\nnothing was changed. If the other voters are lost for good and no survivor has a \
          later log, run this again with `--i-have-lost-the-other-voters {1}`"
     )]
     Unconfirmed(String, ClusterId),

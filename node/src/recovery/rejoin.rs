@@ -28,7 +28,7 @@ pub enum RejoinError {
     Running,
     /// The confirmation does not name this cluster.
     #[error(
-        "this node's replica: {0}\nnothing was changed. To discard it and resync the catalogue \
+        "this node's replica: {0};\nnothing was changed. To discard it and resync the catalogue \
          from the other nodes, run this again with `--i-give-up-this-replica {1}`; the shards are \
          kept"
     )]
