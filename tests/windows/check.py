@@ -124,13 +124,12 @@ def preview_restores(windows):
 
 def mistype_jobs(windows):
     assert "does not exist" in windows.run("schedule", r"Mail\*.pst", "--no-timer", codes=(1,))
-    job = ["schedule", "Mail", "--name=mail", "--no-timer"]
-    share = windows.path(windows.work).replace("C:", r"\\localhost\c$")
-    assert "cannot start in the share" in windows.run(*job, "--before=echo", "--directory", share, codes=(1,))
-    windows.run(*job, "--before=echo Müll&& exit 5")
+    windows.run("schedule", "Mail", "--name=mail", "--no-timer", "--before=echo Müll&& exit 5")
     assert "hook failed: Müll" in windows.run("schedule", "run", "mail", codes=(1,))
-    jobs = windows.path(windows.home / "AppData/Local/farshore/agent.toml")
-    with windows.start(windows.program.with_name("farshorew.exe"), "agent", "run", "--config", jobs):
+    jobs = windows.home / "AppData/Local/farshore/agent.toml"
+    jobs.write_text(jobs.read_text().replace("directory = 'C:", r"directory = '\\localhost\c$"))
+    assert "cannot start in the share" in windows.run("schedule", "run", "mail", codes=(1,))
+    with windows.start(windows.program.with_name("farshorew.exe"), "agent", "run", "--config", windows.path(jobs)):
         wait_for("the agent runs", lambda: windows.is_running("farshore.exe"))
         windows.execute("taskkill.exe", "/f", "/im", "farshorew.exe")
         wait_for("the agent ends with its task", lambda: not windows.is_running("farshore.exe"))
