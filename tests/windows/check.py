@@ -124,15 +124,18 @@ def preview_restores(windows):
 
 def mistype_jobs(windows):
     assert "does not exist" in windows.run("schedule", r"Mail\*.pst", "--no-timer", codes=(1,))
-    windows.run("schedule", "Mail", "--name=mail", "--no-timer", "--before=echo Müll&& exit 5")
-    assert "hook failed: Müll" in windows.run("schedule", "run", "mail", codes=(1,))
+    write(windows.work / "oem.txt", "Müll".encode("cp437"))
+    windows.run("schedule", "Mail", "--name=mail", "--no-timer", "--before=type oem.txt&& exit 5")
+    said = windows.run("schedule", "run", "mail", codes=(1,))
+    assert "hook failed: Müll" in said, said
     jobs = windows.home / "AppData/Local/farshore/agent.toml"
     jobs.write_text(jobs.read_text().replace("directory = 'C:", r"directory = '\\localhost\c$"))
     assert "cannot start in the share" in windows.run("schedule", "run", "mail", codes=(1,))
-    with windows.start(windows.program.with_name("farshorew.exe"), "agent", "run", "--config", windows.path(jobs)):
-        wait_for("the agent runs", lambda: windows.is_running("farshore.exe"))
-        windows.execute("taskkill.exe", "/f", "/im", "farshorew.exe")
-        wait_for("the agent ends with its task", lambda: not windows.is_running("farshore.exe"))
+    task = windows.start(windows.program.with_name("farshorew.exe"), "agent", "run", "--config", windows.path(jobs), stderr=subprocess.STDOUT)
+    next(line for line in task.stdout if "agent started" in line)
+    windows.execute("taskkill.exe", "/f", "/im", "farshorew.exe", **QUIET)
+    # An agent that outlived its task would keep the pipe open.
+    task.communicate(timeout=60)
     windows.run("schedule", "remove", "mail")
 
 

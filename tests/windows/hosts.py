@@ -28,9 +28,9 @@ class Windows:
         for name in ["farshore.exe", "farshorew.exe"]:
             shutil.copy(built / name, self.program.parent)
 
-    def start(self, *command):
+    def start(self, *command, **options):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        return subprocess.Popen([*self.launcher, *command], env=self.env, cwd=self.work, text=True, **pipes)
+        return subprocess.Popen([*self.launcher, *command], env=self.env, cwd=self.work, text=True, **pipes, **options)
 
     def execute(self, *command, env=None, **options):
         env = self.env | (env or {}) | {"WSLENV": ":".join(env or {})}
@@ -83,9 +83,6 @@ class Wine(Windows):
         (self.work / "task.bat").write_text(" ".join(part.text for part in task.find(".//{*}Exec")))
         self.execute("cmd", "/c", "task.bat")
 
-    def is_running(self, name):
-        return name in self.execute("wmic", "process", "get", "name").stdout.replace("\0", "")
-
     def has_task(self):
         return any(self.drive.glob("windows/system32/[Tt]asks/farshore-jobs*"))
 
@@ -106,9 +103,6 @@ class Wsl(Windows):
 
     def play_scheduler(self):
         """The real one starts the task."""
-
-    def is_running(self, name):
-        return name in self.execute("tasklist.exe").stdout
 
     def has_task(self):
         return "farshore-jobs" in self.execute("schtasks.exe", "/query").stdout
