@@ -108,7 +108,7 @@ impl View {
     /// What this catalogue has beyond the history of `other`. Nothing, if it is an earlier state of it.
     pub(crate) fn beyond(&self, other: &View) -> Result<Extra, CatalogueError> {
         let shared = self.shared_audit_records(other)?;
-        let activity = self.audit_head()?.seq > shared || self.has_sessions_beyond(other)?;
+        let activity = self.has_activity_beyond(other)?;
         let mut changes = 0;
         self.visit_changes(shared, |entry| changes += u64::from(matches!(entry.actor, Actor::Client(_))))?;
 
@@ -127,6 +127,11 @@ impl View {
         }
         snapshots.sort();
         Ok(Extra { activity: activity || !snapshots.is_empty(), snapshots, changes })
+    }
+
+    /// Whether this catalogue has an audit record or a session that `other` has never had.
+    pub(crate) fn has_activity_beyond(&self, other: &View) -> Result<bool, CatalogueError> {
+        Ok(self.audit_head()?.seq > self.shared_audit_records(other)? || self.has_sessions_beyond(other)?)
     }
 
     /// The length of the common prefix of two audit chains.

@@ -221,6 +221,13 @@ impl ImageReader {
         Stored { records: &self.catalogue.inner.records, generation: self.generation }.get::<Notes>(&key)
     }
 
+    /// A read-only view of the staged image.
+    pub(crate) fn view(&self) -> Result<View, CatalogueError> {
+        let records = self.catalogue.inner.records.freeze()?;
+        let state = Stored { records: &records, generation: self.generation }.get::<States>(&StateKey)?;
+        Ok(View::new(records, self.generation, self.head.unwrap_or_default(), state.unwrap_or_default()))
+    }
+
     /// Verifies the image and installs it atomically. It is durable after the store's next flush.
     /// Afterwards, call [`Catalogue::drop_old_generation`] until it returns 0.
     pub fn finish(self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {

@@ -3,7 +3,8 @@
 //! openraft would truncate those entries, although they are applied. If the leader uses a term again, its new
 //! entries even have the ids of the lost ones, so the contents are compared too.
 
-use super::types::{LogId, Types};
+use super::snapshot::{Frozen, Received, staging_error};
+use super::types::{LogId, Types, Vote};
 use super::{Consensus, RaftStoreError};
 use farshore_core::id::NodeId;
 use farshore_proto::status::ApiError;
@@ -14,13 +15,23 @@ type Append = AppendEntriesRequest<Types>;
 impl Consensus {
     /// Refuses an append that contradicts an applied entry, and every append after it.
     pub(crate) fn check_same_history(&self, append: &Append) -> Result<(), ApiError> {
-        if self.contradicts(append).map_err(|e| ApiError::Internal(e.to_string()))? {
-            self.inner.diverged_from.send_replace(Some(NodeId(append.vote.leader_id.node_id)));
+        self.refuse_if(self.contradicts(append).map_err(|e| ApiError::Internal(e.to_string()))?, append.vote)
+    }
+
+    /// Likewise for a snapshot, which has no entries to compare.
+    pub(super) fn check_snapshot_history(&self, received: &Received, vote: Vote) -> Result<(), ApiError> {
+        let has_diverged = Frozen::of(&self.inner.catalogue).and_then(|own| received.contradicts(&own));
+        self.refuse_if(has_diverged.map_err(staging_error)?, vote)
+    }
+
+    fn refuse_if(&self, has_diverged: bool, vote: Vote) -> Result<(), ApiError> {
+        if has_diverged {
+            self.inner.diverged_from.send_replace(Some(NodeId(vote.leader_id.node_id)));
         }
         self.inner.diverged_from.borrow().map_or(Ok(()), |leader| Err(ApiError::Invalid(explain(leader))))
     }
 
-    /// Waits until an append has been refused, and returns a message for the operator. Cancel-safe.
+    /// Waits until a leader has been refused, and returns a message for the operator. Cancel-safe.
     pub(super) async fn diverged(&self) -> String {
         let mut seen = self.inner.diverged_from.subscribe();
         let leader = seen.wait_for(Option::is_some).await.ok().and_then(|leader| *leader);

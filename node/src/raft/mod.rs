@@ -355,6 +355,7 @@ impl Consensus {
         if received.meta().map_err(staging_error)? != meta {
             return Err(ApiError::Invalid("the Raft snapshot does not match its metadata".into()));
         }
+        self.check_snapshot_history(&received, vote)?;
         let snapshot = Snapshot { meta, snapshot: Box::new(CatalogueSnapshot::Received(Box::new(received))) };
         let installed = self.inner.replica.install_full_snapshot(vote, snapshot).await;
         Ok(installed.map_err(|e| ApiError::Internal(e.to_string()))?.vote)

@@ -166,6 +166,11 @@ impl Received {
         let applied: Option<LogId> = open_note(self.reader.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.reader.note(NoteKey::Membership)?)?))
     }
+    /// Whether it would replace `own` without continuing its history. An older snapshot is never installed.
+    pub(super) fn contradicts(&self, own: &Frozen) -> Result<bool, CatalogueError> {
+        Ok(self.meta()?.last_log_id > own.meta()?.last_log_id
+            && own.writer.view()?.has_activity_beyond(&self.reader.view()?)?)
+    }
     /// Makes the staged rows the live catalogue, in one atomic batch.
     pub fn install(self) -> Result<(), CatalogueError> {
         self.reader.finish(self.rows, self.hash)

@@ -256,6 +256,15 @@ async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_stops_and_keeps_its_state_if_its_leader_has_lost_entries() {
+    meet_rolled_back_leader(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_refuses_the_snapshot_of_a_leader_that_has_lost_entries() {
+    meet_rolled_back_leader(true).await;
+}
+
+async fn meet_rolled_back_leader(has_purged: bool) {
     let mut machines = machines(2, Arc::new(TcpNet)).await;
     let lead = async |machines: &[TestMachine], first_name: usize| {
         let leader = machines[0].start(machines, tuning()).await;
@@ -274,11 +283,16 @@ async fn a_learner_stops_and_keeps_its_state_if_its_leader_has_lost_entries() {
     eventually("the learner has all", || learner.state() == leader.state()).await;
     leader.kill().await;
     let state = learner.state();
+    learner.kill().await;
     // The same leader writes other entries under the same ids.
     machines[0].kv = Arc::new(MemoryKv::new());
     machines[0].disk = SlotDisk::default();
     let leader = lead(&machines, 5).await;
     leader.put(&machines[0], 9).await.unwrap();
+    while has_purged && leader.raft.entries(state.0 + 1).unwrap().is_some() {
+        leader.put(&machines[0], 9).await.unwrap();
+    }
+    let learner = machines[1].start(&machines, tuning()).await;
     let why = tokio::time::timeout(Duration::from_secs(20), learner.raft.stopped()).await.unwrap();
     assert!(why.contains("was rolled back"), "{why}");
     assert_eq!(learner.state(), state);
