@@ -41,6 +41,7 @@ pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its s
 pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(check_quorum(status));
+    findings.extend(check_registered(status));
     findings.extend(check_unreadable(status, details));
     findings.extend(check_fork(details));
     findings.extend(check_margin(status));
@@ -90,6 +91,14 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
 
 fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
     status.stale.then(|| {
+        if status.nodes.iter().filter(|n| n.voter).map(|n| n.node.id).eq([status.answering]) {
+            let name = name_of(status, status.answering);
+            return Finding::new(
+                Code::NoQuorum,
+                format!("the only voter, {name}, does not lead, so this status may be out of date"),
+                "if this lasts, read its log: it may have been rolled back (docs/cluster/outages.md)",
+            );
+        }
         let is_silent = |n: &NodeStatus| n.node.state != NodeState::Up || n.silent_ms > HEARTBEAT_OVERDUE_MS;
         let is_missing = |n: &NodeStatus| n.voter && n.node.id != status.answering && is_silent(n);
         let text = format!(
@@ -99,6 +108,12 @@ fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
         );
         Finding::new(Code::NoQuorum, text, "start the missing voters; until then, restore with --stale")
     })
+}
+
+fn check_registered(status: &ClusterStatus) -> Option<Finding> {
+    let next = "wait a moment; if this lasts, read the nodes' logs";
+    (status.nodes.is_empty() && !status.stale)
+        .then(|| Finding::new(Code::NodeDown, "no node has registered yet", next))
 }
 
 fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {
@@ -426,4 +441,26 @@ fn label(node: &NodeStatus) -> String {
 pub fn names(status: &ClusterStatus, matches: impl Fn(&NodeStatus) -> bool) -> Option<String> {
     let names: Vec<&str> = status.nodes.iter().filter(|n| matches(n)).map(|n| n.node.name.as_str()).collect();
     (!names.is_empty()).then(|| names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::report::{report, sample};
+
+    #[test]
+    fn a_cluster_without_nodes_is_neither_healthy_nor_settled() {
+        let mut status = ClusterStatus { stale: false, under_target: 0, unreadable: 0, ..sample() };
+        status.repair = Default::default();
+        status.nodes.clear();
+        let report = report(status);
+        assert!(report.has(Code::NodeDown) && !report.settled());
+    }
+
+    #[test]
+    fn a_sole_voter_that_does_not_lead_is_named() {
+        let mut status = ClusterStatus { stale: true, ..sample() };
+        status.nodes.iter_mut().for_each(|known| known.voter = known.node.id == status.answering);
+        assert!(check_quorum(&status).unwrap().text.starts_with("the only voter"));
+    }
 }

@@ -126,6 +126,7 @@ impl Report {
             state => is_away(state, n.silent_ms),
         };
         !status.stale
+            && !status.nodes.is_empty()
             && status.under_target == 0
             && status.unreadable == 0
             && !self.has(Code::ShardsMissing)
