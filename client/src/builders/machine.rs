@@ -1,8 +1,9 @@
 //! The [`MachineRestore`] builder, and the steps through which it and the command restore a machine.
 
 use super::live_system;
-use super::restore::Restore;
+use super::restore::{Restore, create_target};
 use super::warnings::Warnings;
+use crate::bucket::ObjectUrl;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::Meta;
@@ -16,6 +17,7 @@ use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
 use farshore_core::__private::os::{self, MetadataExt};
+use farshore_core::host::compute;
 use farshore_core::id::SnapshotId;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -104,7 +106,7 @@ impl MachineRestore {
     pub async fn run_with_report(self) -> Result<MachineReport> {
         let history = self.repository.history().await?;
         let mut plan = MachinePlan::new(&self.repository, history, self.wanted, Select::default()).await?;
-        plan.set_target(&self.dir, false).await;
+        plan.set_target(&self.dir, false).await?;
         let mut report = MachineReport::default();
         while let Some(step) = plan.next().await? {
             let restore = step.restore(&step.target(&self.dir));
@@ -256,8 +258,12 @@ impl MachinePlan {
         Ok(plan)
     }
 
-    /// Finds what must be kept in the machine's directory. Call it before the first step.
-    pub async fn set_target(&mut self, dir: &Path, is_by_name: bool) {
+    /// Creates the machine's directory, and finds what must be kept in it. Call it before the first step.
+    pub async fn set_target(&mut self, dir: &Path, is_by_name: bool) -> Result<()> {
+        if !self.steps.is_empty() && !ObjectUrl::is_url(dir) {
+            let dir = dir.to_owned();
+            compute(&*self.repository.host().compute, move || create_target(&dir, None)).await?;
+        }
         let bytes = farshore_core::units::total(
             self.state.parts.iter().map(|part| part.snapshot.info.stats.total_bytes),
         );
@@ -277,6 +283,16 @@ impl MachinePlan {
         let mut warnings = Warnings::new(dir, &self.select.include, shared);
         warnings.is_by_name = is_by_name;
         self.warnings = Some(Arc::new(warnings));
+        Ok(())
+    }
+
+    /// The remarks, for a reader who has seen the errors of the steps.
+    pub fn brief_remarks(&self) -> Vec<Remark> {
+        let shorten = |remark: Remark| match remark.was_reported {
+            true => Remark { text: "see the error above".into(), ..remark },
+            false => remark,
+        };
+        self.state.remarks.iter().cloned().map(shorten).collect()
     }
 
     /// Like [`OpenRestore::warnings`](super::OpenRestore::warnings), after the last step.
@@ -365,12 +381,14 @@ impl MachinePlan {
         let mut lost = Vec::new();
         for (id, failures) in std::mem::take(&mut self.failures) {
             let failures = std::mem::take(&mut *failures.lock().expect("lock poisoned"));
+            let has_more = failures.len() > FAILED_PATHS_MAX;
             for (path, (why, is_lost)) in failures {
                 if is_lost && self.fallbacks < FALLBACKS_MAX {
                     self.history.note_lost(&mut self.wanted, id, &path, &*self.uncached).await;
                     lost.push(path);
                 } else {
-                    self.failed.push(Remark::new(RemarkKind::Missing, &path, id, why).unsettled());
+                    let remark = Remark::new(RemarkKind::Missing, &path, id, why).unsettled();
+                    self.failed.push(Remark { was_reported: !has_more || path != b"/", ..remark });
                 }
             }
         }

@@ -306,13 +306,7 @@ impl Restore {
         }
         // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is allowed.
         let owner = self.repository.entry(&self.snapshot, root).await?.map(|entry| entry.meta.uid);
-        compute(&*host.compute, move || match BlockTarget::is_disk(&dir) {
-            true => {
-                Err(Error::Invalid(format!("{} names a device, which takes only an image", dir.display())))
-            }
-            false => trusted_dir::create(&dir, owner),
-        })
-        .await?;
+        compute(&*host.compute, move || create_target(&dir, owner)).await?;
         let options = TargetOptions {
             acl_names: Box::pin(self.acl_names()).await?,
             spec: Some(format!("{}:{}", self.snapshot.id.short(), String::from_utf8_lossy(root)).into()),
@@ -321,6 +315,13 @@ impl Restore {
         };
         let target = RealTarget::open_with(&host, &self.dir, self.how, options).await;
         target.map_err(|e| Error::local(format!("cannot use {}", self.dir.display()), e))
+    }
+}
+
+pub(super) fn create_target(dir: &Path, owner: Option<u32>) -> Result<()> {
+    match BlockTarget::is_disk(dir) {
+        true => Err(Error::Invalid(format!("{} names a device, which takes only an image", dir.display()))),
+        false => trusted_dir::create(dir, owner),
     }
 }
 

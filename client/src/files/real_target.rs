@@ -6,6 +6,7 @@
 mod file;
 mod groups;
 mod owners;
+mod preview;
 
 pub use super::target_options::{TargetOptions, WriteMode, XattrFilter};
 
@@ -278,6 +279,11 @@ impl Target for RealTarget {
     }
     async fn set_dirs_meta(&self, dirs: Vec<(RelPath, Meta)>) -> Vec<io::Result<MetaOutcome>> {
         self.for_each(dirs, Order::ParentsLast, Root::set_dir_meta).await
+    }
+    async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
+        let root = self.root.clone();
+        compute(self.compute.as_ref(), move || paths.iter().map(|path| root.check_write(path)).collect())
+            .await
     }
     fn take_notices(&self) -> Vec<String> {
         std::mem::take(&mut self.root.notices.lock().expect("lock poisoned"))

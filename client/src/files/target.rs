@@ -200,14 +200,14 @@ pub trait Target: Send + Sync {
         }
         results
     }
-    /// For a dry run: fails if no entry can have this path, and leaves the notices that a write would.
+    /// For a dry run: fails each path that could not be written, and leaves the notices that a write would.
     #[doc(hidden)]
-    async fn check_write(&self, _path: &RelPath) -> io::Result<()> {
-        Ok(())
+    async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
+        paths.iter().map(|_| Ok(())).collect()
     }
-    /// For a dry run: fails if [`Self::remove`] would refuse.
+    /// Fails if an entry must be kept although the snapshot lacks its name.
     #[doc(hidden)]
-    async fn check_remove(&self, _path: &RelPath) -> io::Result<()> {
+    async fn check_extra(&self, _path: &RelPath) -> io::Result<()> {
         Ok(())
     }
     /// Takes the notices for the operator that have accumulated since the last call.

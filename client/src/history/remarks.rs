@@ -52,11 +52,21 @@ pub struct Remark {
     pub is_accepted: bool,
     /// Whether another restore may give a better result, so that backups of the path should wait.
     pub(crate) is_unsettled: bool,
+    /// Whether its text is an error that the restore has reported.
+    pub(crate) was_reported: bool,
 }
 
 impl Remark {
     pub(crate) fn new(kind: RemarkKind, path: &[u8], snapshot: SnapshotId, text: String) -> Self {
-        Remark { kind, path: path.into(), snapshot, text, is_accepted: false, is_unsettled: false }
+        Remark {
+            kind,
+            path: path.into(),
+            snapshot,
+            text,
+            is_accepted: false,
+            is_unsettled: false,
+            was_reported: false,
+        }
     }
 
     pub(crate) fn unsettled(self) -> Self {

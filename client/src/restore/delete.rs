@@ -73,6 +73,7 @@ impl Deleter<'_> {
         if self.must_stay(path).await? {
             return Ok(Vec::new());
         }
+        self.target.check_extra(path).await?;
         if self.holds_staying(path).await? {
             return self.inside(path).await;
         }
@@ -116,9 +117,8 @@ impl Deleter<'_> {
     }
 
     async fn remove(&self, path: &RelPath, writer: &mut Writer<'_>) -> io::Result<()> {
-        match self.dry_run {
-            true => self.target.check_remove(path).await?,
-            false => self.target.remove(path).await?,
+        if !self.dry_run {
+            self.target.remove(path).await?;
         }
         writer.removed(path);
         Ok(())

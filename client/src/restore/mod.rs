@@ -112,7 +112,7 @@ pub struct Summary {
     pub by_node: BTreeMap<NodeId, u64>,
     /// Dry run only: packs with too few available shards.
     pub unreadable_packs: u64,
-    /// Paths that could not be restored.
+    /// Paths that could not be restored. A directory that could not be made counts once, with all in it.
     pub problems: u64,
     /// Attributes that could not be set in the target.
     pub attributes_lost: u64,
@@ -192,8 +192,9 @@ async fn restore(
         if options.delete && !matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {
             deleter.remove_conflicts(&plan, &mut writer).await;
         }
+        let uses: usize = plan.files.iter().map(|file| file.uses.len()).sum();
+        writer.make_dirs(&mut plan, dry_run).await;
         let files = std::mem::take(&mut plan.files);
-        let uses: usize = files.iter().map(|file| file.uses.len()).sum();
         if !options.dry_run {
             writer.before(std::mem::take(&mut plan.before), options.overwrite).await;
         }
@@ -206,7 +207,7 @@ async fn restore(
         if options.dry_run {
             unreadable.extend(context.reader.estimate(&fetch, &mut writer.summary.by_node));
             writer.summary.unreadable_packs = unreadable.len() as u64;
-            writer.count_dry_run(&plan, &files, &fetch.missing).await;
+            writer.count_dry_run(&plan, &files, &fetch.missing, overwrite).await;
             plan.after.retain(|step| matches!(step, After::Prune(..)));
             next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
         } else {

@@ -1,6 +1,7 @@
 //! Writes the windows of a restore to the target. A file gets its final name only when it is
 //! complete. A failed file is reported, and the restore continues with the others.
 
+mod dirs;
 mod files;
 
 use super::Summary;
@@ -28,6 +29,8 @@ pub struct Writer<'a> {
     /// Hard-linked files that failed, or that were kept and differ from the snapshot. Their other
     /// links must not point to the wrong contents.
     failed: BTreeSet<RelPath>,
+    /// The directories that could not be created.
+    unmade: BTreeSet<RelPath>,
     /// Out-of-space errors since the last file was written.
     full_errors: u32,
     /// The totals so far.
@@ -54,6 +57,7 @@ impl<'a> Writer<'a> {
             progress,
             carried: Carried::Nothing,
             failed: BTreeSet::new(),
+            unmade: BTreeSet::new(),
             full_errors: 0,
             summary: Summary::default(),
         }
@@ -151,12 +155,19 @@ impl<'a> Writer<'a> {
 
     /// Counts what a window would restore, for a dry run. `missing` lists the chunks that the
     /// catalogue does not know.
-    pub async fn count_dry_run(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
+    pub async fn count_dry_run(
+        &mut self,
+        window: &Window,
+        files: &[Prepared],
+        missing: &[ChunkId],
+        overwrite: Overwrite,
+    ) {
+        let mut writes = Vec::new();
         for step in &window.before {
-            match step {
-                Before::Dir(path) => self.count_if_possible(path, 0, Counted::Dir).await,
-                Before::Symlink(path, ..) | Before::Special(path, ..) => {
-                    self.count_if_possible(path, 0, Counted::Other).await
+            if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = step {
+                match self.keeps(overwrite, path, meta.mtime).await {
+                    true => self.count_kept(path, 0),
+                    false => writes.push((path, 0, Counted::Other)),
                 }
             }
         }
@@ -167,7 +178,7 @@ impl<'a> Writer<'a> {
                 self.problem(&file.path, UNKNOWN);
             }
             match file.end {
-                FileEnd::Done if !lacks => self.count_if_possible(&file.path, file.size, Counted::File).await,
+                FileEnd::Done if !lacks => writes.push((&file.path, file.size, Counted::File)),
                 FileEnd::GoesOn if !lacks => {}
                 end => {
                     self.note_failed(&file.path, file.meta.nlink);
@@ -179,19 +190,18 @@ impl<'a> Writer<'a> {
         }
         for step in &window.after {
             match step {
-                After::Link(first, path, ..) if self.failed.contains(first) => self.not_linked(first, path),
-                After::Link(_, path, _, size) => {
-                    self.count_if_possible(path, size.unwrap_or(0), Counted::name(*size)).await
+                After::Link(_, path, meta, _) if self.keeps(overwrite, path, meta.mtime).await => {
+                    self.count_kept(path, 0)
                 }
+                After::Link(first, path, ..) if self.failed.contains(first) => self.not_linked(first, path),
+                After::Link(_, path, _, size) => writes.push((path, size.unwrap_or(0), Counted::name(*size))),
                 After::DirMeta(..) | After::Prune(..) => {}
             }
         }
-    }
-
-    async fn count_if_possible(&mut self, path: &RelPath, bytes: u64, counted: Counted) {
-        match self.target.check_write(path).await {
-            Ok(()) => self.done(path, bytes, counted),
-            Err(error) => self.problem(path, &error.to_string()),
+        let results =
+            self.target.check_writes(writes.iter().map(|(path, ..)| (*path).clone()).collect()).await;
+        for ((path, bytes, counted), result) in writes.into_iter().zip(results) {
+            self.record(path, bytes, counted, "write", result.map(|()| MetaOutcome::default()));
         }
     }
 
@@ -200,12 +210,8 @@ impl<'a> Writer<'a> {
         self.full_errors >= FULL_ERRORS_MAX
     }
 
-    /// Creates directories, symbolic links and special files.
+    /// Creates symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
-        let dirs = steps
-            .iter()
-            .filter_map(|step| if let Before::Dir(path) = step { Some(path.clone()) } else { None });
-        let mut dirs = self.target.make_dirs(dirs.collect()).await.into_iter();
         for step in steps {
             match step {
                 Before::Symlink(path, _, meta) | Before::Special(path, _, meta)
@@ -213,15 +219,7 @@ impl<'a> Writer<'a> {
                 {
                     self.count_kept(&path, 0);
                 }
-                Before::Dir(path) => {
-                    match dirs.next().unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
-                        Ok(()) => self.done(&path, 0, Counted::Dir),
-                        Err(error) => {
-                            self.full_errors += u32::from(DiskFull::is(&error));
-                            self.problem(&path, &format!("make directory: {}", why(&error)));
-                        }
-                    }
-                }
+                Before::Dir(_) => {}
                 Before::Symlink(path, to, meta) => {
                     let made = self.target.symlink(&path, &to, &meta).await;
                     self.other(&path, meta.nlink, "make link", made);

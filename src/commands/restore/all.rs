@@ -23,7 +23,6 @@ use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::__private::os;
 use farshore_core::units::Bytes;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
@@ -39,7 +38,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let forgotten = forgotten_jobs(request, &history, &wanted);
     let mut plan =
         interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
-    plan.set_target(&args.target, args.ownership_by_name).await;
+    plan.set_target(&args.target, args.ownership_by_name).await?;
     list(&plan.state, global);
     if args.dry_run && request.options.select == Select::default() {
         interruptible(plan.probe()).await?;
@@ -53,13 +52,12 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
             Err(exit) => {
                 warn(global, &format!("{}: {}", source_of(&step.part.snapshot.info), exit.message));
                 failure = failure.or(Some(exit.code));
-                request.shown_errors().insert(exit.message);
             }
         }
     }
     report_foreign(request, plan.foreign(&args.target)).await?;
     plan.warnings().iter().for_each(|text| warn(global, text));
-    print_remarks(&plan.state.remarks, &request.shown_errors(), global);
+    print_remarks(&plan, global);
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
@@ -168,19 +166,16 @@ fn list(state: &LastState, global: &Global) {
     );
 }
 
-fn print_remarks(remarks: &[Remark], shown_errors: &BTreeSet<String>, global: &Global) {
+fn print_remarks(plan: &MachinePlan, global: &Global) {
     if global.json {
-        for remark in remarks {
+        for remark in &plan.state.remarks {
             StderrLine::Warning { message: &remark.to_string(), remark: Some(remark.into()) }.print();
         }
         return;
     }
     let shown = if global.verbose > 0 { usize::MAX } else { REMARKS_SHOWN_MAX };
-    for same in remarks.chunk_by(|a, b| a.kind == b.kind) {
-        for mut remark in same.iter().take(shown).cloned() {
-            if shown_errors.contains(&remark.text) {
-                remark.text = "see the error above".into();
-            }
+    for same in plan.brief_remarks().chunk_by(|a, b| a.kind == b.kind) {
+        for remark in same.iter().take(shown) {
             warn(global, &remark.to_string());
         }
         if same.len() > shown {

@@ -28,7 +28,7 @@ use farshore_core::retention::BackupResult;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use summary::Outcome;
 
 /// Runs `farshore restore`.
@@ -72,17 +72,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let options =
         Options { select, overwrite, delete: args.delete, dry_run: args.dry_run, ..Options::default() };
     let had_entries = std::fs::read_dir(&args.target).is_ok_and(|mut entries| entries.next().is_some());
-    let shown_errors = Mutex::default();
-    let request = Request {
-        had_entries,
-        shown_errors,
-        repository,
-        filter,
-        options,
-        target_options,
-        args: &args,
-        global,
-    };
+    let request = Request { had_entries, repository, filter, options, target_options, args: &args, global };
     let has_entries = match &args.snapshot {
         None => Box::pin(all::run(&request)).await?,
         Some(name) => {
@@ -115,16 +105,8 @@ struct Request<'a> {
     target_options: TargetOptions,
     /// Whether the target was a directory with something in it.
     had_entries: bool,
-    /// The causes of failures that have been printed.
-    shown_errors: Mutex<BTreeSet<String>>,
     args: &'a RestoreArgs,
     global: &'a Global,
-}
-
-impl Request<'_> {
-    fn shown_errors(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.shown_errors.lock().expect("lock poisoned")
-    }
 }
 
 /// Resolves a snapshot. Says so if a plain `latest` is only one of its machine's jobs.
@@ -238,7 +220,6 @@ async fn restore(
     };
     let result = run_with_progress(&meter, counted).await;
     restore.clean_up().await;
-    request.shown_errors().extend(meter.failed_paths().into_iter().map(|(_, why)| why));
     let (summary, verified) = result?;
     let plan =
         if dry_run { Some(RestorePlan::new(repository.client(), summary.clone()).await?) } else { None };
@@ -253,13 +234,15 @@ async fn restore(
     if step.is_none() {
         report_foreign(request, restore.foreign()).await?;
     }
+    // A bucket's address may have credentials in it.
+    let place = if ObjectUrl::is_url(target) { String::new() } else { format!(" to {}", target.display()) };
     Ok(match verified {
         Some(Verified { wrong: wrong @ 1.., .. }) => Err(Exit::code(
             exit::CHECK_FAILED,
             format!("{wrong} restored paths differ from the snapshot; they are listed above"),
         )),
         _ if summary.problems > 0 => Err(Exit::failure(format!(
-            "{} could not be restored from snapshot {}, as listed above",
+            "{} could not be restored from snapshot {}{place}, as listed above",
             count(summary.problems, "path"),
             snapshot.id.short()
         ))),

@@ -249,7 +249,7 @@ impl Target for RealTarget {
     async fn remove(&self, path: &RelPath) -> io::Result<()> {
         let remove = |target: &Self, path: &RelPath| {
             let mut places = target.places();
-            let place = places.removable(path)?;
+            let place = places.entry(path)?;
             places.forget_dirs();
             file::remove(&place)
         };
@@ -283,25 +283,14 @@ impl Target for RealTarget {
         self.run(path, set).await
     }
 
-    async fn check_write(&self, path: &RelPath) -> io::Result<()> {
-        let check = |target: &Self, path: &RelPath| {
-            let mut places = target.places();
-            if path.split().is_none() || places.is_virtual(path) {
-                return Ok(());
-            }
-            match places.write(path, |_| Ok(())) {
-                // A real restore would have made its directory.
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                    Ok(())
-                }
-                place => place.map(drop),
-            }
-        };
-        self.run(path, check).await
+    async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
+        let target = self.clone();
+        compute(&*self.compute, move || paths.iter().map(|path| target.places().preview(path)).collect())
+            .await
     }
 
-    async fn check_remove(&self, path: &RelPath) -> io::Result<()> {
-        self.run(path, |target, path| target.places().removable(path).map(drop)).await
+    async fn check_extra(&self, path: &RelPath) -> io::Result<()> {
+        self.run(path, |target, path| target.places().check_extra(path)).await
     }
 
     fn take_notices(&self) -> Vec<String> {

@@ -9,6 +9,7 @@ use crate::files::RelPath;
 use crate::files::source::join;
 use crate::files::syscalls::{is_above_volumes, list_names, locate};
 use farshore_core::__private::os::{self, win32};
+use farshore_core::id::sum_parts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -27,6 +28,8 @@ pub(super) struct Places {
     renamed: BTreeSet<RelPath>,
     /// The entries for whose sake another needs a substitute.
     namesakes: BTreeSet<PathBuf>,
+    /// A hash of each entry that a dry run would have created, with its name in lower case.
+    previewed: BTreeSet<[u8; 8]>,
     pub notices: Vec<String>,
 }
 
@@ -87,11 +90,10 @@ impl Places {
         Err(io::Error::other("every name for it is taken"))
     }
 
-    pub fn removable(&mut self, path: &RelPath) -> io::Result<PathBuf> {
+    pub fn check_extra(&mut self, path: &RelPath) -> io::Result<()> {
         let why = "it is kept, because the snapshot has its name in another case; rename or remove it, and restore again";
-        Some(self.entry(path)?)
-            .filter(|place| !self.namesakes.contains(place))
-            .ok_or_else(|| io::Error::other(why))
+        let place = self.entry(path)?;
+        if self.namesakes.contains(&place) { Err(io::Error::other(why)) } else { Ok(()) }
     }
 
     fn claim(&mut self, place: &Path, name: &[u8]) -> bool {
@@ -111,6 +113,29 @@ impl Places {
         {
             self.notices.push(format!(r"the files of drive {path} go to {path}:\{path}; with the target /, they return to their own places"));
         }
+        self.note_rename(path, &place);
+        Ok(place)
+    }
+
+    /// Like [`Self::write`], for a dry run. The file system cannot compare names that it has not got.
+    pub fn preview(&mut self, path: &RelPath) -> io::Result<()> {
+        let Some((parent, name)) = path.split().filter(|_| !self.is_virtual(path)) else { return Ok(()) };
+        match self.write(path, |_| Ok(())) {
+            Ok(place) if place.symlink_metadata().is_ok() => return Ok(()),
+            Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                return Err(error);
+            }
+            _ => {}
+        }
+        let folded =
+            sum_parts(&[&join(parent.as_bytes(), String::from_utf8_lossy(name).to_lowercase().as_bytes())]);
+        if !(is_possible(name) && is_ordinary(name) && self.previewed.insert(folded)) {
+            self.note_rename(path, &os::from_bytes(&substitute(name, 0)));
+        }
+        Ok(())
+    }
+
+    fn note_rename(&mut self, path: &RelPath, place: &Path) {
         if let Some((local, (_, name))) = place.file_name().zip(path.split())
             && local.as_encoded_bytes() != name
             && self.renamed.insert(path.clone())
@@ -121,7 +146,6 @@ impl Places {
             };
             self.notices.push(format!("{path}: renamed to {}, because {why}", local.display()));
         }
-        Ok(place)
     }
 
     /// Lists a directory, with the saved names in place of their substitutes.
