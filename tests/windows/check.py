@@ -139,6 +139,16 @@ def mistype_jobs(windows):
     windows.run("schedule", "remove", "mail")
 
 
+def start_a_service(windows):
+    """What a hook starts outlives the task."""
+    write(windows.work / "service.bat", b":wait\r\nif not exist go goto wait\r\necho > alive\r\n")
+    windows.run("schedule", "Mail", "--name=service", "--no-timer", "--before=start /b cmd /c service.bat&& exit 5")
+    windows.execute(windows.program.with_name("farshorew.exe"), "schedule", "run", "service", codes=(1,), **QUIET)
+    write(windows.work / "go", b"")
+    wait_for("the service answers", (windows.work / "alive").exists)
+    windows.run("schedule", "remove", "service")
+
+
 def run_a_job(windows, linux):
     papers = windows.home / "My Papers"
     write(papers / "letter.txt", b"letter")
@@ -203,10 +213,15 @@ def restore_from_stores(windows, linux, stores, lose_first):
     lose_first()
     flags = [f"--store={windows.path(store) if isinstance(store, Path) else store}" for store in stores]
     target = windows.work / linux.root.name / "back"
+    said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--dry-run", env=keys)
+    previewed = sorted(re.findall(".*renamed to.*", said))
+    # An entry of the wrong type is replaced, although the snapshot has its name in two cases.
+    write(target / "README/extra", b"")
     for _ in range(2):
         write(target / "extra", b"")
         said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--delete", "--verify", env=keys, codes=(1,))
         assert said.count("renamed to") == 9 and "pipe: make special file: skipped" in said, said
+        assert sorted(re.findall(".*renamed to.*", said)) == previewed, previewed
         assert sorted(path.read_bytes() for path in target.parent.rglob("*") if path.is_file()) == sorted(AWKWARD), said
     assert any(windows.home.glob("AppData/Local/cache/farshore/**/manifest"))
     assert windows.execute(windows.program, *flags, "dump", "latest", source / "a:b", env=keys).stdout == "a:b"
@@ -234,6 +249,7 @@ def main():
             preview_restores(windows)
             run_a_job(windows, linux)
             mistype_jobs(windows)
+            start_a_service(windows)
             restore_without_a_region(windows, linux, snapshot, args.released)
         shutil.rmtree(windows.home / "AppData/Local/farshore")
         disks = [windows.work / f"disk{number}" for number in range(3)]

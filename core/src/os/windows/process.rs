@@ -101,13 +101,15 @@ impl ProcessGroup {
         }
     }
 
-    fn set_limits(&self, flags: JOB_OBJECT_LIMIT) {
+    fn set_limits(&self, flags: JOB_OBJECT_LIMIT) -> io::Result<()> {
         let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
         limits.BasicLimitInformation.LimitFlags = flags;
         let class = JobObjectExtendedLimitInformation;
         let size = size_of_val(&limits) as u32;
         // SAFETY: the handle is open, and the buffer has the type and the size of this class.
-        unsafe { SetInformationJobObject(self.0.as_raw_handle(), class, (&raw const limits).cast(), size) };
+        check(unsafe {
+            SetInformationJobObject(self.0.as_raw_handle(), class, (&raw const limits).cast(), size)
+        })
     }
 
     /// Ctrl-C cannot be sent to one process. Every command survives a kill.
@@ -125,11 +127,12 @@ impl ProcessGroup {
 pub fn run_as_dependent(command: &mut Command) -> io::Result<ExitStatus> {
     let mut child = command.spawn()?;
     let group = ProcessGroup::of_handle(child.as_raw_handle());
-    group.iter().for_each(|group| group.set_limits(JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE));
+    let set_limits = |flags| group.iter().try_for_each(|group| group.set_limits(flags));
+    // A failure is reported only at the end, because the program does its work all the same.
+    let bound = set_limits(JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE);
     let status = child.wait();
     // A hook may have started a service, which must go on.
-    group.iter().for_each(|group| group.set_limits(0));
-    status
+    bound.and(set_limits(0)).and(status)
 }
 
 /// Decodes text in the code page with which a console starts.
