@@ -166,7 +166,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Err(exit)
             if exit.code == exit::UNAVAILABLE && !is_offline && !local_cluster::is_off(global.profile()) =>
         {
-            let mut exit = profile::with_node_names(exit, &global).await;
+            let mut exit = profile::explain_outage(exit, &global).await;
             if could_be_stale {
                 exit.message +=
                     "; if most stores or machines are lost, --stale reads from those that are left";

@@ -2,6 +2,9 @@
 
 use crate::harness::home::{Home, STORES};
 use crate::harness::terms::find_internal_term;
+use farshore_client::testing::skip;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 
 #[test]
 fn one_machine_needs_no_internal_terms() {
@@ -34,10 +37,59 @@ fn a_failure_is_explained_once() {
     let home = Home::set_up(&STORES);
     home.back_up();
     let text = home.text(&["restore", "--all", "--target=/dev/null/x"]);
-    assert!(text.matches("names a device").count() == 1 && text.contains("missing: "), "{text}");
-    home.ok(&["schedule", "--name=dump", "--no-timer", "--stdin-from-command", "--", "false"]);
+    assert_eq!(text.trim(), "farshore: /dev/null/x names a device, which takes only an image");
+    home.install("dump", "echo no such database >&2; exit 1");
+    home.ok(&["schedule", "--name=dump", "--no-timer", "--stdin-from-command", "--", "dump"]);
     let text = home.text(&["schedule", "run", "dump"]);
-    assert!(text.starts_with("farshore: job dump failed"), "{text}");
+    assert!(text.starts_with("farshore: job dump failed") && text.contains("no such database"), "{text}");
     assert!(!home.text(&["doctor"]).contains("JOB_FAILED"));
     assert!(home.text(&["doctor", "-v"]).contains("JOB_FAILED"));
+}
+
+#[test]
+fn a_run_states_each_fault_once_and_with_its_cause() {
+    if rustix::process::geteuid().is_root() {
+        return skip("root can read everything");
+    }
+    let home = Home::set_up(&STORES);
+    let run_without = |stores: &[&str]| {
+        home.wait_until_stopped();
+        stores.iter().for_each(|store| fs::remove_dir_all(home.path(store)).unwrap());
+        home.write("source/new", stores.concat());
+        home.text(&["schedule", "run"])
+    };
+    home.ok(&["schedule", "source", "--no-timer"]);
+    fs::set_permissions(home.path("source/file"), Permissions::from_mode(0o000)).unwrap();
+    let text = run_without(&["a", "b"]);
+    let history = home.json(&["schedule", "history", "source"]).to_string();
+    for fault in ["source/file", "less redundancy"] {
+        assert!(text.matches(fault).count() == 1 && history.contains(fault), "{text} {history}");
+    }
+    let text = run_without(&["c"]);
+    assert!(text.contains("a/x, b/x, c/x: the directory is missing"), "{text}");
+}
+
+#[test]
+fn a_directory_that_cannot_be_made_is_one_error_also_in_a_dry_run() {
+    if rustix::process::geteuid().is_root() {
+        return skip("root can write everywhere");
+    }
+    let home = Home::set_up(&STORES);
+    home.write("source/dir/file", "x");
+    home.back_up();
+    let close = |dir| fs::set_permissions(home.path(dir), Permissions::from_mode(0o555)).unwrap();
+    fs::create_dir(home.path("closed")).unwrap();
+    close("closed");
+    for line in ["latest", "latest --dry-run", "--all", "--all --dry-run"] {
+        let text =
+            home.text(&Vec::from_iter(["restore", "--target=closed"].into_iter().chain(line.split(' '))));
+        assert!(text.contains("1 path could not be restored") && text.contains(" to closed"), "{text}");
+        assert_eq!(text.matches("os error").count(), 1, "{text}");
+    }
+    // A restore opens the user's own directories below its target.
+    let spec = format!("latest:{}", home.path("source").display());
+    fs::create_dir_all(home.path("back/dir")).unwrap();
+    close("back/dir");
+    home.ok(&["restore", &spec, "--target=back", "--dry-run"]);
+    home.ok(&["restore", &spec, "--target=back"]);
 }

@@ -21,8 +21,8 @@ const TAIL_BYTES_MAX: usize = 250;
 /// A line that a process has printed.
 pub(super) struct Line<'a> {
     pub text: &'a str,
-    /// Whether it is the error with which a `farshore` command has failed to do its work.
-    pub is_fatal: bool,
+    /// Whether it is a warning of a `farshore` command.
+    pub is_warning: bool,
 }
 
 /// How a process has ended.
@@ -133,11 +133,7 @@ impl<'a> Capture<'a> {
                 .unwrap_or_default();
             self.path_errors += u64::from(json["message_type"] == "error");
             let line = readable(&line, &json).replace(char::is_control, " ");
-            let has_saved = json["code"] == exit::SOURCE_UNREADABLE || json["code"] == exit::UNDER_TARGET;
-            (self.on_line)(Line {
-                text: &line,
-                is_fatal: json["message_type"] == "exit_error" && !has_saved,
-            });
+            (self.on_line)(Line { text: &line, is_warning: json["message_type"] == "warning" });
             self.keep(line.trim());
         }
     }

@@ -190,7 +190,7 @@ impl Backup<'_> {
     /// Runs the `after` or `failed` hook, marks the snapshot with the result, and applies retention.
     async fn conclude(&self, mut saved: Result<SnapshotId, Exit>) -> Outcome {
         let Backup { runner, run, .. } = *self;
-        let warn = |exit: Exit| run.log.update(|run| run.cause = Some(exit.message));
+        let warn = |exit: Exit| run.log.add_cause(&exit.message);
         if let Ok(id) = saved {
             match runner.hook(Hook::After, &[("FARSHORE_SNAPSHOT", id.to_string())], Some(run)).await {
                 Err(exit) if runner.job.hooks.strict.contains(&Hook::After) => saved = Err(exit),
@@ -248,7 +248,7 @@ impl Backup<'_> {
         let Some((id, summary)) = summary.and_then(|summary| Some((summary.snapshot()?, summary))) else {
             return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
-        self.record(id, &summary, ended.code);
+        self.record(id, &summary);
         let result = BackupResult::ALL.into_iter().find(|result| result.as_str() == summary.result);
         self.snapshot =
             Some(Snapshot { id, summary: summary.clone(), result: result.unwrap_or(BackupResult::Good) });
@@ -260,18 +260,19 @@ impl Backup<'_> {
         Ok(id)
     }
 
-    fn record(&self, id: SnapshotId, summary: &BackupSummary, code: u8) {
+    fn record(&self, id: SnapshotId, summary: &BackupSummary) {
         self.run.log.note(&format!("saved snapshot {}", id.short()));
         self.run.log.update(|run| {
             (run.snapshot_id, run.files) = (Some(id.to_string()), summary.total_files_processed);
             (run.bytes, run.bytes_total) = (summary.total_bytes_processed, summary.total_bytes_processed);
             run.bytes_added = summary.data_added_packed;
-            run.cause = (code == exit::UNDER_TARGET)
-                .then(|| "its snapshot has less redundancy than it should, until it is repaired".into());
-            if summary.collapsed {
-                run.cause = Some(COLLAPSED.into());
-            }
         });
+        if summary.collapsed {
+            self.run.log.add_cause(COLLAPSED);
+        }
+        if summary.durability.packs_under_target > 0 {
+            self.run.log.add_cause("its snapshot has less redundancy than it should, until it is repaired");
+        }
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
             if summary.collapsed {
                 results.collapsed = Some((SystemClock.now_ms(), id.short()));

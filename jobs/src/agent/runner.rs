@@ -144,15 +144,18 @@ impl<'a> Runner<'a> {
                 () = enough => {}
             }
         };
-        // `schedule run` prints that error itself, as the cause.
-        let on_output = |line: process::Line<'_>| match line.is_fatal && self.agent.scope == Scope::Requested
-        {
-            true => run.log.output_without_echo(line.text),
-            false => run.log.output(line.text),
-        };
+        let on_output = |line: process::Line<'_>| self.log(run, &line);
         process::run(self.command(args)?, stop, &on_output, Some(on_line))
             .await
             .map_err(|exit| self.explain(exit))
+    }
+
+    /// `schedule run` prints the cause of a failure or a gap at its end, so it echoes only warnings.
+    fn log(&self, run: &Active<'_>, line: &process::Line<'_>) {
+        match line.is_warning || self.agent.scope != Scope::Requested {
+            true => run.log.output(line.text),
+            false => run.log.output_without_echo(line.text),
+        }
     }
 
     /// What a due run must wait for, if anything. A condition that cannot be run is an error.
@@ -209,7 +212,7 @@ impl<'a> Runner<'a> {
                 () = self.stopped(run), if !hook.is_cleanup() => was_interrupted.set(true),
             }
         };
-        let on_output = |line: process::Line<'_>| _ = run.inspect(|run| run.log.output(line.text));
+        let on_output = |line: process::Line<'_>| _ = run.inspect(|run| self.log(run, &line));
         let ended = process::run(command, stop, &on_output, None).await.map_err(|exit| self.explain(exit))?;
         let (code, what) = match (ended.was_stopped, ended.code) {
             (false, exit::OK) => return Ok(Ok(())),

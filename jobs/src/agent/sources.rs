@@ -26,6 +26,7 @@ const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or
 pub struct BackupSummary {
     pub snapshot_id: Option<String>,
     pub collapsed: bool,
+    pub(super) durability: Durability,
     pub(super) incomplete_paths: Vec<Gap>,
     pub result: String,
     pub files_inconsistent: u64,
@@ -37,6 +38,11 @@ pub struct BackupSummary {
     pub files_unreadable: u64,
     pub looks_encrypted: bool,
     pub freeze_error: Option<String>,
+}
+
+#[derive(Deserialize, Default, Clone)]
+pub(super) struct Durability {
+    pub packs_under_target: u32,
 }
 
 impl BackupSummary {

@@ -14,7 +14,7 @@ use farshore_client::api::{NodeFacts, NodeStatus};
 use farshore_core::policy::compile;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, total};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The codes of a node that does not work, the most telling first.
 pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
@@ -49,6 +49,16 @@ impl Report {
 
     pub fn has_store_down(&self) -> bool {
         self.stores().iter().any(StoreStatus::is_down)
+    }
+
+    /// Each known cause of an outage, after the labels of the stores that have it.
+    pub fn describe_causes(&self) -> Vec<String> {
+        let stores = self.stores();
+        let mut labels = BTreeMap::<&str, Vec<&str>>::new();
+        for store in stores.iter().filter(|store| store.is_down()) {
+            store.cause().inspect(|cause| labels.entry(cause).or_default().push(&store.info.label));
+        }
+        labels.iter().map(|(cause, labels)| format!("{}: {cause}", labels.join(", "))).collect()
     }
 
     /// Says so if one of several stores gets all new data.
@@ -329,6 +339,13 @@ impl StoreStatus<'_> {
         )
     }
 
+    /// Why it does not work, if that is known.
+    fn cause(&self) -> Option<&str> {
+        let error =
+            self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
+        self.info.absence.or(error.map(String::as_str))
+    }
+
     fn describe_outage(&self, code: Code) -> Finding {
         if let Some(port) = self.info.busy_port {
             let dir = &self.report.machine().dir;
@@ -338,9 +355,7 @@ impl StoreStatus<'_> {
                 &format!("stop that program, which `ss -ltnp` names, or change the port in {dir}/up.toml"),
             );
         }
-        let error =
-            self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
-        let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
+        let why = self.cause().unwrap_or("it does not answer");
         let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
             Some(ms @ 1..) if self.report.status().unreadable == 0 => {
                 let what = self.report.wording("data is", "shards are");

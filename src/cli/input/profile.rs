@@ -119,12 +119,18 @@ fn profile_path(global: &Global) -> Result<&Path, Exit> {
     })
 }
 
-/// Replaces node ids in an error with node names, if the topology can be loaded in time.
-pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
+/// Gives an error the names of its nodes and the faults of its stores, if the cluster answers in time.
+pub async fn explain_outage(mut exit: Exit, global: &Global) -> Exit {
     if let Some(text) = describe_outage(&exit).filter(|_| is_plain(global)) {
         exit.message = text;
     }
     let global = &Global { is_passive: true, ..global.clone() };
+    if let Some(farshore_client::Error::BelowFloor(_)) = client_error(&exit) {
+        let report = async { local_cluster::report(&connect(global).await?, global.profile()).await };
+        if let Ok(Ok(report)) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(report)).await {
+            exit.message.extend(report.describe_causes().iter().map(|cause| format!("; {cause}")));
+        }
+    }
     let names = async { connect(global).await.ok()?.topology().await.ok() };
     let Ok(Some(topology)) = tokio::time::timeout(LOOKUP_TIMEOUT, names).await else { return exit };
     for node in &topology.nodes {
@@ -137,9 +143,13 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
     exit
 }
 
+fn client_error(exit: &Exit) -> Option<&farshore_client::Error> {
+    std::error::Error::source(exit)?.downcast_ref()
+}
+
 /// On one machine there are no endpoints to check, and no voters to start.
 fn describe_outage(exit: &Exit) -> Option<String> {
-    let cause = match std::error::Error::source(exit)?.downcast_ref()? {
+    let cause = match client_error(exit)? {
         farshore_client::Error::Unreachable { last, .. } => format!("the stores do not answer: {last}"),
         farshore_client::Error::NoQuorum { .. } => "too few copies of this machine's catalogue work".into(),
         _ => return None,

@@ -164,7 +164,10 @@ async fn report(
         .iter()
         .chain(&outcome.collapse_warning())
         .for_each(|warning| terminal::warn(global, warning));
-    if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
+    // The agent says this of a job's backup.
+    if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target)
+        && origin::inherited().is_none()
+    {
         let next = match now {
             _ if local_cluster::up(global.profile()).is_some() => "`farshore status` says what to do".into(),
             Some(status) => until_full(status),

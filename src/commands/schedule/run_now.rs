@@ -87,7 +87,7 @@ fn report(run: &Run, global: &Global) -> Result<(), Exit> {
     }
     if run.has_failed() {
         return Err(Exit::failure(format!(
-            "job {} failed: {}",
+            "job {0} failed: {1} (log: farshore schedule log {0})",
             run.job,
             run.cause.as_deref().unwrap_or_default()
         )));

@@ -245,9 +245,19 @@ impl Recorder {
         self.note(&note);
         self.update(|run| {
             (run.result, run.exit_code) = (result, Some(code));
-            run.cause = cause.map(String::from).or(run.cause.take());
+            run.cause = join_causes(cause, run.cause.as_deref());
         });
     }
+
+    /// Records a fault that does not decide the result.
+    pub(crate) fn add_cause(&self, cause: &str) {
+        self.note(cause);
+        self.update(|run| run.cause = join_causes(run.cause.as_deref(), Some(cause)));
+    }
+}
+
+fn join_causes(first: Option<&str>, second: Option<&str>) -> Option<String> {
+    first.into_iter().chain(second).map(String::from).reduce(|first, second| format!("{first}; {second}"))
 }
 
 #[cfg(test)]
