@@ -35,7 +35,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 /// Maximum cached directory handles. They save walking down from the root for each file.
@@ -62,6 +62,8 @@ struct Root {
     booted_secs: i64,
     /// Whether the process may change file owners.
     privileged: bool,
+    /// Whether a dry run would have set the root's mode, which makes it writable.
+    would_set_mode: AtomicBool,
     how: WriteMode,
     options: TargetOptions,
     /// Notices that have not been delivered yet.
@@ -104,6 +106,7 @@ impl RealTarget {
                 booted_secs: clock_gettime(ClockId::Realtime).tv_sec
                     - clock_gettime(ClockId::Boottime).tv_sec,
                 privileged: rustix::process::geteuid().is_root(),
+                would_set_mode: AtomicBool::new(false),
                 how,
                 options,
                 notices: Mutex::default(),

@@ -201,6 +201,7 @@ pub trait Target: Send + Sync {
         results
     }
     /// For a dry run: fails each path that could not be written, and leaves the notices that a write would.
+    /// The root stands for setting the target's own attributes.
     #[doc(hidden)]
     async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
         paths.iter().map(|_| Ok(())).collect()

@@ -96,11 +96,11 @@ impl Deleter<'_> {
         let existing = self.target.look(&paths).await;
         for ((path, is_dir), existing) in paths.iter().zip(dirs).zip(existing) {
             let differs = existing.ok().flatten().is_some_and(|existing| existing.is_dir != is_dir);
-            if differs
-                && self.may_replace(path).await
-                && let Err(error) = self.remove(path, writer).await
-            {
-                writer.notice(&format!("{path}: not removed, or only partly: {error}"));
+            if differs && self.may_replace(path).await {
+                match self.remove(path, writer).await {
+                    Ok(()) => _ = writer.replaced.insert(path.clone()),
+                    Err(error) => writer.notice(&format!("{path}: not removed, or only partly: {error}")),
+                }
             }
         }
     }

@@ -170,12 +170,16 @@ async fn restore(
     }
     if snapshot.info.stats.unreadable > 0 {
         writer.notice(&format!(
-            "the snapshot lacks {} paths that could not be read when it was made; `farshore snapshots --json {}` names them",
+            "the snapshot lacks {} path{} that could not be read when it was made; see `farshore snapshots --json {}`",
             snapshot.info.stats.unreadable,
+            if snapshot.info.stats.unreadable == 1 { "" } else { "s" },
             snapshot.id.short()
         ));
     }
-    let own = if dry_run { None } else { own_attributes(context, snapshot, root, target).await? };
+    let mut own = own_attributes(context, snapshot, root, target).await?;
+    if dry_run && own.take().is_some() {
+        target.check_writes(vec![RelPath::root()]).await;
+    }
     if let Some(meta) = &own {
         // Set the attributes before the first file. The directory may be private, and a restore
         // resumed after a crash no longer finds it empty. Failures are reported at the end.
@@ -189,7 +193,8 @@ async fn restore(
             }
             writer.problem(&path, &error.to_string());
         }
-        if options.delete && !matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {
+        let deletes = options.delete && writer.is_first_pass();
+        if deletes && !matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {
             deleter.remove_conflicts(&plan, &mut writer).await;
         }
         let uses: usize = plan.files.iter().map(|file| file.uses.len()).sum();
@@ -228,7 +233,7 @@ async fn restore(
         let mut dirs = Vec::new();
         for step in plan.after {
             match step {
-                After::Prune(dir, node) if options.delete => deleter.dir(&dir, node, &mut writer).await,
+                After::Prune(dir, node) if deletes => deleter.dir(&dir, node, &mut writer).await,
                 After::DirMeta(dir, meta) => dirs.push((dir, meta)),
                 step => writer.after(step, overwrite).await,
             }
@@ -239,6 +244,12 @@ async fn restore(
         if writer.is_full() && !options.delete {
             let why = "the target is full: free some space or use --in-place, and restore again; restored data is not fetched again";
             return Err(Error::local(why, std::io::ErrorKind::StorageFull.into()));
+        }
+        if next.is_none()
+            && let Some(select) = writer.next_pass()
+        {
+            planner = begin(context, snapshot, &Options { select, ..options.clone() }).await?.0;
+            next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
         }
     }
     if let (true, Some(top)) = (options.delete, top) {

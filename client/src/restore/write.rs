@@ -3,15 +3,17 @@
 
 mod dirs;
 mod files;
+mod links;
+mod preview;
 
 use super::Summary;
-use super::plan::{After, Before, FileEnd, PlannedFile, Window};
+use super::plan::{Before, FileEnd, PlannedFile};
 use super::reuse::{Overwrite, Prepared, Ready, Reuse};
 use crate::files::target::MetaOutcome;
 use crate::files::{ExistingEntry, FileTime, Meta, RelPath, Target, TargetFile};
+use crate::pattern::Pattern;
 use crate::progress::{Event, Progress};
 use farshore_core::host::DiskFull;
-use farshore_core::id::ChunkId;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -29,6 +31,11 @@ pub struct Writer<'a> {
     /// Hard-linked files that failed, or that were kept and differ from the snapshot. Their other
     /// links must not point to the wrong contents.
     failed: BTreeSet<RelPath>,
+    /// The other names of those files, for the next pass.
+    unlinked: Vec<Pattern>,
+    link_passes: u32,
+    /// The entries of the wrong type that `--delete` has removed, or would have.
+    pub replaced: BTreeSet<RelPath>,
     /// The directories that could not be created.
     unmade: BTreeSet<RelPath>,
     /// Out-of-space errors since the last file was written.
@@ -57,6 +64,9 @@ impl<'a> Writer<'a> {
             progress,
             carried: Carried::Nothing,
             failed: BTreeSet::new(),
+            unlinked: Vec::new(),
+            link_passes: 0,
+            replaced: BTreeSet::new(),
             unmade: BTreeSet::new(),
             full_errors: 0,
             summary: Summary::default(),
@@ -153,58 +163,6 @@ impl<'a> Writer<'a> {
         self.progress.event(Event::Removed { path: path.as_bytes() });
     }
 
-    /// Counts what a window would restore, for a dry run. `missing` lists the chunks that the
-    /// catalogue does not know.
-    pub async fn count_dry_run(
-        &mut self,
-        window: &Window,
-        files: &[Prepared],
-        missing: &[ChunkId],
-        overwrite: Overwrite,
-    ) {
-        let mut writes = Vec::new();
-        for step in &window.before {
-            if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = step {
-                match self.keeps(overwrite, path, meta.mtime).await {
-                    true => self.count_kept(path, 0),
-                    false => writes.push((path, 0, Counted::Other)),
-                }
-            }
-        }
-        let missing: BTreeSet<&ChunkId> = missing.iter().collect();
-        for Prepared { file, .. } in files {
-            let lacks = file.uses.iter().any(|used| missing.contains(&used.stored().id));
-            if lacks {
-                self.problem(&file.path, UNKNOWN);
-            }
-            match file.end {
-                FileEnd::Done if !lacks => writes.push((&file.path, file.size, Counted::File)),
-                FileEnd::GoesOn if !lacks => {}
-                end => {
-                    self.note_failed(&file.path, file.meta.nlink);
-                    if end == FileEnd::GoesOn {
-                        self.carried = Carried::Failed;
-                    }
-                }
-            }
-        }
-        for step in &window.after {
-            match step {
-                After::Link(_, path, meta, _) if self.keeps(overwrite, path, meta.mtime).await => {
-                    self.count_kept(path, 0)
-                }
-                After::Link(first, path, ..) if self.failed.contains(first) => self.not_linked(first, path),
-                After::Link(_, path, _, size) => writes.push((path, size.unwrap_or(0), Counted::name(*size))),
-                After::DirMeta(..) | After::Prune(..) => {}
-            }
-        }
-        let results =
-            self.target.check_writes(writes.iter().map(|(path, ..)| (*path).clone()).collect()).await;
-        for ((path, bytes, counted), result) in writes.into_iter().zip(results) {
-            self.record(path, bytes, counted, "write", result.map(|()| MetaOutcome::default()));
-        }
-    }
-
     /// Whether the target is out of space, so that further fetching is pointless.
     pub fn is_full(&self) -> bool {
         self.full_errors >= FULL_ERRORS_MAX
@@ -239,34 +197,12 @@ impl<'a> Writer<'a> {
         self.record(path, 0, Counted::Other, verb, made);
     }
 
-    /// Creates a hard link. The caller handles the other steps.
-    pub async fn after(&mut self, step: After, overwrite: Overwrite) {
-        match step {
-            After::Prune(..) | After::DirMeta(..) => {}
-            After::Link(_, path, meta, _) if self.keeps(overwrite, &path, meta.mtime).await => {
-                self.count_kept(&path, 0);
-            }
-            After::Link(first, path, ..) if self.failed.contains(&first) => {
-                self.not_linked(&first, &path);
-            }
-            After::Link(first, path, meta, size) => {
-                let linked = self.target.hard_link(&first, &path, &meta).await;
-                let verb = format!("link to {first}");
-                self.record(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
-            }
-        }
-    }
-
     /// Sets the attributes of finished directories, of which each follows those below it.
     pub async fn finish_dirs(&mut self, dirs: Vec<(RelPath, Meta)>) {
         let paths = Vec::from_iter(dirs.iter().map(|(path, _)| path.clone()));
         for (path, set) in paths.iter().zip(self.target.set_dirs_meta(dirs).await) {
             self.record(path, 0, Counted::Nothing, "set attributes", set);
         }
-    }
-
-    fn not_linked(&mut self, first: &RelPath, path: &RelPath) {
-        self.problem(path, &format!("link to {first}: that file does not match the snapshot"));
     }
 
     fn note_failed(&mut self, path: &RelPath, nlink: u64) {

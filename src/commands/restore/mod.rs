@@ -236,16 +236,24 @@ async fn restore(
     }
     // A bucket's address may have credentials in it.
     let place = if ObjectUrl::is_url(target) { String::new() } else { format!(" to {}", target.display()) };
+    let has_entries = summary.files + summary.dirs + summary.others + summary.kept + summary.removed > 0;
+    let failed = match has_entries {
+        true if options.delete => {
+            format!("{} could not be removed, or restored", count(summary.problems, "path"))
+        }
+        true => format!("{} could not be restored", count(summary.problems, "path")),
+        false => "nothing could be restored".into(),
+    };
+    let failed = format!("{failed} from snapshot {}{place}, as listed above", snapshot.id.short());
     Ok(match verified {
+        Some(Verified { wrong: 1.., .. }) if summary.problems > 0 => {
+            Err(Exit::code(exit::CHECK_FAILED, format!("the target differs from the snapshot: {failed}")))
+        }
         Some(Verified { wrong: wrong @ 1.., .. }) => Err(Exit::code(
             exit::CHECK_FAILED,
             format!("{wrong} restored paths differ from the snapshot; they are listed above"),
         )),
-        _ if summary.problems > 0 => Err(Exit::failure(format!(
-            "{} could not be restored from snapshot {}{place}, as listed above",
-            count(summary.problems, "path"),
-            snapshot.id.short()
-        ))),
+        _ if summary.problems > 0 => Err(Exit::failure(failed)),
         _ if summary.unreadable_packs > 0 => {
             Err(Exit::failure("some data cannot be read right now, and would not be restored"))
         }
@@ -258,7 +266,7 @@ async fn restore(
                 "--overwrite has kept existing files without comparing them",
             ))
         }
-        _ => Ok(summary.files + summary.dirs + summary.others + summary.kept + summary.removed > 0),
+        _ => Ok(has_entries),
     })
 }
 

@@ -168,7 +168,7 @@ impl Outcome<'_> {
                 table.row([from.region.to_string(), Bytes(from.bytes).to_string(), price]);
             }
             text += &format!("\n{table}\n");
-            if plan.sources.iter().all(|from| from.price_micros.is_none()) {
+            if !is_plain && plan.sources.iter().all(|from| from.price_micros.is_none()) {
                 text += "For prices, give --near and set link prices with farshore cluster budget\n";
             }
             if s.unreadable_packs > 0 && !is_plain {

@@ -32,8 +32,7 @@ async fn existing_files_are_replaced_and_links_in_the_target_are_not_followed() 
     std::os::unix::fs::symlink(elsewhere.path().join("victim"), dir.path().join("home/x/big")).unwrap();
     std::os::unix::fs::symlink(elsewhere.path(), dir.path().join("home/x/deep")).unwrap();
     let summary = restore(&repo, b"latest", Options::default(), dir.path()).await;
-    // The directory, everything in it, and its attributes all fail.
-    assert_eq!(summary.problems, 302);
+    assert_eq!(summary.problems, 1, "the directory, with all in it");
     assert_eq!(std::fs::read(elsewhere.path().join("victim")).unwrap(), b"old");
     assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 1);
     assert!(std::fs::read(dir.path().join("home/x/big")).unwrap() == files[&b"home/x/big"[..]]);
@@ -130,14 +129,35 @@ async fn newer_hard_links_are_kept_and_kept_files_are_not_linked_to() {
     assert_eq!(std::fs::read(&second).unwrap(), b"newer");
     newer(&first);
     std::fs::remove_file(&second).unwrap();
-    assert_eq!(run().await.problems, 1, "the missing link is reported");
-    assert!(!second.exists());
+    assert_eq!(run().await.problems, 0);
+    assert!(std::fs::read(&second).unwrap() == files[&b"home/x/big"[..]]);
+    assert_eq!(std::fs::read(&first).unwrap(), b"newer");
     // A kept file that matches the snapshot can still be linked to.
     std::fs::remove_file(&first).unwrap();
     run().await;
     std::fs::remove_file(&second).unwrap();
     assert_eq!(run().await.problems, 0);
     assert_files(dir.path(), &files);
+}
+
+#[tokio::test]
+async fn a_blocked_name_costs_no_other_and_a_dry_run_foresees_it() {
+    let (p, files) = plant(200_000).await;
+    let repo = p.repository().await;
+    for limits in [WindowLimits::default(), tiny()] {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join("home/x").join(name);
+        std::fs::create_dir_all(at("big")).unwrap();
+        std::fs::write(at("deep"), b"").unwrap();
+        for dry_run in [true, false] {
+            let done =
+                restore(&repo, b"latest", Options { dry_run, limits, ..Options::default() }, dir.path())
+                    .await;
+            assert_eq!((done.files, done.dirs, done.problems), (3, 3, 2), "{dry_run}");
+        }
+        assert!(std::fs::read(at("zz-link")).unwrap() == files[&b"home/x/big"[..]]);
+        assert_eq!(at("").metadata().unwrap().mtime(), entry(b"x", Node::Fifo).meta.mtime.secs);
+    }
 }
 
 fn touch(path: &Path, secs: i64) {

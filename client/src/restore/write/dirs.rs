@@ -9,20 +9,24 @@ use std::io;
 impl Writer<'_> {
     /// Also removes from the window what has no directory to go to.
     pub async fn make_dirs(&mut self, window: &mut Window, dry_run: bool) {
+        if dry_run && !self.is_first_pass() {
+            return;
+        }
         self.skip_unmade(window);
         let paths = Vec::from_iter(window.before.iter().filter_map(|step| match step {
             Before::Dir(path) => Some(path.clone()),
             Before::Symlink(..) | Before::Special(..) => None,
         }));
         let mut results = match dry_run {
-            true => self.target.check_writes(paths.clone()).await,
+            true => self.predict(&paths, true).await,
             false => self.target.make_dirs(paths.clone()).await,
         };
         results.resize_with(paths.len(), || Err(io::ErrorKind::Interrupted.into()));
         for (path, result) in paths.into_iter().zip(results) {
             match result {
                 _ if self.is_unmade(&path) => {}
-                Ok(()) => self.done(&path, 0, Counted::Dir),
+                Ok(()) if self.is_first_pass() => self.done(&path, 0, Counted::Dir),
+                Ok(()) => {}
                 Err(error) => self.fail_dir(path, &error).await,
             }
         }
@@ -35,7 +39,13 @@ impl Writer<'_> {
         if matches!(existing[..], [Ok(Some(entry))] if entry.is_dir) {
             return self.problem(&path, &format!("make directory: {}", why(error)));
         }
-        self.problem(&path, &format!("cannot make this directory, or anything in it: {}", why(error)));
+        let next = match error.kind() {
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                "; choose a target that you can write to"
+            }
+            _ => "",
+        };
+        self.problem(&path, &format!("cannot make this directory, or anything in it: {}{next}", why(error)));
         self.unmade.insert(path);
     }
 
