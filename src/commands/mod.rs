@@ -166,13 +166,14 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Err(exit)
             if exit.code == exit::UNAVAILABLE && !is_offline && !local_cluster::is_off(global.profile()) =>
         {
-            let mut exit = profile::explain_outage(exit, &global).await;
+            let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
                 exit.message +=
                     "; if most stores or machines are lost, --stale reads from those that are left";
             }
-            Err(exit)
+            Err(profile::with_store_faults(exit, &global).await)
         }
+        Err(exit) if !is_offline => Err(profile::with_store_faults(exit, &global).await),
         result => result,
     }
 }

@@ -44,6 +44,13 @@ fn a_failure_is_explained_once() {
     assert!(text.starts_with("farshore: job dump failed") && text.contains("no such database"), "{text}");
     assert!(!home.text(&["doctor"]).contains("JOB_FAILED"));
     assert!(home.text(&["doctor", "-v"]).contains("JOB_FAILED"));
+    home.ok(&["schedule", "source", "--no-timer", "--finally=false"]);
+    home.fails(&["schedule", "run", "source"], 1, "the files are saved, but the finally hook failed");
+    home.ok(&["schedule", "--name=source", "--no-timer", "--before=false"]);
+    home.fails(&["schedule", "run", "source"], 1, "the before hook failed; the finally hook failed");
+    home.wait_until_stopped();
+    ["a", "b"].iter().for_each(|store| fs::remove_dir_all(home.path(store)).unwrap());
+    home.fails(&["backup", "source"], 1, "a/x, b/x: the directory is missing");
 }
 
 #[test]
@@ -83,13 +90,15 @@ fn a_directory_that_cannot_be_made_is_one_error_also_in_a_dry_run() {
     for line in ["latest", "latest --dry-run", "--all", "--all --dry-run"] {
         let text =
             home.text(&Vec::from_iter(["restore", "--target=closed"].into_iter().chain(line.split(' '))));
-        assert!(text.contains("1 path could not be restored") && text.contains(" to closed"), "{text}");
+        assert!(text.contains("nothing could be restored") && text.contains(" to closed"), "{text}");
         assert_eq!(text.matches("os error").count(), 1, "{text}");
     }
-    // A restore opens the user's own directories below its target.
+    // A restore opens the user's own directories whose attributes it sets.
     let spec = format!("latest:{}", home.path("source").display());
     fs::create_dir_all(home.path("back/dir")).unwrap();
     close("back/dir");
-    home.ok(&["restore", &spec, "--target=back", "--dry-run"]);
-    home.ok(&["restore", &spec, "--target=back"]);
+    for target in ["--target=back", "--target=closed"] {
+        home.ok(&["restore", &spec, target, "--dry-run"]);
+        home.ok(&["restore", &spec, target]);
+    }
 }

@@ -128,6 +128,10 @@ pub(super) async fn finish(runner: &Runner<'_>, run: Option<&Active<'_>>, code: 
     runner.hook(Hook::Finally, &[("FARSHORE_EXIT_CODE", code.to_string())], run).await
 }
 
+fn after_saving(exit: Exit) -> Exit {
+    Exit::code(exit.code, format!("the files are saved, but {exit}"))
+}
+
 impl Backup<'_> {
     async fn with_hooks(&mut self, further: &[&str]) -> Outcome {
         let Backup { runner, run, lease, .. } = *self;
@@ -154,14 +158,16 @@ impl Backup<'_> {
             self.do_upkeep().await;
         }
         // A service may still be stopped or frozen, which needs an operator's attention.
-        match finish(runner, Some(run), code).await {
-            Err(exit) if outcome.is_saved() => {
+        match (finish(runner, Some(run), code).await, &mut outcome) {
+            (Err(exit), Outcome::Saved | Outcome::RetentionFailed(_)) => {
                 self.mark(BackupResult::Failed).await;
-                self.report(Outcome::Failed(exit)).await
+                return self.report(Outcome::Failed(after_saving(exit))).await;
             }
-            _ if is_leased => self.report(outcome).await,
-            _ => outcome,
+            (Err(exit), Outcome::Failed(first)) => first.message += &format!("; {exit}"),
+            (Err(exit), Outcome::Cancelled | Outcome::Elsewhere) => run.log.add_cause(&exit.message),
+            _ => {}
         }
+        if is_leased { self.report(outcome).await } else { outcome }
     }
 
     /// Runs the first hook and connects. Returns whether another machine runs the job.
@@ -193,7 +199,9 @@ impl Backup<'_> {
         let warn = |exit: Exit| run.log.add_cause(&exit.message);
         if let Ok(id) = saved {
             match runner.hook(Hook::After, &[("FARSHORE_SNAPSHOT", id.to_string())], Some(run)).await {
-                Err(exit) if runner.job.hooks.strict.contains(&Hook::After) => saved = Err(exit),
+                Err(exit) if runner.job.hooks.strict.contains(&Hook::After) => {
+                    saved = Err(after_saving(exit))
+                }
                 told => told.unwrap_or_else(warn),
             }
         }
@@ -271,7 +279,7 @@ impl Backup<'_> {
             self.run.log.add_cause(COLLAPSED);
         }
         if summary.durability.packs_under_target > 0 {
-            self.run.log.add_cause("its snapshot has less redundancy than it should, until it is repaired");
+            self.run.log.add_cause("the snapshot has less redundancy than it should, until it is repaired");
         }
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
             if summary.collapsed {

@@ -221,6 +221,7 @@ impl<'a> Runner<'a> {
             _ => (exit::FAILURE, format!("timed out after {} s", timeout.as_secs())),
         };
         run.inspect(|_| tracing::error!(job = %self.job.name, hook = which, code, "a hook {what}"));
+        let which = if hook == Hook::Failed { "on-failure" } else { which };
         Ok(Err(Exit::code(code, ended.because(&format!("the {which} hook {what}")))))
     }
 }

@@ -119,18 +119,24 @@ fn profile_path(global: &Global) -> Result<&Path, Exit> {
     })
 }
 
-/// Gives an error the names of its nodes and the faults of its stores, if the cluster answers in time.
-pub async fn explain_outage(mut exit: Exit, global: &Global) -> Exit {
-    if let Some(text) = describe_outage(&exit).filter(|_| is_plain(global)) {
-        exit.message = text;
-    }
-    let global = &Global { is_passive: true, ..global.clone() };
-    if let Some(farshore_client::Error::BelowFloor(_)) = client_error(&exit) {
+/// Adds to an error about too few stores what is wrong with those of this machine.
+pub async fn with_store_faults(mut exit: Exit, global: &Global) -> Exit {
+    if client_error(&exit).is_some_and(lacks_stores) && local_cluster::up(global.profile()).is_some() {
+        let global = &Global { is_passive: true, ..global.clone() };
         let report = async { local_cluster::report(&connect(global).await?, global.profile()).await };
         if let Ok(Ok(report)) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(report)).await {
             exit.message.extend(report.describe_causes().iter().map(|cause| format!("; {cause}")));
         }
     }
+    exit
+}
+
+/// Replaces node ids in an error with node names, if the topology can be loaded in time.
+pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
+    if let Some(text) = describe_outage(&exit).filter(|_| is_plain(global)) {
+        exit.message = text;
+    }
+    let global = &Global { is_passive: true, ..global.clone() };
     let names = async { connect(global).await.ok()?.topology().await.ok() };
     let Ok(Some(topology)) = tokio::time::timeout(LOOKUP_TIMEOUT, names).await else { return exit };
     for node in &topology.nodes {
@@ -141,6 +147,14 @@ pub async fn explain_outage(mut exit: Exit, global: &Global) -> Exit {
         exit.message = exit.message.replace(&node.id.to_string(), node.name.as_str());
     }
     exit
+}
+
+fn lacks_stores(error: &farshore_client::Error) -> bool {
+    use farshore_client::Error::{At, BelowFloor, Unreadable};
+    match error {
+        At { why, .. } => lacks_stores(why),
+        _ => matches!(error, BelowFloor(_) | Unreadable { .. }),
+    }
 }
 
 fn client_error(exit: &Exit) -> Option<&farshore_client::Error> {
