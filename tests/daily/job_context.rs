@@ -65,6 +65,17 @@ fn a_job_takes_the_flags_and_sources_of_a_backup() {
 }
 
 #[test]
+fn a_failing_last_hook_leaves_a_good_snapshot() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source", "--no-timer", "--keep-last=1", "--finally=test ! -e source/new"]);
+    home.ok(&["schedule", "run"]);
+    home.write("source/new", "new");
+    home.fails(&["schedule", "run"], 1, "the finally hook failed");
+    assert!(!home.json(&["snapshots"]).to_string().contains("farshore:failed"));
+    home.ok(&["restore", "--all", "--target=back"]);
+}
+
+#[test]
 fn hooks_can_attach_and_detach_the_stores() {
     let (home, hook) = (Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]), Receiver::start());
     let detach = format!("--finally=flock -n {} true; mv nas off", home.cluster().join("lock").display());

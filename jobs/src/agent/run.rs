@@ -157,10 +157,10 @@ impl Backup<'_> {
             outcome = self.report(outcome).await;
             self.do_upkeep().await;
         }
-        // A service may still be stopped or frozen, which needs an operator's attention.
+        // A service may still be stopped or frozen, which needs an operator's attention. The snapshot keeps
+        // its result, because retention has relied on that.
         match (finish(runner, Some(run), code).await, &mut outcome) {
             (Err(exit), Outcome::Saved | Outcome::RetentionFailed(_)) => {
-                self.mark(BackupResult::Failed).await;
                 return self.report(Outcome::Failed(after_saving(exit))).await;
             }
             (Err(exit), Outcome::Failed(first)) => first.message += &format!("; {exit}"),
