@@ -14,6 +14,7 @@ use farshore_core::id::{ChunkId, PackNo, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, can_place};
 use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// A repository's live chunks and open sessions at one applied index.
 #[derive(Clone, PartialEq, Debug)]
@@ -66,6 +67,27 @@ impl PackUse {
     }
 }
 
+/// Recognises the packs that only await deletion, so that reports on redundancy can leave them out.
+///
+/// A recovery brings back those that were deleted after the last export, and may then keep them for weeks.
+#[derive(Default)]
+pub(crate) struct GarbageFilter(BTreeMap<RepoId, RepoUse>);
+
+impl GarbageFilter {
+    /// Being condemned is not enough: a snapshot that committed just before may need the pack.
+    pub(crate) fn is_garbage(&mut self, view: &View, pack: &PackRecord) -> Result<bool, CatalogueError> {
+        if view.counts().condemned_packs == 0 {
+            return Ok(false);
+        }
+        let Some(condemned) = view.get::<CondemnedPacks>(&(pack.repo, pack.no))? else { return Ok(false) };
+        let of = match self.0.entry(pack.repo) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(view.repo_use(pack.repo)?),
+        };
+        Ok(condemned <= of.looked && !of.live.needs_any(&view.ordinals_of(pack)?))
+    }
+}
+
 /// Treats lost nodes outside the migrating regions as down. Such a node returns, or is replaced,
 /// sooner than every pack could be re-encoded for fewer nodes. It stops counting when an operator
 /// removes it.
@@ -115,6 +137,20 @@ impl View {
             oldest_session: open.iter().map(|session| session.opened).min(),
             sessions: open.len() as u64,
         })
+    }
+
+    /// The number of degraded packs. Garbage is left out, up to a page of it.
+    pub(crate) fn count_degraded(&self) -> Result<u64, CatalogueError> {
+        let mut filter = GarbageFilter::default();
+        let mut degraded = self.counts().under_target;
+        for ((_, no), _) in self.scan::<CondemnedPacks>(&Span::all(), PAGE_ROWS_MAX)? {
+            if self.is_under_target(no)?
+                && let Some(pack) = self.pack(no)?
+            {
+                degraded -= u64::from(filter.is_garbage(self, &pack)?);
+            }
+        }
+        Ok(degraded)
     }
 
     /// The ordinals that a snapshot needs. The record must have been read with its live set.

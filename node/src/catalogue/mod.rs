@@ -56,6 +56,7 @@ mod clock;
 mod error;
 
 pub use error::CatalogueError;
+pub(crate) use garbage::GarbageFilter;
 pub use garbage::{PackUse, RepoUse};
 pub use image::{ImagePage, ImageReader, ImageRow, ImageWriter};
 pub(crate) use labels::unmarked_candidate;

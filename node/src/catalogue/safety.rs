@@ -2,6 +2,7 @@
 //! data. A scan visits every pack, so it runs page by page in the background and keeps only totals.
 
 use super::error::CatalogueError;
+use super::garbage::GarbageFilter;
 use super::view::View;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, PackNo, RepoId};
@@ -10,7 +11,7 @@ use farshore_core::topology::{NodeRecord, Region};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The result of a scan of all packs.
+/// The result of a scan of all packs. Garbage counts only in `packs`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Safety {
     /// Packs scanned.
@@ -63,6 +64,7 @@ fn survives_combined_losses(policy: Policy, shards: &BTreeMap<&Region, usize>, k
 pub struct SafetyScan {
     nodes: BTreeMap<NodeId, NodeRecord>,
     policies: BTreeMap<RepoId, Policy>,
+    garbage: GarbageFilter,
     next: PackNo,
     safety: Safety,
 }
@@ -71,7 +73,13 @@ impl SafetyScan {
     /// Starts a scan with the node states in `view`.
     pub fn begin(view: &View) -> Result<Self, CatalogueError> {
         let nodes = view.nodes()?.into_iter().map(|node| (node.id, node)).collect();
-        Ok(SafetyScan { nodes, policies: promises(view)?, next: PackNo(0), safety: Safety::default() })
+        Ok(SafetyScan {
+            nodes,
+            policies: promises(view)?,
+            garbage: GarbageFilter::default(),
+            next: PackNo(0),
+            safety: Safety::default(),
+        })
     }
 
     /// Replaces the node states with more recent ones.
@@ -83,7 +91,12 @@ impl SafetyScan {
     /// Scans up to `limit` more packs. Returns the result after the last pack.
     pub fn step(&mut self, view: &View, limit: usize) -> Result<Option<Safety>, CatalogueError> {
         let page = view.all_packs(self.next, limit)?;
-        page.rows.iter().for_each(|pack| self.feed(pack));
+        for pack in &page.rows {
+            self.safety.packs += 1;
+            if !self.garbage.is_garbage(view, pack)? {
+                self.feed(pack);
+            }
+        }
         match page.next {
             Some(next) => self.next = next,
             None => return Ok(Some(std::mem::take(&mut self.safety))),
@@ -102,7 +115,6 @@ impl SafetyScan {
             *by_region.entry(holder).or_default() += 1;
         }
         let good = by_region.values().sum::<usize>();
-        self.safety.packs += 1;
         self.safety.under_target += u64::from(!pack.stripe.at_target(region));
         self.safety.endangered += u64::from(good == k);
         self.safety.unreadable += u64::from(good < k);

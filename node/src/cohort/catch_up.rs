@@ -121,7 +121,7 @@ impl Cohort {
             degraded: members
                 .leader()
                 .and_then(|leader| leader.view().ok())
-                .map_or(0, |view| view.counts().under_target),
+                .map_or(0, |view| view.count_degraded().unwrap_or(view.counts().under_target)),
             stored_bytes: sum(|node| node.store.stats().used),
         }
     }

@@ -202,7 +202,7 @@ impl PreviewScan {
 
     /// Whether the pack is recoverable with the lost nodes that this change removes, but not
     /// without them.
-    fn gives_up(&self, pack: &PackRecord) -> bool {
+    pub(crate) fn gives_up(&self, pack: &PackRecord) -> bool {
         let is = |nodes: &BTreeMap<NodeId, NodeRecord>, id: NodeId, state: NodeState| {
             nodes.get(&id).is_some_and(|node| node.state == state)
         };

@@ -4,7 +4,7 @@
 
 use super::internal;
 use super::progress::ProgressSender;
-use crate::catalogue::View;
+use crate::catalogue::{GarbageFilter, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
@@ -94,19 +94,20 @@ async fn scan_packs(
     mut scan: WhatIfScan,
     on_progress: &mut (impl FnMut(usize) + Send),
 ) -> Result<WhatIfScan, ApiError> {
+    let mut garbage = GarbageFilter::default();
     let mut from = Some(PackNo(0));
     while let Some(start) = from {
         let page = view.packs(repo.id, start, QUERY_BATCH_PACKS).map_err(internal)?;
         let mut packs = Vec::with_capacity(page.rows.len());
+        on_progress(page.rows.len());
         for pack in page.rows {
-            let ordinals = if scan.is_unreadable(&pack) {
-                Some(view.ordinals_of(&pack).map_err(internal)?)
-            } else {
-                None
-            };
-            packs.push((pack, ordinals));
+            if !scan.is_unreadable(&pack) {
+                packs.push((pack, None));
+            } else if !garbage.is_garbage(view, &pack).map_err(internal)? {
+                let ordinals = view.ordinals_of(&pack).map_err(internal)?;
+                packs.push((pack, Some(ordinals)));
+            }
         }
-        on_progress(packs.len());
         scan = compute(ctx.host.compute.as_ref(), move || {
             packs.iter().for_each(|(pack, ordinals)| scan.feed(pack, ordinals.as_ref()));
             scan

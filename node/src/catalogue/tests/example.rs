@@ -304,6 +304,33 @@ fn safety_names_what_must_not_be_lost() {
 }
 
 #[test]
+fn lost_garbage_raises_no_alarm_but_a_condemned_pack_in_use_does() {
+    let catalogue = populated();
+    let apply = |command| {
+        let index = catalogue.applied() + 1;
+        let mut tx = catalogue.begin();
+        tx.apply(index, &Proposal { time_ms: 99, actor: ACTOR, command }).unwrap();
+        tx.commit().unwrap();
+    };
+    let count = || {
+        let view = catalogue.view().unwrap();
+        let safety = SafetyScan::begin(&view).unwrap().step(&view, 10).unwrap().unwrap();
+        assert_eq!((safety.packs, safety.under_target), (4, view.count_degraded().unwrap()));
+        (safety.under_target, safety.unreadable)
+    };
+    // The snapshot needs only the first of them.
+    let packs = vec![PackNo(0), PackNo(3)];
+    for &pack in &packs {
+        (0..3).for_each(|index| apply(Command::ShardBad { pack, index, node: NodeId(u64::from(index) + 1) }));
+    }
+    assert_eq!(count(), (2, 2));
+    apply(Command::EndSessions { sessions: vec![SessionId([0; 16])] });
+    apply(Command::CondemnPacks { packs });
+    assert_eq!(catalogue.view().unwrap().counts().condemned_packs, 2);
+    assert_eq!(count(), (1, 1));
+}
+
+#[test]
 fn safety_names_a_stronger_policy_that_old_packs_do_not_meet() {
     let catalogue = populated();
     let repo = catalogue.view().unwrap().pack(PackNo(2)).unwrap().unwrap().repo;

@@ -1,6 +1,6 @@
 //! Counts the packs and exports that the locked stores alone could not restore.
 
-use crate::catalogue::{CatalogueError, View};
+use crate::catalogue::{CatalogueError, GarbageFilter, View};
 use farshore_core::catalogue::ShardRecord;
 use farshore_core::host::task::Owned;
 use farshore_core::id::{NodeId, PackNo};
@@ -58,15 +58,15 @@ async fn count(view: &View, locked: &BTreeSet<NodeId>) -> Result<u64, CatalogueE
     let base = exports.iter().rposition(|export| export.base);
     let parts = exports[base.unwrap_or(0)..].iter().flat_map(|export| &export.parts);
     let mut short = parts.filter(|part| is_short(&part.shards, part.scheme.k())).count();
+    let mut garbage = GarbageFilter::default();
     let mut next = Some(PackNo(0));
     while let Some(from) = next {
         let page = view.all_packs(from, PAGE_ROWS_MAX)?;
-        // Without an export, the stores alone restore nothing.
-        short += page
-            .rows
-            .iter()
-            .filter(|pack| base.is_none() || is_short(&pack.stripe.shards, pack.stripe.scheme.k()))
-            .count();
+        for pack in &page.rows {
+            // Without an export, the stores alone restore nothing.
+            let is_lacking = base.is_none() || is_short(&pack.stripe.shards, pack.stripe.scheme.k());
+            short += usize::from(is_lacking && !garbage.is_garbage(view, pack)?);
+        }
         next = page.next;
         tokio::task::yield_now().await;
     }

@@ -1,6 +1,6 @@
 //! Predicts the effect of topology changes on all packs, and collects the reasons to refuse them.
 
-use crate::catalogue::{CatalogueError, View};
+use crate::catalogue::{CatalogueError, GarbageFilter, View};
 use crate::maintain::context::NodeContext;
 use crate::plan::Routes;
 use crate::plan::preview::{Coded, Outlook, Preview, PreviewScan, Redundancy, nodes_after, outlook};
@@ -54,15 +54,20 @@ pub(super) async fn assess(
     let scan = PreviewScan::begin(&nodes, &after, routes).with_policies(promised);
     let recode = recode || moved.is_some();
     let mut scan = if recode { scan.recoding() } else { scan };
+    let mut garbage = GarbageFilter::default();
     let mut from = Some(PackNo(0));
     while let Some(start) = from {
         let page = view.all_packs(start, PAGE_ROWS_MAX).map_err(internal)?;
-        page.rows.iter().for_each(|pack| scan.feed(pack));
+        for pack in &page.rows {
+            if !(scan.gives_up(pack) && garbage.is_garbage(view, pack).map_err(internal)?) {
+                scan.feed(pack);
+            }
+        }
         from = page.next;
         tokio::task::yield_now().await;
     }
     let mut preview = scan.end();
-    preview.given_up += last_copies(view, &nodes, changes).map_err(internal)?;
+    preview.given_up += last_copies(view, &nodes, changes, &mut garbage).map_err(internal)?;
     let (mut outlooks, mut names) = (BTreeMap::new(), BTreeMap::new());
     for (policy, (count, some)) in policies {
         let (before, after) = (nodes.clone(), after.clone());
@@ -115,7 +120,12 @@ pub(super) async fn assess(
 
 /// Counts condemned copies on the nodes to be removed whose packs are unreadable without them.
 /// Repair would reclaim these copies if the nodes returned.
-fn last_copies(view: &View, nodes: &[NodeRecord], changes: &[Change]) -> Result<u64, CatalogueError> {
+fn last_copies(
+    view: &View,
+    nodes: &[NodeRecord],
+    changes: &[Change],
+    garbage: &mut GarbageFilter,
+) -> Result<u64, CatalogueError> {
     let answers = |id| nodes.iter().any(|node| node.id == id && node.state.answers());
     let removed = changes.iter().filter(|change| matches!(change, Change::Remove(_)));
     let (mut last, mut after) = (0, None);
@@ -123,8 +133,9 @@ fn last_copies(view: &View, nodes: &[NodeRecord], changes: &[Change]) -> Result<
         loop {
             let page = view.condemned(node, after, PAGE_ROWS_MAX)?;
             for copy in page.rows {
-                let pack = view.pack_of_stripe(copy.shard.stripe)?;
-                last += u64::from(pack.is_some_and(|pack| pack.stripe.is_lost(answers)));
+                if let Some(pack) = view.pack_of_stripe(copy.shard.stripe)? {
+                    last += u64::from(pack.stripe.is_lost(answers) && !garbage.is_garbage(view, &pack)?);
+                }
             }
             after = page.next;
             if after.is_none() {
