@@ -15,12 +15,13 @@ use farshore_client::files::nowhere::Nowhere;
 use farshore_client::pattern::Pattern;
 use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::{Options, Overwrite, Select, Summary};
+use farshore_core::__private::os;
 use maud::{Markup, html};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Overwritten paths that the preview lists.
 const LISTED_MAX: usize = 200;
@@ -123,15 +124,19 @@ fn restore(at: &Location, target: &Path, query: &Query) -> Result<Restore> {
     Ok(restore.overwrite(overwrite).options(|options, _| options.select = select))
 }
 
-/// Collects the paths that a dry run would write and that exist in the target.
-struct Overwrites {
+/// Collects what a dry run would overwrite, and what it could not restore.
+struct Observer {
     target: PathBuf,
-    /// Their number, and the first ones.
+    /// The number of overwritten paths, and the first ones.
     found: Mutex<(u64, Vec<Vec<u8>>)>,
+    first_problem: OnceLock<String>,
 }
 
-impl Progress for Overwrites {
+impl Progress for Observer {
     fn event(&self, event: Event<'_>) {
+        if let Event::Problem { path, why } = event {
+            self.first_problem.get_or_init(|| format!("{}: {why}", visible(path)));
+        }
         let Event::Restored { path, .. } = event else { return };
         let below = Path::new(OsStr::from_bytes(path.strip_prefix(b"/").unwrap_or(path)));
         // A restore merges into a directory, and never replaces one.
@@ -145,27 +150,35 @@ impl Progress for Overwrites {
 
 async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
     let target = target(query)?;
-    let overwrites = Arc::new(Overwrites { target: target.clone(), found: Mutex::default() });
+    let observer = Arc::new(Observer {
+        target: target.clone(),
+        found: Mutex::default(),
+        first_problem: OnceLock::new(),
+    });
     let summary = match std::fs::metadata(&target) {
         // A dry run would create the directory.
         Err(error) if error.kind() == ErrorKind::NotFound => {
+            let parent = target.ancestors().find(|dir| dir.exists()).unwrap_or(&target);
+            os::check_writable(parent).map_err(|error| {
+                Failure::invalid(format!("cannot write to {}: {error}", parent.display()))
+            })?;
             let options = Options {
                 root: Some(at.path().into()),
                 select: selection(query)?,
                 dry_run: true,
                 ..Options::default()
             };
-            at.repository.restore(&at.snapshot, &options, &Nowhere, &*overwrites).await?
+            at.repository.restore(&at.snapshot, &options, &Nowhere, &*observer).await?
         }
         Ok(existing) if !existing.is_dir() => {
             return Err(Failure::invalid(format!("{} is not a directory", target.display())));
         }
         _ => {
             let dry_run = restore(at, &target, query)?.options(|options, _| options.dry_run = true);
-            dry_run.progress(overwrites.clone()).run().await?
+            dry_run.progress(observer.clone()).run().await?
         }
     };
-    let found = overwrites.found.lock().expect("lock poisoned");
+    let found = observer.found.lock().expect("lock poisoned");
     let (count, listed) = if query.has("keep") { (0, &[][..]) } else { (found.0, &found.1[..]) };
     let confirm =
         query.link("restore").with("bytes", summary.bytes.saturating_add(summary.bytes_kept).to_string());
@@ -176,6 +189,9 @@ async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
         section #preview .card.stack {
             h2 { "Preview for " (name(target.as_os_str().as_bytes())) }
             (figures(&summary))
+            @if let Some(first) = observer.first_problem.get() {
+                p.notice.error { (counted(summary.problems, "path")) " would not be restored, such as " (first) }
+            }
             @if count == 0 { p.notice.ok { "No file would be overwritten." } } @else {
                 p.notice.warn { (counted(count, "existing file")) " would be overwritten:" }
                 ul.paths tabindex="0" {
@@ -195,7 +211,7 @@ fn figures(summary: &Summary) -> Markup {
             dt { "To download" } dd { (size(summary.bytes_planned)) }
             @if summary.kept > 0 { dt { "Contents kept" } dd { (counted(summary.kept, "file")) } }
         }
-        @if summary.unreadable_packs > 0 || summary.problems > 0 {
+        @if summary.unreadable_packs > 0 {
             p.notice.error { "Some of the data cannot be read right now, and would not be restored." }
         }
     }
