@@ -108,7 +108,7 @@ pub fn require_profile(profile: Option<&Path>, is_default: bool) -> Result<&Path
     let Some(path) = profile else {
         return Err(Error::failure(
             "no cluster specified: run `farshore setup` or `farshore join`, or give --profile FILE or set FARSHORE_PROFILE; \
-             without a cluster, --store reads the stores. A machine that was invited with --sudo needs sudo",
+             without a cluster, --store reads the stores. A Linux machine that was invited with --sudo needs sudo",
         ));
     };
     if is_default && matches!(path.try_exists(), Ok(false)) {

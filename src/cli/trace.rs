@@ -67,7 +67,7 @@ fn lines(writer: BoxMakeWriter, has_colours: bool) -> Result<Box<dyn Layer<Regis
 
 fn filter(verbose: u8, is_service: bool) -> impl Filter<Registry> {
     let default = match (is_service, verbose) {
-        (_, 2..) => "debug,h2=info,hyper=info,rustls=info",
+        (_, 2..) => "debug,h2=info,hyper=info,rustls=info,tower=info",
         (true, _) | (_, 1) => "info,openraft=error",
         _ => "off",
     };

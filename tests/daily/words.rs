@@ -54,6 +54,19 @@ fn a_failure_is_explained_once() {
 }
 
 #[test]
+fn files_that_were_not_compared_are_not_called_unchanged() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    let restore = |mode| home.ok(&["restore", "latest", "--target=back", "--overwrite", mode]);
+    restore("always");
+    assert!(restore("always").contains("unchanged: 1 entry"));
+    for mode in ["never", "if-newer"] {
+        let text = restore(mode);
+        assert!(!text.contains("unchanged") && text.contains("may differ"), "{text}");
+    }
+}
+
+#[test]
 fn a_run_states_each_fault_once_and_with_its_cause() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");

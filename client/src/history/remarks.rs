@@ -116,7 +116,8 @@ pub(super) async fn of_gap(
         && layer.sources.0.contains_key(path)
         && !heads.iter().any(|head| head.role == Role::Job && head.view(path).is_asked())
         && matches!(node_at(trees, layer.saved.info().root, path).await, Ok(None));
-    let lack = format!("a gap in snapshot {}: {why}", layer.id().short());
+    let excuse = if is_given_up { "; no job asks for this path" } else { "" };
+    let lack = format!("a gap in snapshot {}: {why}{excuse}", layer.id().short());
     let remark = match filler {
         Some(filler) => Remark::new(
             RemarkKind::Older,

@@ -69,7 +69,9 @@ pub async fn remove_leaving(
                 };
                 let advice = (has_worked && is_readable && !is_reused && is_alone().await)
                     .then(|| format!(" You can delete {store}{condition}."));
-                println!("Store {label} is removed.{}", advice.unwrap_or_default());
+                let is_replaced = state.staying().any(|member| member.label == label);
+                let replaced = if is_replaced { " The new one has taken its place." } else { "" };
+                println!("Store {label} is removed.{replaced}{}", advice.unwrap_or_default());
             }
             Err(Error::Policy(why)) => {
                 state.stores[at].leaving = false;

@@ -40,7 +40,7 @@ pub struct Schedule {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a schedule; write daily, Mon..Fri 02:30, *-*-01 04:00 or a crontab line such as \
-     30 2 * * 1-5; a trailing time zone must be in /usr/share/zoneinfo"
+     30 2 * * 1-5; a trailing time zone is written as Europe/Berlin, and must be installed"
 )]
 pub struct InvalidSchedule(String);
 

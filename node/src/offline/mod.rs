@@ -48,8 +48,7 @@ pub enum OfflineError {
     Mixed(ClusterId, ClusterId),
     /// No export has enough shards.
     #[error(
-        "the catalogue of cluster {cluster} cannot be read from these stores: give more of its stores \
-         (at least {more} more of their data folders, whichever they are)"
+        "these stores are too few to read the list of backups of cluster {cluster}; give more of its stores"
     )]
     TooFew {
         /// The cluster that the shards belong to.

@@ -27,6 +27,12 @@ impl Report {
             Code::DataUnreadable => "the stores that work hold too little to restore some files".into(),
             Code::NoSpare => "no redundancy is left for some data".into(),
             Code::UnderTarget => "some data awaits repair".into(),
+            Code::RegionFatal => match self.status().promised_fatal.as_deref() {
+                Some(fatal @ [_, ..]) => {
+                    format!("some data would not survive the loss of {}", fatal.join(", or of "))
+                }
+                _ => return finding,
+            },
             Code::LockTooFew => "the locked stores that answer could not restore everything".into(),
             Code::ExportWeak => "the newest list of your backups is in too few stores".into(),
             Code::ExportLate => format!(
@@ -50,6 +56,9 @@ impl Report {
     fn advice_for_unreadable(&self) -> &'static str {
         if self.status().stale || self.has_store_down() {
             "bring the missing stores back"
+        } else if self.machine().lacks_store {
+            "if the store that the recovery went without still exists, recover again with it; otherwise \
+             see docs/one-machine/trouble.md#snapshots-are-damaged"
         } else if self.protection().locking_nodes > 0 {
             "no store is missing, but the locked buckets may have older versions: see docs/one-machine/ransomware.md"
         } else {

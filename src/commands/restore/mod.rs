@@ -223,8 +223,15 @@ async fn restore(
     let (summary, verified) = result?;
     let plan =
         if dry_run { Some(RestorePlan::new(repository.client(), summary.clone()).await?) } else { None };
-    let outcome =
-        Outcome { summary: &summary, verified, snapshot: snapshot.id, plan, elapsed: meter.elapsed() };
+    let keeps_blindly = matches!(options.overwrite, Overwrite::Never | Overwrite::IfNewer);
+    let outcome = Outcome {
+        summary: &summary,
+        verified,
+        snapshot: snapshot.id,
+        plan,
+        elapsed: meter.elapsed(),
+        keeps_blindly,
+    };
     if global.json {
         json::print(&outcome.json());
     } else if !global.quiet {
@@ -257,15 +264,10 @@ async fn restore(
         _ if summary.unreadable_packs > 0 => {
             Err(Exit::failure("some data cannot be read right now, and would not be restored"))
         }
-        _ if args.all
-            && summary.bytes_kept > 0
-            && matches!(options.overwrite, Overwrite::Never | Overwrite::IfNewer) =>
-        {
-            Err(Exit::code(
-                exit::SOURCE_UNREADABLE,
-                "--overwrite has kept existing files without comparing them",
-            ))
-        }
+        _ if args.all && summary.bytes_kept > 0 && keeps_blindly => Err(Exit::code(
+            exit::SOURCE_UNREADABLE,
+            "--overwrite has kept existing files without comparing them",
+        )),
         _ => Ok(has_entries),
     })
 }

@@ -20,6 +20,8 @@ pub struct Outcome<'a> {
     /// The reads that a dry run would make; `None` for a real restore.
     pub plan: Option<RestorePlan>,
     pub elapsed: Duration,
+    /// Whether `--overwrite` keeps existing entries whatever their contents.
+    pub keeps_blindly: bool,
 }
 
 /// The last line of a restore.
@@ -146,7 +148,9 @@ impl Outcome<'_> {
             clock(self.elapsed.as_secs())
         );
         if s.kept > 0 {
-            text += &format!("unchanged: {} ({})\n", count(s.kept, "entry"), Bytes(s.bytes_kept));
+            let state =
+                if self.keeps_blindly { "kept, and may differ from the snapshot" } else { "unchanged" };
+            text += &format!("{state}: {} ({})\n", count(s.kept, "entry"), Bytes(s.bytes_kept));
         }
         if s.removed > 0 {
             let verb = if plan.is_some() { "would be removed" } else { "removed" };
