@@ -254,7 +254,12 @@ impl MachinePlan {
             warnings: None,
         };
         plan.update().await?;
-        plan.state.parts.clone().into_iter().for_each(|part| plan.push(part, plan.select.clone()));
+        let mut parts = plan.state.parts.clone();
+        // Of two spellings of a renamed folder, the one that is restored first keeps its name.
+        if os::IGNORES_CASE {
+            parts.reverse();
+        }
+        parts.into_iter().for_each(|part| plan.push(part, plan.select.clone()));
         Ok(plan)
     }
 
