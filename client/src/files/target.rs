@@ -206,6 +206,11 @@ pub trait Target: Send + Sync {
     async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
         paths.iter().map(|_| Ok(())).collect()
     }
+    /// For a dry run: fails if this system can have no link to this path, or without one no special file.
+    #[doc(hidden)]
+    fn check_other(&self, _link_to: Option<&[u8]>) -> io::Result<()> {
+        Ok(())
+    }
     /// Fails if an entry must be kept although the snapshot lacks its name.
     #[doc(hidden)]
     async fn check_extra(&self, _path: &RelPath) -> io::Result<()> {

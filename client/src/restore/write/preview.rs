@@ -27,11 +27,17 @@ impl Writer<'_> {
     ) {
         let mut writes = Vec::new();
         for step in &window.before {
-            if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = step {
-                match self.keeps(overwrite, path, meta.mtime).await {
-                    true => self.count_kept(path, 0),
-                    false => writes.push(Write { path, nlink: meta.nlink, size: None }),
-                }
+            let (path, meta, link_to) = match step {
+                Before::Symlink(path, to, meta) => (path, meta, Some(&to[..])),
+                Before::Special(path, _, meta) => (path, meta, None),
+                Before::Dir(_) => continue,
+            };
+            if self.keeps(overwrite, path, meta.mtime).await {
+                self.count_kept(path, 0);
+            } else if let Err(error) = self.target.check_other(link_to) {
+                self.other(path, meta.nlink, "write", Err(error));
+            } else {
+                writes.push(Write { path, nlink: meta.nlink, size: None });
             }
         }
         writes.extend(self.complete_files(files, &missing.iter().collect()));

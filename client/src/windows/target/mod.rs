@@ -121,14 +121,9 @@ impl RealTarget {
         if place.read_link().is_ok_and(|old| os::stored_path(&old) == to) {
             return self.places().write(path, |_| Ok(())).map(|_| MetaOutcome::default());
         }
+        self.check_other(Some(to))?;
         let local = os::local_path(to);
         let is_relative = !to.starts_with(b"/");
-        if !is_relative && !local.is_absolute() || !to.split(|byte| *byte == b'/').all(names::is_possible) {
-            return Err(io::Error::other(format!(
-                "skipped: Windows has no path {}",
-                String::from_utf8_lossy(to)
-            )));
-        }
         let temp = temp_path(self, path)?;
         let _ = unlink(&temp);
         let is_dir = meta.mode == DIR_MODE || is_relative && temp.with_file_name(&*local).is_dir();
@@ -269,7 +264,7 @@ impl Target for RealTarget {
     }
 
     async fn special(&self, _: &RelPath, _: &FileKind, _: &Meta) -> io::Result<MetaOutcome> {
-        Err(io::Error::other("skipped: Windows has no pipes, sockets or devices among its files"))
+        self.check_other(None).map(|()| MetaOutcome::default())
     }
 
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
@@ -287,6 +282,17 @@ impl Target for RealTarget {
         let target = self.clone();
         compute(&*self.compute, move || paths.iter().map(|path| target.places().preview(path)).collect())
             .await
+    }
+
+    fn check_other(&self, link_to: Option<&[u8]>) -> io::Result<()> {
+        let to = link_to.ok_or_else(|| {
+            io::Error::other("skipped: Windows has no pipes, sockets or devices among its files")
+        })?;
+        let has_root = !to.starts_with(b"/") || os::local_path(to).is_absolute();
+        if has_root && to.split(|byte| *byte == b'/').all(names::is_possible) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("skipped: Windows has no path {}", String::from_utf8_lossy(to))))
     }
 
     async fn check_extra(&self, path: &RelPath) -> io::Result<()> {
