@@ -100,6 +100,12 @@ def select_files(windows):
     write(windows.work / "ansi.txt", "Müll".encode("cp1252"))
     assert "save it as UTF-8" in windows.run("backup", "Mail", "--exclude-file=ansi.txt", codes=(1,))
     assert "put wildcards into --files-from" in windows.run("backup", r"Mail\*.pst", codes=(1,))
+    assert "before a closing quote" in windows.run("backup", "Mail", "-e", 'Cache" Source', codes=(1,))
+    advice = re.search(r"machine; write (\S+)", windows.run("backup", "Mail", "-e", r"\Cache", "--dry-run"))[1]
+    write(mail / "$RECYCLE.BIN/x", b"mail")
+    write(windows.work / "bin.txt", b"$RECYCLE.BIN\r\n")
+    assert windows.json("backup", "Mail", "-e", advice, "--exclude-file=bin.txt", "--dry-run")["total_files_processed"] == 4
+    shutil.rmtree(mail / "$RECYCLE.BIN")
     lists = [(["--files-from=list.txt"], 1), (["--files-from=typed.txt"], 2), (["Mail", "--exclude-file=typed.txt"], 3)]
     for arguments, files in [(["Mail", *patterns], 2), ([share], 5), *lists]:
         saved = windows.json("backup", *arguments, env={"MAIL": windows.path(mail)})
@@ -120,6 +126,18 @@ def preview_restores(windows):
     assert (windows.work / "other/README").read_bytes() == b"other"
     assert r"go to C:\C" in windows.run("restore", "latest", "--target=C:\\", "--dry-run")
     windows.run("forget", "latest")
+
+
+def rename_in_case(windows):
+    write(windows.work / "Tax/return", b"old")
+    old = windows.json("backup", "Tax", "--tag=tax")["snapshot_id"]
+    (windows.work / "Tax").rename(windows.work / "TAX")
+    write(windows.work / "TAX/return", b"new")
+    new = windows.json("backup", "Tax", "--tag=tax")["snapshot_id"]
+    shutil.rmtree(windows.work / "TAX")
+    assert "Tax: renamed to Tax~" in windows.run("restore", "--all", "--tag=tax", "--target=/")
+    assert (windows.work / "TAX/return").read_bytes() == b"new"
+    windows.run("forget", old, new)
 
 
 def mistype_jobs(windows):
@@ -213,7 +231,8 @@ def restore_from_stores(windows, linux, stores, lose_first):
     lose_first()
     flags = [f"--store={windows.path(store) if isinstance(store, Path) else store}" for store in stores]
     target = windows.work / linux.root.name / "back"
-    said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--dry-run", env=keys)
+    said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--dry-run", env=keys, codes=(1,))
+    assert "pipe: write: skipped" in said, said
     previewed = sorted(re.findall(".*renamed to.*", said))
     # An entry of the wrong type is replaced, although the snapshot has its name in two cases.
     write(target / "README/extra", b"")
@@ -247,6 +266,7 @@ def main():
             snapshot = back_up(windows)
             select_files(windows)
             preview_restores(windows)
+            rename_in_case(windows)
             run_a_job(windows, linux)
             mistype_jobs(windows)
             start_a_service(windows)

@@ -102,6 +102,12 @@ impl ObjectUrl {
     /// Rewrites a pattern that is a bucket's URL, or starts with `~/`, to match the stored paths below
     /// `root`, which is the `PATH` of `SNAPSHOT:PATH`. Other patterns stay as they are.
     pub fn stored_pattern(pattern: &[u8], root: &[u8]) -> Result<Vec<u8>> {
+        if !os::ALLOWS_QUOTES && pattern.contains(&b'"') {
+            return Err(Error::Invalid(format!(
+                "the pattern {} has a quote, which no name has; put no backslash before a closing quote",
+                String::from_utf8_lossy(pattern)
+            )));
+        }
         let (negation, typed) = pattern.split_at(pattern.starts_with(b"!").into());
         let local = os::from_bytes(typed);
         let text = &*os::stored_path(&local);

@@ -102,12 +102,9 @@ impl<'a> ExcludeCheck<'a> {
         let renamed = self
             .sources
             .iter()
-            .find_map(|(read, recorded)| Some(recorded.join(spelled.strip_prefix(read).ok()?)));
+            .find_map(|(read, recorded)| Some(join(recorded, spelled.strip_prefix(read).ok()?)));
         if let Some(path) = renamed {
-            return Some(format!(
-                "cannot match, because patterns use the path of --as; write {}",
-                path.display()
-            ));
+            return Some(format!("cannot match, because patterns use the path of --as; write {path}"));
         }
         match self
             .sources
@@ -116,7 +113,7 @@ impl<'a> ExcludeCheck<'a> {
         {
             Some((_, recorded)) if is_typed || self.typed.is_some() && !is_generic => Some(format!(
                 "cannot match, because a leading / is the root of the machine; write {}",
-                recorded.join(rest).display()
+                join(recorded, rest)
             )),
             _ => (is_typed && !is_generic)
                 .then(|| "cannot match: it lies outside the paths of the backup".into()),
@@ -131,6 +128,11 @@ impl<'a> ExcludeCheck<'a> {
             || (is_used || !self.mounts.may_hang(path))
                 && os::local_path(&os::stored_path(path)).symlink_metadata().is_ok()
     }
+}
+
+/// Joins with a slash on every system, because a backslash would be an escape in the pattern.
+fn join(dir: &Path, rest: &Path) -> String {
+    format!("{}/{}", dir.to_string_lossy().trim_end_matches('/'), rest.display())
 }
 
 fn names(path: &Path) -> Vec<&[u8]> {

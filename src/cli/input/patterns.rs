@@ -78,6 +78,7 @@ fn lines(flags: &[OsString], files: &[PathBuf], root: &[u8], global: &Global) ->
         for line in entries(&list_text(file)?) {
             match expand_variables(line) {
                 Ok(line) => lines.push(os::expand_line(&line).into()),
+                Err(_) if !os::HAS_DOLLAR_VARIABLES => lines.push(os::expand_line(line).into()),
                 Err(name) => {
                     let (file, line) = (file.display(), display_path(line));
                     let advice = "write $$ for a dollar sign";

@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 
 /// Whether users expect names to match in any case.
 pub const IGNORES_CASE: bool = false;
+/// Whether users take `$NAME` in a list for a variable, and not for a name such as `$RECYCLE.BIN`.
+pub const HAS_DOLLAR_VARIABLES: bool = true;
+/// Whether a name may have a double quote. If not, one in a pattern is a mistake in quoting.
+pub const ALLOWS_QUOTES: bool = true;
 /// How a pattern names the characters that are special in it.
 pub const ESCAPE_ADVICE: &str = r"write \[ for a bracket and \\ for a backslash";
 

@@ -9,6 +9,8 @@ use std::os::windows::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf, Prefix};
 
 pub const IGNORES_CASE: bool = true;
+pub const HAS_DOLLAR_VARIABLES: bool = false;
+pub const ALLOWS_QUOTES: bool = false;
 pub const ESCAPE_ADVICE: &str = "write [[] for a bracket";
 
 /// Removes the quotes of Explorer's "Copy as path", and replaces each `%NAME%` that is set.
