@@ -76,6 +76,25 @@ fn a_failing_last_hook_leaves_a_good_snapshot() {
 }
 
 #[test]
+fn the_stored_policy_waits_for_the_result_of_a_run() {
+    let home = Home::set_up(&STORES);
+    let after = format!("--after='{}' maintain; test ! -e source/bad", env!("CARGO_BIN_EXE_farshore"));
+    home.ok(&["schedule", "source", "--no-timer", &after]);
+    home.ok(&["forget", "--keep-last=1", "--set-policy"]);
+    let kept = || {
+        home.ok(&["maintain"]);
+        home.json(&["snapshots"]).as_array().unwrap().len()
+    };
+    home.ok(&["schedule", "run"]);
+    home.write("source/bad", "bad");
+    home.fails(&["schedule", "run"], 1, "the after hook failed");
+    assert_eq!(kept(), 2, "the good one and the failed one");
+    fs::remove_file(home.path("source/bad")).unwrap();
+    home.ok(&["schedule", "run"]);
+    assert_eq!(kept(), 1);
+}
+
+#[test]
 fn hooks_can_attach_and_detach_the_stores() {
     let (home, hook) = (Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]), Receiver::start());
     let detach = format!("--finally=flock -n {} true; mv nas off", home.cluster().join("lock").display());

@@ -7,7 +7,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
+use farshore_core::catalogue::{Command, JobRecord, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
 use farshore_core::retention::Candidate;
@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub struct RetentionEnforcer {
     evaluated: BTreeMap<RepoId, (RepoSettings, u64)>,
+    /// The [`running_jobs`] of each repository whose last evaluation has left out a snapshot of theirs.
+    deferred: BTreeMap<RepoId, Vec<SnapshotId>>,
     /// The repositories in which a snapshot waits for the repair of its successors.
     waiting: BTreeSet<RepoId>,
 }
@@ -36,10 +38,13 @@ impl RetentionEnforcer {
             *before != settings || now_ms >= at_ms.saturating_add(RETENTION_RECHECK_MS)
         });
         let is_repaired = view.counts().under_target == 0 && self.waiting.contains(&repo);
-        if !is_due && !is_repaired {
+        let running = running_jobs(&view, repo)?;
+        let has_run_ended = self.deferred.get(&repo).is_some_and(|before| *before != running);
+        if !is_due && !is_repaired && !has_run_ended {
             return Ok(());
         }
         let mut candidates = candidates(&view, repo, &settings)?;
+        let is_deferred = drop_undecided(&mut candidates, &running);
         if now_ms < view.time_ms() {
             // A snapshot whose date may be wrong must not push others out.
             candidates.retain(|candidate| candidate.committed_ms <= now_ms);
@@ -57,8 +62,27 @@ impl RetentionEnforcer {
             Err(why) => tracing::error!(%repo, %why, "the retention policy is not understood"),
         }
         self.evaluated.insert(repo, (settings, now_ms));
+        self.deferred.remove(&repo);
+        self.deferred.extend(is_deferred.then_some((repo, running)));
         Ok(())
     }
+}
+
+/// The last reported snapshot of each job that runs now.
+fn running_jobs(view: &View, repo: RepoId) -> Result<Vec<SnapshotId>, WorkFailed> {
+    let is_running = |job: &JobRecord| job.run.is_some_and(|run| run.until_ms > view.time_ms());
+    let jobs = view.jobs()?.into_iter().filter(|(of, job)| *of == repo && is_running(job));
+    Ok(jobs.filter_map(|(_, job)| Some(job.saved?.snapshot)).collect())
+}
+
+/// Leaves out the successors of these snapshots, and returns whether there were any. A hook can still fail
+/// their run, and they must then have displaced no good snapshot.
+fn drop_undecided(candidates: &mut Vec<Candidate>, reported: &[SnapshotId]) -> bool {
+    let last = candidates.iter().filter(|one| reported.contains(&one.id));
+    let last = BTreeMap::from_iter(last.map(|one| (one.group, one.committed_ms)));
+    let before = candidates.len();
+    candidates.retain(|one| last.get(&one.group).is_none_or(|at_ms| one.committed_ms <= *at_ms));
+    candidates.len() < before
 }
 
 fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, WorkFailed> {
