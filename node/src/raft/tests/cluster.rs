@@ -280,6 +280,13 @@ async fn meet_rolled_back_leader(has_purged: bool) {
     };
     let learner = machines[1].start(&machines, tuning()).await;
     let leader = lead(&machines, 0).await;
+    if has_purged {
+        // A snapshot is compared by sessions and the audit chain, and this feature level has no chain.
+        let repo = a_repo();
+        let backup = Command::OpenSession { session: SessionId([5; 16]), repo: repo.id, seen: 0 };
+        leader.raft.propose(Command::CreateRepository { repo }).await.unwrap();
+        leader.raft.propose(backup).await.unwrap();
+    }
     eventually("the learner has all", || learner.state() == leader.state()).await;
     leader.kill().await;
     let state = learner.state();
