@@ -85,10 +85,34 @@ fn the_stored_policy_waits_for_the_result_of_a_run() {
         home.ok(&["maintain"]);
         home.json(&["snapshots"]).as_array().unwrap().len()
     };
+    home.back_up();
+    for good in ["a manual backup", "an earlier run"] {
+        home.write("source/bad", "bad");
+        home.fails(&["schedule", "run"], 1, "the after hook failed");
+        assert_eq!(kept(), 2, "the failed one, and that of {good}");
+        fs::remove_file(home.path("source/bad")).unwrap();
+        home.ok(&["schedule", "run"]);
+        assert_eq!(kept(), 1);
+    }
+}
+
+#[test]
+fn the_stored_policy_keeps_the_last_good_snapshot_of_a_put_only_job() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["key", "add", "--put-only", "--new-key-file=web.key"]);
+    home.ok(&["forget", "--keep-last=1", "--set-policy"]);
+    let job = ["--key-file=web.key", "schedule", "source", "--no-timer", "--after=test ! -e source/bad"];
+    passed(home.command().args(job).env_remove("FARSHORE_PASSWORD").output().unwrap());
+    let kept = || {
+        home.ok(&["maintain"]);
+        home.json(&["snapshots"]).as_array().unwrap().len()
+    };
     home.ok(&["schedule", "run"]);
     home.write("source/bad", "bad");
-    home.fails(&["schedule", "run"], 1, "the after hook failed");
-    assert_eq!(kept(), 2, "the good one and the failed one");
+    for _ in 0..2 {
+        home.fails(&["schedule", "run"], 1, "the after hook failed");
+        assert_eq!(kept(), 2, "the good one and the newest");
+    }
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
     assert_eq!(kept(), 1);
