@@ -99,6 +99,19 @@ fn a_limit_stays_saved_until_it_is_turned_off() {
 }
 
 #[test]
+fn a_busy_port_of_the_witness_is_explained_without_naming_a_node() {
+    let home = Home::set_up(&STORES[..2]);
+    home.back_up();
+    home.wait_until_stopped();
+    let state = fs::read_to_string(home.cluster().join("up.toml")).unwrap();
+    let witness = state.split_once("[witness]").unwrap().1;
+    let port = witness.lines().find_map(|line| line.strip_prefix("port = ")).unwrap();
+    let _taken = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
+    let status = Vec::from_iter(home.text(&["status"]).split_whitespace()).join(" ");
+    assert!(status.contains(&format!("has port {port}")) && !status.contains("witness"), "{status}");
+}
+
+#[test]
 fn a_port_that_another_program_has_is_not_blamed_on_the_store() {
     let home = Home::set_up(&STORES);
     home.back_up();

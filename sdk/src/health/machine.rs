@@ -9,6 +9,8 @@ pub struct Machine {
     pub stores: Vec<StoreInfo>,
     /// The name of the node that has no store.
     pub witness: Option<String>,
+    /// The port of that node, if it has failed and another program has the port.
+    pub(crate) witness_busy_port: Option<u16>,
     pub is_on_demand: bool,
     /// The cluster's directory.
     pub dir: String,
@@ -62,6 +64,10 @@ pub(crate) struct JobCause {
 }
 
 impl Machine {
+    pub(super) fn advice_for_busy_port(&self) -> String {
+        format!("stop that program, which `ss -ltnp` names, or change the port in {}/up.toml", self.dir)
+    }
+
     /// The cause of a failure that the cluster has recorded.
     pub(crate) fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&JobCause> {
         self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code))

@@ -4,6 +4,7 @@
 use super::codes::Code;
 use super::finding::Finding;
 use super::report::Report;
+use super::stores::OUTAGES;
 use crate::text::period;
 
 /// Makes the verdict, the problems and the stores' details plain, if the whole cluster is on this machine.
@@ -22,6 +23,10 @@ impl Report {
     pub(super) fn reword(&self, mut finding: Finding) -> Finding {
         if !self.is_plain {
             return finding;
+        }
+        // Of the findings about a node, only those about the witness are not a store's.
+        if OUTAGES.contains(&finding.code) {
+            return self.reword_witness_outage(finding);
         }
         finding.text = match finding.code {
             Code::DataUnreadable => "the stores that work hold too little to restore some files".into(),
@@ -49,6 +54,16 @@ impl Report {
         };
         if finding.code == Code::DataUnreadable && (!finding.next.is_empty() || self.has_store_down()) {
             finding.next = self.advice_for_unreadable().into();
+        }
+        finding
+    }
+
+    fn reword_witness_outage(&self, mut finding: Finding) -> Finding {
+        finding.text = "the helper that lets backups go on without one of the stores does not run".into();
+        finding.next = "`farshore status -v` has details".into();
+        if let Some(port) = self.machine().witness_busy_port {
+            finding.text += &format!(", because another program has port {port}");
+            finding.next = self.machine().advice_for_busy_port();
         }
         finding
     }

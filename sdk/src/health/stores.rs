@@ -348,11 +348,10 @@ impl StoreStatus<'_> {
 
     fn describe_outage(&self, code: Code) -> Finding {
         if let Some(port) = self.info.busy_port {
-            let dir = &self.report.machine().dir;
             return self.problem(
                 code,
                 &format!("cannot be used while another program has port {port}"),
-                &format!("stop that program, which `ss -ltnp` names, or change the port in {dir}/up.toml"),
+                &self.report.machine().advice_for_busy_port(),
             );
         }
         let why = self.cause().unwrap_or("it does not answer");

@@ -95,7 +95,10 @@ impl Report {
         {
             (Verdict::AtRisk, "Your data may be at risk: a store refuses to be read.".into())
         } else if let Some(names) = overdue {
-            (Verdict::AtRisk, format!("Your data may be at risk: there is no heartbeat from {names}."))
+            let technical = format!("Your data may be at risk: there is no heartbeat from {names}.");
+            // A silent store is down, so this is the witness.
+            let plain = "Your stores work, but backups would stop if one of them failed.".into();
+            (Verdict::AtRisk, self.wording(plain, technical))
         } else if self.has(Code::ListingLate) {
             (Verdict::AtRisk, "Your data may be at risk: a store has not been checked for days.".into())
         } else if let Some(fatal) = status.promised_fatal.as_ref().filter(|fatal| !fatal.is_empty()) {

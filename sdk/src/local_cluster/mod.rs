@@ -10,7 +10,7 @@ use crate::health::report::{Report, load_report};
 use crate::home::{self, Defaults};
 use crate::provision::directory::UP_FILE;
 use crate::store::Store;
-use crate::up::state::{Member, State};
+use crate::up::state::{self, Member, State};
 use crate::{on_demand, presence};
 use farshore_client::Client;
 use farshore_client::local::{self, read_text};
@@ -187,11 +187,12 @@ fn describe(dir: &Path) -> Option<Machine> {
     let up = State::load(dir).ok()??;
     let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
     let known = presence::load(dir);
-    let info = |Member { label, store, nodes, .. }| {
-        let error_of =
-            |name: &Name| running.nodes.iter().find(|node| node.name == name.as_str())?.error.clone();
+    let error_of = |name: &Name| running.nodes.iter().find(|node| node.name == name.as_str())?.error.clone();
+    let busy_port = |nodes: &[state::Node]| {
         let failed = nodes.iter().filter(|node| error_of(&node.name).is_some());
-        let busy_port = failed.flat_map(|node| [node.port, node.http_port]).find(|port| is_busy(*port));
+        failed.flat_map(|node| [node.port, node.http_port]).find(|port| is_busy(*port))
+    };
+    let info = |Member { label, store, nodes, .. }| {
         let (absence, seen_ms) =
             (store.absence(), known.get(&store.address()).and_then(|store| store.seen_ms));
         StoreInfo {
@@ -204,7 +205,7 @@ fn describe(dir: &Path) -> Option<Machine> {
             absence,
             free: store.free_bytes(dir),
             error: nodes.iter().find_map(|node| error_of(&node.name)),
-            busy_port,
+            busy_port: busy_port(&nodes),
             nodes: nodes.into_iter().map(|node| node.name.into()).collect(),
         }
     };
@@ -212,6 +213,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         lacks_store: up.lacks_store(),
         expiring_keys: keys::expiring_keys(dir, &up),
         stores: up.stores.into_iter().map(info).collect(),
+        witness_busy_port: busy_port(up.witness.as_slice()),
         witness: up.witness.map(|node| node.name.into()),
         is_on_demand: on_demand::maintained_ms(dir).is_some(),
         dir: dir.display().to_string(),
