@@ -154,7 +154,7 @@ impl ForgetPlan {
         let describe = |reason: &Reason| match (self.hold_of(verdict, reason), reason) {
             (Some(hold), _) => hold.describe(),
             (_, Reason::Suspect { .. }) if verdict.suspicion.is_none() => {
-                "around a suspected encryption".into()
+                "around a suspected encryption or a jump in size".into()
             }
             _ => reason.describe(&self.policy, &|tag| self.tag(tag)),
         };

@@ -198,7 +198,8 @@ fn keep_around_encryption(now_ms: u64, complete: &[&Candidate], reasons: &mut [V
     }
 }
 
-/// Keeps the first of each run of suspects for a while, because it shows when the problem began.
+/// Keeps the first of each run of suspects for a while, because it shows when the problem began, and the last
+/// snapshot before each jump in size.
 fn keep_first_suspects(
     now_ms: u64,
     complete: &[&Candidate],
@@ -211,5 +212,10 @@ fn keep_first_suspects(
         if suspicions[at].is_some() && first && until_ms > now_ms {
             reasons[at].push(Reason::Suspect { until_ms });
         }
+    }
+    for (at, since_ms) in suspect::before_jumps(complete, suspicions) {
+        let until_ms = since_ms.saturating_add(SUSPECT_BASELINE_MS);
+        reasons[at].retain(|reason| !matches!(reason, Reason::Suspect { until_ms: ms } if *ms <= until_ms));
+        reasons[at].extend((until_ms > now_ms).then_some(Reason::Suspect { until_ms }));
     }
 }

@@ -22,7 +22,7 @@ pub enum Reason {
     /// A retention lock holds it.
     Locked { until_ms: u64 },
     /// It is the first of a run of suspects, and shows when the problem began. The last snapshot before
-    /// one that looks encrypted has this reason too.
+    /// one that looks encrypted, or before a jump in size, has this reason too.
     Suspect { until_ms: u64 },
     /// It is the checkpoint from which an interrupted backup resumes.
     Checkpoint,

@@ -8,7 +8,7 @@
 //! Suspicion also expires, or a tree that was shrunk on purpose would keep its old history forever.
 //! A size that has lasted for [`SUSPECT_BASELINE_MS`] becomes the new baseline.
 
-use super::{Candidate, TagHash};
+use super::{BackupResult, Candidate, TagHash};
 use crate::limits::{
     SUSPECT_AHEAD_MS, SUSPECT_BASELINE_MS, SUSPECT_BASELINE_SNAPSHOTS, SUSPECT_BEHIND_MS, SUSPECT_BYTES_MIN,
     SUSPECT_GROWN, SUSPECT_SHRUNK,
@@ -60,7 +60,7 @@ pub(super) fn judge(newest_first: &[&Candidate]) -> Vec<Option<Suspicion>> {
             baseline.clear();
         }
         let suspicion = clock(candidate).or_else(|| size(median(&baseline), candidate.bytes));
-        if suspicion.is_none() {
+        if suspicion.is_none() && candidate.result() != BackupResult::Failed {
             if baseline.len() == SUSPECT_BASELINE_SNAPSHOTS {
                 baseline.pop_front();
             }
@@ -90,6 +90,27 @@ pub(super) fn trusted(newest_first: &[&Candidate], suspicions: &[Option<Suspicio
         trusted[at] = suspicions[at].is_none() && candidate.committed_ms >= until_ms;
     }
     trusted
+}
+
+/// The positions of the snapshots that must stay because the size jumped after them, each with the time from
+/// which that counts.
+pub(super) fn before_jumps(
+    newest_first: &[&Candidate],
+    suspicions: &[Option<Suspicion>],
+) -> Vec<(usize, u64)> {
+    let sound = (0..newest_first.len()).filter(|at| newest_first[*at].result() != BackupResult::Failed);
+    let normal = sound.clone().find(|at| suspicions[*at].is_none());
+    let jump = |from: usize, to: usize| size(Some(newest_first[from].bytes), newest_first[to].bytes);
+    let held = |(new, old): (usize, usize)| match (suspicions[old], jump(old, new), suspicions[new]) {
+        // The first suspect stays for a while. As the oldest snapshot, it would become the baseline.
+        (None, Some(_), Some(_)) => jump(new, normal?).map(|_| (old, newest_first[new].committed_ms)),
+        // A source that has grown can collapse to its old size, which is trusted.
+        (Some(Suspicion::Grown { .. }), Some(Suspicion::Shrunk { .. }), _) => {
+            Some((old, newest_first[old].committed_ms))
+        }
+        _ => None,
+    };
+    sound.clone().zip(sound.skip(1)).filter_map(held).collect()
 }
 
 fn clock(candidate: &Candidate) -> Option<Suspicion> {

@@ -410,6 +410,42 @@ fn a_tree_that_comes_back_is_trusted_at_once() {
     assert!(evaluate(&policy("last=1"), 0, &all).iter().all(|v| v.suspicion.is_none()));
 }
 
+/// Applies `last=3` after each hourly backup, and returns those that stay. A backup is `L`arge, `s`mall, or
+/// small and `f`ailed.
+fn kept_after_each(backups: &str) -> Vec<u64> {
+    let mut all = Vec::new();
+    for (n, kind) in (0..).zip(backups.chars()) {
+        let tags = Vec::from_iter(TagHash::reserved("farshore:failed").filter(|_| kind == 'f'));
+        let now = utc("2026-1-1T0:0") + n * HOUR;
+        all.push(Candidate { bytes: if kind == 'L' { GIB } else { 4_096 }, tags, ..snapshot(n, now) });
+        let left = kept(&evaluate(&policy("last=3"), now, &all));
+        all.retain(|c| left.contains(&number(&c.id)));
+    }
+    all.iter().map(|c| number(&c.id)).collect()
+}
+
+#[test]
+fn an_earlier_outage_does_not_become_the_normal_size() {
+    for backups in ["LLLfLLLLLLssssss", "LLLsLLLLLLssssss", "fLLLLLLLLLssssss"] {
+        let left = kept_after_each(backups);
+        assert!([7, 8, 9].iter().all(|n| left.contains(n)), "{backups}: {left:?}");
+    }
+}
+
+#[test]
+fn the_last_snapshot_stays_before_a_grown_source_falls_back() {
+    assert!(kept_after_each("sssLLLLLLLssssss").contains(&9));
+}
+
+#[test]
+fn jumps_in_size_hold_nothing_for_ever() {
+    for start in ["LLLs", "LLLf", "sssLLLs", "sssL", "LLLsL", "LLLsLsLs"] {
+        let backups = format!("{start}{}", start[start.len() - 1..].repeat(70 * 24));
+        let failed = usize::from(start.ends_with('f'));
+        assert_eq!(kept_after_each(&backups).len(), 3 + 3 * failed, "{start}");
+    }
+}
+
 #[test]
 fn what_is_suspect_and_what_is_not() {
     let suspicion = |change: &dyn Fn(&mut Candidate)| {
@@ -642,7 +678,11 @@ proptest! {
                     Reason::Tags { list } => policy.keep_tags[*list].iter().all(|t| c.tags.contains(t)),
                     Reason::LastVerified => c.verified,
                     Reason::Locked { until_ms } => *until_ms > now,
-                    Reason::Suspect { until_ms } => v.suspicion.is_some() && *until_ms > now,
+                    Reason::Suspect { until_ms } => {
+                        let is_cause = |other: &Verdict| other.suspicion.is_some() && other.group == v.group
+                            && other.committed_ms >= v.committed_ms;
+                        verdicts.iter().any(is_cause) && *until_ms > now
+                    }
                     Reason::Checkpoint => c.partial,
                     Reason::PolicyEmpty => policy.is_empty(),
                     Reason::Within { .. } | Reason::Counted { .. } => !c.partial,
