@@ -171,6 +171,10 @@ impl ForgetPlan {
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
     }
+    pub(crate) fn keep_last_good(&mut self, snapshots: impl Iterator<Item = SnapshotId>) {
+        let leaving = self.removed();
+        self.hold(snapshots.filter(|id| leaving.contains(id)).map(|id| (id, Hold::LastGood)).collect());
+    }
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
     fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {
         for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {

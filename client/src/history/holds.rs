@@ -20,6 +20,8 @@ pub(crate) enum Hold {
     LastWith(Vec<u8>),
     /// It is the last of a job that still exists. Newer snapshots of its paths may exclude more.
     LastOfJob,
+    /// It is the last good one of a job that fails or runs.
+    LastGood,
     /// It is from before a recovery, and stays until this time.
     Recovery(u64),
     /// It is the last before a collapse or the first after it, and stays until this time.
@@ -32,6 +34,7 @@ impl Hold {
             Hold::Stronger(domain) => format!("last to survive the loss of {domain}"),
             Hold::LastWith(path) => format!("last to hold {}", String::from_utf8_lossy(path)),
             Hold::LastOfJob => "last of its job".into(),
+            Hold::LastGood => "last good one of its job".into(),
             Hold::Recovery(_) => "from before a recovery or a clone".into(),
             Hold::Collapse(_) => "around a collapse of its source".into(),
         }
@@ -44,6 +47,7 @@ impl Hold {
     pub fn until(&self) -> String {
         match self {
             Hold::LastOfJob => "the job runs again or is removed".into(),
+            Hold::LastGood => "the job succeeds or is removed".into(),
             _ => self.end_ms().map_or("a newer one does too".into(), rfc3339),
         }
     }

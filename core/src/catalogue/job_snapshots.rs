@@ -1,6 +1,7 @@
-//! Tells the snapshots of a job by their labels.
+//! Tells the snapshots of a job by their labels and by its record.
 
-use super::SnapshotRecord;
+use super::{JobRecord, SnapshotRecord};
+use crate::id::SnapshotId;
 use crate::retention::TagHash;
 use crate::retention::lineage::Lineage;
 
@@ -14,4 +15,15 @@ pub fn is_of_job(snapshot: &SnapshotRecord, job: &str, reported: Option<&Snapsho
         reported.group == snapshot.group && (own.peek().is_none() || own.any(|tag| tags.contains(&tag)))
     };
     Lineage::of(&tags).job.map_or_else(|| reported.is_some_and(is_alike), |key| key == Lineage::job_key(job))
+}
+
+/// Whether a run holds the job's lease.
+pub fn is_running(job: &JobRecord, now_ms: u64) -> bool {
+    job.run.is_some_and(|run| run.until_ms > now_ms)
+}
+
+/// The last good snapshot of a job that fails or runs, which retention must keep. Its successors may look
+/// good: a hook can still fail their run, and a put-only key cannot tag them afterwards.
+pub fn fallback_of(job: &JobRecord, now_ms: u64) -> Option<SnapshotId> {
+    Some(job.saved?.snapshot).filter(|_| job.failed.is_some() || is_running(job, now_ms))
 }

@@ -7,6 +7,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
+use farshore_core::__private::{fallback_of, is_running};
 use farshore_core::catalogue::{Command, JobRecord, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
@@ -55,7 +56,7 @@ impl RetentionEnforcer {
         }
         match plan_retention(policy, now_ms, &candidates) {
             Ok(mut due) => {
-                due.retain(|id| !jobs.iter().any(|job| is_last_before_failure(job, *id)));
+                due.retain(|id| !jobs.iter().any(|job| fallback_of(job, view.time_ms()) == Some(*id)));
                 let kept = snapshots_to_keep(ctx, repo, &due).await?;
                 due.retain(|id| !kept.contains_key(id));
                 forget(ctx, repo, &due).await?;
@@ -76,7 +77,7 @@ impl RetentionEnforcer {
 /// The time from which a snapshot may belong to a run that has not ended; `u64::MAX` if no job runs. Nodes
 /// know neither when a run began nor which snapshot is its own.
 fn undecided_since(jobs: &[JobRecord], now_ms: u64) -> u64 {
-    let running = jobs.iter().filter(|job| job.run.is_some_and(|run| run.until_ms > now_ms));
+    let running = jobs.iter().filter(|job| is_running(job, now_ms));
     running.map(|job| job.saved.map_or(job.since_ms, |saved| saved.at_ms)).min().unwrap_or(u64::MAX)
 }
 
@@ -87,12 +88,6 @@ fn drop_undecided(candidates: &mut Vec<Candidate>, since_ms: u64, now_ms: u64) -
     let before = candidates.len();
     candidates.retain(|one| one.committed_ms < since_ms);
     candidates.len() < before
-}
-
-/// Whether this is the last good snapshot of a job that fails. Its successors may look good, because a
-/// put-only key cannot tag a snapshot once it is saved.
-fn is_last_before_failure(job: &JobRecord, snapshot: SnapshotId) -> bool {
-    job.failed.is_some() && job.saved.is_some_and(|saved| saved.snapshot == snapshot)
 }
 
 fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, WorkFailed> {
