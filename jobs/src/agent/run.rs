@@ -28,6 +28,8 @@ const ELSEWHERE: &str = "another machine runs this job now, or a run was killed 
 /// How long maintenance may delay a `finally` hook that is not known to detach a store. It may have to restart
 /// a service.
 const MAINTENANCE_BEFORE_HOOK_MAX: Duration = Duration::from_secs(60);
+/// How long a run that was stopped may take to tag its snapshot, which would otherwise look good.
+const TAG_AFTER_STOP_MAX: Duration = Duration::from_secs(20);
 /// The number of paths that the summary of a backup lists at most.
 const LISTED_MAX: usize = 1_000;
 
@@ -315,14 +317,14 @@ impl Backup<'_> {
         own.zip(result.tag()).into_iter().for_each(|(own, tag)| {
             store.update_results(name, |results| _ = results.untagged.insert(own.id.to_string(), tag.into()))
         });
-        for (id, tag) in store
-            .results(name)
-            .untagged
-            .into_iter()
-            .filter(|_| self.snapshot.is_some() && !runner.was_stopped(self.run))
-        {
+        for (id, tag) in store.results(name).untagged.into_iter().filter(|_| self.snapshot.is_some()) {
+            let stop = async {
+                runner.stopped(Some(self.run)).await;
+                tokio::time::sleep(TAG_AFTER_STOP_MAX).await;
+            };
             let args = ["tag", "--quiet", "--add", &tag, &id].map(OsString::from);
-            match runner.farshore(args.into(), self.run, pending(), &mut drop).await.map(|ended| ended.code) {
+            match runner.farshore_until(args.into(), self.run, stop, &mut drop).await.map(|ended| ended.code)
+            {
                 Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
                 // The snapshot may be gone, or the key put-only.
                 Ok(_) => store.update_results(name, |results| _ = results.untagged.remove(&id)),

@@ -137,13 +137,24 @@ impl<'a> Runner<'a> {
         enough: impl Future<Output = ()>,
         on_line: &mut dyn FnMut(String),
     ) -> Result<Ended, Exit> {
-        run.turn.progress(false);
         let stop = async {
             tokio::select! {
                 () = self.stopped(Some(run)) => {}
                 () = enough => {}
             }
         };
+        self.farshore_until(args, run, stop, on_line).await
+    }
+
+    /// Like [`Self::farshore`], but only `stop` ends the command.
+    pub async fn farshore_until(
+        &self,
+        args: Vec<OsString>,
+        run: &Active<'_>,
+        stop: impl Future<Output = ()>,
+        on_line: &mut dyn FnMut(String),
+    ) -> Result<Ended, Exit> {
+        run.turn.progress(false);
         let on_output = |line: process::Line<'_>| self.log(run, &line);
         process::run(self.command(args)?, stop, &on_output, Some(on_line))
             .await
