@@ -29,6 +29,8 @@ const CANCEL_WAIT: Duration = Duration::from_secs(30);
 pub struct Notes {
     pub info: Vec<String>,
     pub warnings: Vec<String>,
+    /// Whether the job's repository is known to have a retention policy.
+    pub has_policy: bool,
 }
 
 impl Notes {

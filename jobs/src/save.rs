@@ -73,6 +73,7 @@ pub async fn save(
     if registered.is_ok() {
         record::update(file, &file.config.global(global, job)).await;
         sheet::update(&file.config.global(global, job)).await;
+        Box::pin(check_retention(job, &file.config.global(global, job), &mut notes)).await;
     }
     notes.warnings.extend(
         registered.err().map(|exit| format!("the cluster does not know of the job yet: {}", exit.message)),
@@ -95,6 +96,26 @@ pub async fn save(
         notes.info.extend(timer::install(&file.path, &file.config).await.map_err(failed)?);
     }
     Ok((name, notes))
+}
+
+/// Notes what overrides the job's own rules. The job is saved, so a failure here is only logged.
+async fn check_retention(job: &Job, global: &Global, notes: &mut Notes) {
+    let checked = async {
+        let access = profile::open_any_key(global).await?;
+        let Ok(repository) = access.whole() else {
+            return Ok(Some(
+                "a put-only key cannot remove snapshots, so --keep-… fails every run; use forget --set-policy instead",
+            ));
+        };
+        notes.has_policy = repository.settings().await?.0.retention.is_some();
+        Ok::<_, Exit>(notes.has_policy.then_some(
+            "the retention policy also removes snapshots that this job would keep; see farshore forget --show-policy",
+        ))
+    };
+    match checked.await {
+        Ok(warning) => notes.warnings.extend(warning.filter(|_| !job.keep.is_empty()).map(String::from)),
+        Err(exit) => tracing::info!(error = %exit.message, "cannot read the retention policy"),
+    }
 }
 
 /// Completes the arguments as a timer needs them, and returns the job's name.

@@ -81,6 +81,7 @@ fn the_stored_policy_waits_for_the_result_of_a_run() {
     let after = format!("--after='{}' maintain; test ! -e source/bad", env!("CARGO_BIN_EXE_farshore"));
     home.ok(&["schedule", "source", "--no-timer", &after]);
     home.ok(&["forget", "--keep-last=1", "--set-policy"]);
+    assert!(home.ok(&["schedule", "source", "--no-timer"]).contains("what the retention policy keeps"));
     let kept = || {
         home.ok(&["maintain"]);
         home.json(&["snapshots"]).as_array().unwrap().len()
@@ -113,9 +114,22 @@ fn the_stored_policy_keeps_the_last_good_snapshot_of_a_put_only_job() {
         home.fails(&["schedule", "run"], 1, "the after hook failed");
         assert_eq!(kept(), 2, "the good one and the newest");
     }
+    home.ok(&["forget", "--keep-last=1"]);
+    assert_eq!(kept(), 2, "forget keeps it too");
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
     assert_eq!(kept(), 1);
+}
+
+#[test]
+fn a_run_that_is_cancelled_during_its_hook_leaves_no_good_snapshot() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source", "--no-timer", "--after=touch checking; sleep 900"]);
+    let mut timer = home.timer(25).spawn().unwrap();
+    wait_up_to(120, "the hook starts", || home.path("checking").exists());
+    home.ok(&["schedule", "cancel", "source"]);
+    timer.wait().unwrap();
+    assert!(home.json(&["snapshots"]).to_string().contains("farshore:failed"));
 }
 
 #[test]

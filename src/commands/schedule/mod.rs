@@ -155,7 +155,11 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
         .iter()
         .for_each(|flags| table.row(["  with", &flags.join(" ")]));
     table.row(["  runs", &format!("{}; next: {}", view.when(), view.next())]);
-    table.row(["  keeps", &or(job.keep.clone(), "every snapshot; see --keep-daily")]);
+    let kept = match notes.has_policy {
+        true => "what the retention policy keeps; see forget --show-policy",
+        false => "every snapshot; see --keep-daily",
+    };
+    table.row(["  keeps", &or(job.keep.clone(), kept)]);
     let nobody = match local_cluster::dir(global.profile()) {
         Some(_) => "nobody; see --notify",
         None => "only those whom the cluster notifies; see --notify",
