@@ -34,7 +34,11 @@ impl Report {
             Code::UnderTarget => "some data awaits repair".into(),
             Code::RegionFatal => match self.status().promised_fatal.as_deref() {
                 Some(fatal @ [_, ..]) => {
-                    format!("some data would not survive the loss of {}", fatal.join(", or of "))
+                    let names = Vec::from_iter(fatal.iter().map(|name| match name.contains(['/', ' ']) {
+                        true => name.clone(),
+                        false => format!("the stores {name}/…"),
+                    }));
+                    format!("some data would not survive the loss of {}", names.join(", or of "))
                 }
                 _ => return finding,
             },

@@ -363,10 +363,10 @@ impl StoreStatus<'_> {
             _ => String::new(),
         };
         let change = self.info.new_keys.as_ref().map(|keys| format!("; if its key has changed, {keys}"));
-        let change = change.or(self
-            .info
-            .absence
-            .map(|_| format!("; if it has moved, give it again as {}=NEW-PATH", self.info.label)));
+        let change = change.or(self.info.absence.map(|_| {
+            let command = self.report.machine().change_command(&format!("{}=NEW-PATH", self.info.label));
+            format!("; if it has moved, give its new place{command}")
+        }));
         let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
         self.problem(
             code,
