@@ -71,16 +71,28 @@ impl PackUse {
 ///
 /// A recovery brings back those that were deleted after the last export, and may then keep them for weeks.
 #[derive(Default)]
-pub(crate) struct GarbageFilter(BTreeMap<RepoId, RepoUse>);
+pub(crate) struct GarbageFilter {
+    repos: BTreeMap<RepoId, RepoUse>,
+    /// The index up to which the newest export goes, once it has been read; `u64::MAX` without an export.
+    exported: Option<u64>,
+}
 
 impl GarbageFilter {
-    /// Being condemned is not enough: a snapshot that committed just before may need the pack.
+    /// Being condemned is not enough: a snapshot that committed just before may need the pack, and an
+    /// older export looks there for the chunks that have moved since.
     pub(crate) fn is_garbage(&mut self, view: &View, pack: &PackRecord) -> Result<bool, CatalogueError> {
         if view.counts().condemned_packs == 0 {
             return Ok(false);
         }
         let Some(condemned) = view.get::<CondemnedPacks>(&(pack.repo, pack.no))? else { return Ok(false) };
-        let of = match self.0.entry(pack.repo) {
+        let exported = match self.exported {
+            Some(index) => index,
+            None => *self.exported.insert(view.exports()?.last().map_or(u64::MAX, |export| export.to)),
+        };
+        if condemned > exported {
+            return Ok(false);
+        }
+        let of = match self.repos.entry(pack.repo) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => unknown.insert(view.repo_use(pack.repo)?),
         };
