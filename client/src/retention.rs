@@ -171,7 +171,7 @@ impl ForgetPlan {
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
     }
-    pub(crate) fn keep_last_good(&mut self, snapshots: impl Iterator<Item = SnapshotId>) {
+    fn keep_last_good(&mut self, snapshots: impl Iterator<Item = SnapshotId>) {
         let leaving = self.removed();
         self.hold(snapshots.filter(|id| leaving.contains(id)).map(|id| (id, Hold::LastGood)).collect());
     }

@@ -63,7 +63,7 @@ mod aliases;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::catalogue::job_snapshots::{fallback_of, is_of_job, is_running};
+    pub use crate::catalogue::job_snapshots::{fallback_of, is_of_job, mark_unconfirmed, unconfirmed_since};
     pub use crate::retention::lineage::{
         Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
     };

@@ -98,10 +98,21 @@ fn the_stored_policy_waits_for_the_result_of_a_run() {
 }
 
 #[test]
-fn the_stored_policy_keeps_the_last_good_snapshot_of_a_put_only_job() {
+fn forget_during_a_first_run_keeps_the_backup_before_it() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    let after = format!("--after='{}' forget --keep-last=1; false", env!("CARGO_BIN_EXE_farshore"));
+    home.ok(&["schedule", "source", "--no-timer", &after]);
+    home.fails(&["schedule", "run"], 1, "the after hook failed");
+    assert!(home.ok(&["schedule", "log", "source", "1"]).contains("keep 2 snapshots"));
+    assert_eq!(home.json(&["snapshots"]).as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
     let home = Home::set_up(&STORES);
     home.ok(&["key", "add", "--put-only", "--new-key-file=web.key"]);
-    home.ok(&["forget", "--keep-last=1", "--set-policy"]);
+    home.ok(&["forget", "--keep-last=2", "--set-policy"]);
     let job = ["--key-file=web.key", "schedule", "source", "--no-timer", "--after=test ! -e source/bad"];
     passed(home.command().args(job).env_remove("FARSHORE_PASSWORD").output().unwrap());
     let kept = || {
@@ -109,16 +120,17 @@ fn the_stored_policy_keeps_the_last_good_snapshot_of_a_put_only_job() {
         home.json(&["snapshots"]).as_array().unwrap().len()
     };
     home.ok(&["schedule", "run"]);
+    home.ok(&["schedule", "run"]);
     home.write("source/bad", "bad");
-    for _ in 0..2 {
+    for count in [3, 4, 4] {
         home.fails(&["schedule", "run"], 1, "the after hook failed");
-        assert_eq!(kept(), 2, "the good one and the newest");
+        assert_eq!(kept(), count, "both good ones, and up to two failed ones");
     }
-    home.ok(&["forget", "--keep-last=1"]);
-    assert_eq!(kept(), 2, "forget keeps it too");
+    home.ok(&["forget", "--keep-last=2"]);
+    assert_eq!(kept(), 4, "forget keeps them too");
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
-    assert_eq!(kept(), 1);
+    assert_eq!(kept(), 2);
 }
 
 #[test]

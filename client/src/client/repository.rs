@@ -20,7 +20,6 @@ use crate::retention::plan::{Selection, plan_history};
 use crate::retention::{self, ForgetPlan, Keep};
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
-use farshore_core::__private::fallback_of;
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::Host;
@@ -330,15 +329,14 @@ impl Repository {
         selection: &Selection,
     ) -> Result<ForgetPlan> {
         let (settings, now_ms) = self.expiry_settings().await?;
-        let mut plan = plan_history(self.keys_of(), keep, history, selection, &settings, now_ms)?;
+        let mut selection = selection.clone();
         // A job's own retention knows the result of its run.
         if selection.series_of.is_none()
-            && plan.check().is_ok()
             && let Ok(operator) = self.client().operator()
         {
-            let jobs = operator.jobs(Some(self.id())).await?;
-            plan.keep_last_good(jobs.iter().filter_map(|known| fallback_of(&known.job, now_ms)));
+            selection.jobs.extend(operator.jobs(Some(self.id())).await?.into_iter().map(|known| known.job));
         }
+        let mut plan = plan_history(self.keys_of(), keep, history, &selection, &settings, now_ms)?;
         plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
         Ok(plan)
     }

@@ -5,8 +5,8 @@ use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::history::{History, Saved};
 use crate::list::Filter;
-use farshore_core::__private::split_by_owner;
-use farshore_core::catalogue::RepoSettings;
+use farshore_core::__private::{fallback_of, mark_unconfirmed, split_by_owner};
+use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{
     Candidate, End, Group, Policy, Reason, TagHash, Verdict, emptied_groups, evaluate_history,
@@ -26,6 +26,8 @@ pub struct Selection {
     pub groups: Vec<Group>,
     /// When the caller's machine was recovered, in Unix milliseconds, or 0.
     pub recovered_ms: u64,
+    /// The cluster's jobs, whose unconfirmed snapshots must displace no good one.
+    pub(crate) jobs: Vec<JobRecord>,
 }
 
 impl Selection {
@@ -61,7 +63,7 @@ pub fn plan_history(
     // If the requested policy is the stored one, its reasons would be listed twice.
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
     let own = stored(settings)?.filter(|own| !is_own(own));
-    let kept = own.map(|own| kept_by(&own, keys, &all, now_ms)).unwrap_or_default();
+    let kept = own.map(|own| kept_by(&own, keys, &all, &selection.jobs, now_ms)).unwrap_or_default();
     let mut groups = Vec::new();
     for (key, members) in group(&all, &series, keep.group_by, selection) {
         let candidate = |one: &&Saved| Candidate {
@@ -70,6 +72,7 @@ pub fn plan_history(
             ..candidate(keys, one)
         };
         let mut candidates = Vec::from_iter(members.iter().map(candidate));
+        mark_unconfirmed(&mut candidates, &selection.jobs);
         split_by_owner(
             &mut candidates,
             &Vec::from_iter(members.iter().map(|one| one.owner.filter(|_| keep.group_by.host))),
@@ -96,6 +99,7 @@ pub fn plan_history(
     // Only a user who has confirmed it can empty a group.
     if plan.check().is_ok() {
         plan.hold(history.last_of_jobs(&plan.removed()));
+        plan.keep_last_good(selection.jobs.iter().filter_map(fallback_of));
     }
     Ok(plan)
 }
@@ -133,15 +137,24 @@ fn is_emptied(verdicts: &[Verdict]) -> bool {
 }
 
 /// The snapshots that the stored policy keeps, and when each expires. A filtered list can only keep more.
-fn kept_by(own: &Policy, keys: &RepoKeys, all: &[&Saved], now_ms: u64) -> BTreeMap<SnapshotId, End> {
+fn kept_by(
+    own: &Policy,
+    keys: &RepoKeys,
+    all: &[&Saved],
+    jobs: &[JobRecord],
+    now_ms: u64,
+) -> BTreeMap<SnapshotId, End> {
     let mut candidates = Vec::from_iter(all.iter().map(|one| candidate(keys, one)));
+    mark_unconfirmed(&mut candidates, jobs);
     split_by_owner(&mut candidates, &Vec::from_iter(all.iter().map(|one| one.owner)));
     let verdicts = evaluate_history(own, now_ms, &candidates);
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 
-fn candidate(keys: &RepoKeys, Saved { snapshot, date_ms, .. }: &Saved) -> Candidate {
+fn candidate(keys: &RepoKeys, Saved { snapshot, date_ms, scope, .. }: &Saved) -> Candidate {
     let info = &snapshot.info;
+    let mut tags = Vec::from_iter(info.retention_tags().iter().map(|tag| TagHash(keys.tag(tag))));
+    tags.extend(scope.lineage().tags());
     Candidate {
         id: snapshot.id,
         group: snapshot.group,
@@ -149,7 +162,7 @@ fn candidate(keys: &RepoKeys, Saved { snapshot, date_ms, .. }: &Saved) -> Candid
         utc_offset_min: info.utc_offset_min,
         label_ms: info.time_ms,
         bytes: info.stats.total_bytes,
-        tags: info.retention_tags().iter().map(|tag| TagHash(keys.tag(tag))).collect(),
+        tags,
         partial: false,
         verified: snapshot.marks.verified_ms.is_some(),
         locked_until_ms: None,

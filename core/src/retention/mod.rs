@@ -42,6 +42,7 @@ pub use history::evaluate_history;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
 pub use result::BackupResult;
+pub(crate) use result::UNCONFIRMED;
 pub use suspect::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH, Suspicion};
 
 use crate::id::SnapshotId;
@@ -137,6 +138,7 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
     keep_verified(&complete, &trusted, &mut reasons);
     keep_around_encryption(now_ms, &complete, &mut reasons);
     keep_first_suspects(now_ms, &complete, &suspicions, &mut reasons);
+    keep_before_jumps(now_ms, &complete, &suspicions, &mut reasons);
     let judged = complete.into_iter().zip(suspicions).zip(reasons).map(|((c, s), r)| (c, s, r));
     let newest = group.first().map(|c| c.id);
     // Keep a checkpoint only if it is the newest snapshot. Anything newer supersedes it.
@@ -157,14 +159,15 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
 }
 
 /// Applies the policy's rules to several views of a group, and keeps what any of them keeps. The first
-/// has only good, trusted snapshots, so others neither use up counts nor move the start of spans. The
-/// last has all, so a bad result or a suspicion never removes a snapshot.
+/// has only good, confirmed, trusted snapshots, so others neither use up counts nor move the start of spans.
+/// The last has all, so a bad result or a suspicion never removes a snapshot.
 fn by_rules(policy: &Policy, now_ms: u64, complete: &[&Candidate], trusted: &[bool]) -> Vec<Vec<Reason>> {
     let (mut all, mut seen) = (vec![Vec::<Reason>::new(); complete.len()], BTreeSet::new());
-    for (worst, needs_trust) in
-        BackupResult::ALL.into_iter().flat_map(|worst| [(worst, true), (worst, false)])
-    {
-        let is_in = |at: &usize| complete[*at].result() <= worst && (trusted[*at] || !needs_trust);
+    let views = BackupResult::ALL.into_iter().flat_map(|worst| [(worst, true), (worst, false)]);
+    let views =
+        views.flat_map(|view| [Candidate::worst_result, Candidate::result].map(|result| (view, result)));
+    for ((worst, needs_trust), result) in views {
+        let is_in = |at: &usize| result(complete[*at]) <= worst && (trusted[*at] || !needs_trust);
         let view: Vec<usize> = (0..complete.len()).filter(is_in).collect();
         if !seen.insert(view.clone()) {
             continue;
@@ -198,8 +201,7 @@ fn keep_around_encryption(now_ms: u64, complete: &[&Candidate], reasons: &mut [V
     }
 }
 
-/// Keeps the first of each run of suspects for a while, because it shows when the problem began, and the last
-/// snapshot before each jump in size.
+/// Keeps the first of each run of suspects for a while, because it shows when the problem began.
 fn keep_first_suspects(
     now_ms: u64,
     complete: &[&Candidate],
@@ -213,6 +215,15 @@ fn keep_first_suspects(
             reasons[at].push(Reason::Suspect { until_ms });
         }
     }
+}
+
+/// Keeps the last snapshot before each jump in size for a while.
+fn keep_before_jumps(
+    now_ms: u64,
+    complete: &[&Candidate],
+    suspicions: &[Option<Suspicion>],
+    reasons: &mut [Vec<Reason>],
+) {
     for (at, since_ms) in suspect::before_jumps(complete, suspicions) {
         let until_ms = since_ms.saturating_add(SUSPECT_BASELINE_MS);
         reasons[at].retain(|reason| !matches!(reason, Reason::Suspect { until_ms: ms } if *ms <= until_ms));

@@ -40,6 +40,8 @@ impl BackupResult {
 
 const INCOMPLETE: (&str, TagHash) = ("farshore:incomplete", TagHash(*b"\0\0incomp"));
 const FAILED: (&str, TagHash) = ("farshore:failed", TagHash(*b"\0\0failed"));
+/// Marks a candidate whose job has not reported a success since. It is never stored.
+pub(crate) const UNCONFIRMED: TagHash = TagHash(*b"\0\0unconf");
 /// The tags that have the same hash in every repository.
 const RESERVED: [(&str, TagHash); 3] = [(ENCRYPTED_TAG, ENCRYPTED_TAG_HASH), INCOMPLETE, FAILED];
 
@@ -50,7 +52,7 @@ impl TagHash {
     }
 
     pub(crate) fn is_reserved(&self) -> bool {
-        RESERVED.iter().any(|(_, hash)| hash == self) || super::is_lineage(self)
+        RESERVED.iter().any(|(_, hash)| hash == self) || *self == UNCONFIRMED || super::is_lineage(self)
     }
 }
 
@@ -61,6 +63,11 @@ impl Candidate {
             (_, true) => BackupResult::Incomplete,
             _ => BackupResult::Good,
         }
+    }
+
+    /// The worst that its result can turn out to be.
+    pub(super) fn worst_result(&self) -> BackupResult {
+        if self.tags.contains(&UNCONFIRMED) { BackupResult::Failed } else { self.result() }
     }
 }
 

@@ -7,15 +7,12 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
-use farshore_core::__private::{fallback_of, is_running};
-use farshore_core::catalogue::{Command, JobRecord, RepoChange, RepoSettings};
+use farshore_core::__private::{fallback_of, mark_unconfirmed, unconfirmed_since};
+use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
 use farshore_core::retention::Candidate;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The longest that a snapshot waits for a run to end, so that a hung job cannot suspend the policy.
-const UNDECIDED_MS_MAX: u64 = 86_400_000;
 
 /// Applies retention policies. It remembers the settings and catalogue time of each repository's
 /// last evaluation and skips unchanged repositories, so an operator has time to lock an undeleted
@@ -23,8 +20,8 @@ const UNDECIDED_MS_MAX: u64 = 86_400_000;
 #[derive(Default)]
 pub struct RetentionEnforcer {
     evaluated: BTreeMap<RepoId, (RepoSettings, u64)>,
-    /// The [`undecided_since`] of each repository whose last evaluation has left out a snapshot.
-    deferred: BTreeMap<RepoId, u64>,
+    /// For each repository, the [`unconfirmed_since`] of the jobs that its last evaluation has waited for.
+    deferred: BTreeMap<RepoId, Vec<u64>>,
     /// The repositories in which a snapshot waits for the repair of its successors.
     waiting: BTreeSet<RepoId>,
 }
@@ -43,20 +40,20 @@ impl RetentionEnforcer {
         });
         let is_repaired = view.counts().under_target == 0 && self.waiting.contains(&repo);
         let jobs = Vec::from_iter(view.jobs()?.into_iter().filter(|(of, _)| *of == repo).map(|(_, job)| job));
-        let since_ms = undecided_since(&jobs, view.time_ms());
-        let has_run_ended = self.deferred.get(&repo).is_some_and(|before| *before != since_ms);
-        if !is_due && !is_repaired && !has_run_ended {
+        let unconfirmed = Vec::from_iter(jobs.iter().filter_map(unconfirmed_since));
+        let is_confirmed = self.deferred.get(&repo).into_iter().flatten().any(|ms| !unconfirmed.contains(ms));
+        if !is_due && !is_repaired && !is_confirmed {
             return Ok(());
         }
         let mut candidates = candidates(&view, repo, &settings)?;
-        let is_deferred = drop_undecided(&mut candidates, since_ms, now_ms);
+        mark_unconfirmed(&mut candidates, &jobs);
         if now_ms < view.time_ms() {
             // A snapshot whose date may be wrong must not push others out.
             candidates.retain(|candidate| candidate.committed_ms <= now_ms);
         }
         match plan_retention(policy, now_ms, &candidates) {
             Ok(mut due) => {
-                due.retain(|id| !jobs.iter().any(|job| fallback_of(job, view.time_ms()) == Some(*id)));
+                due.retain(|id| !jobs.iter().any(|job| fallback_of(job) == Some(*id)));
                 let kept = snapshots_to_keep(ctx, repo, &due).await?;
                 due.retain(|id| !kept.contains_key(id));
                 forget(ctx, repo, &due).await?;
@@ -68,26 +65,9 @@ impl RetentionEnforcer {
             Err(why) => tracing::error!(%repo, %why, "the retention policy is not understood"),
         }
         self.evaluated.insert(repo, (settings, now_ms));
-        self.deferred.remove(&repo);
-        self.deferred.extend(is_deferred.then_some((repo, since_ms)));
+        self.deferred.insert(repo, unconfirmed);
         Ok(())
     }
-}
-
-/// The time from which a snapshot may belong to a run that has not ended; `u64::MAX` if no job runs. Nodes
-/// know neither when a run began nor which snapshot is its own.
-fn undecided_since(jobs: &[JobRecord], now_ms: u64) -> u64 {
-    let running = jobs.iter().filter(|job| is_running(job, now_ms));
-    running.map(|job| job.saved.map_or(job.since_ms, |saved| saved.at_ms)).min().unwrap_or(u64::MAX)
-}
-
-/// Leaves out the snapshots from that time on, and returns whether there were any. A hook can still fail
-/// their run, and they must then have displaced no good snapshot.
-fn drop_undecided(candidates: &mut Vec<Candidate>, since_ms: u64, now_ms: u64) -> bool {
-    let since_ms = since_ms.max(now_ms.saturating_sub(UNDECIDED_MS_MAX));
-    let before = candidates.len();
-    candidates.retain(|one| one.committed_ms < since_ms);
-    candidates.len() < before
 }
 
 fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, WorkFailed> {
@@ -115,36 +95,4 @@ pub(super) async fn forget(ctx: &NodeContext, repo: RepoId, due: &[SnapshotId]) 
         tracing::info!(%repo, snapshots = due.len(), "snapshots forgotten");
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use farshore_core::catalogue::JobRun;
-
-    const HOUR: u64 = 3_600_000;
-
-    #[test]
-    fn a_run_defers_later_snapshots_until_it_ends_but_for_a_day_at_most() {
-        let run = Some(JobRun { id: [0; 16], until_ms: 100 * HOUR });
-        let jobs = [JobRecord { run, ..JobRecord::new("home".parse().unwrap(), 10 * HOUR) }];
-        let candidate = |hour: u8| Candidate {
-            id: SnapshotId([hour; 32]),
-            group: [0; 16],
-            committed_ms: u64::from(hour) * HOUR,
-            utc_offset_min: None,
-            label_ms: 0,
-            bytes: 1,
-            tags: Vec::new(),
-            partial: false,
-            verified: false,
-            locked_until_ms: None,
-        };
-        let counted = |now_ms| {
-            let mut all = [9, 10, 30, 90].map(candidate).to_vec();
-            drop_undecided(&mut all, undecided_since(&jobs, now_ms), now_ms);
-            all.len()
-        };
-        assert_eq!([31, 35, 99, 100].map(|hour| counted(hour * HOUR)), [1, 2, 3, 4]);
-    }
 }
