@@ -304,7 +304,7 @@ fn safety_names_what_must_not_be_lost() {
 }
 
 #[test]
-fn lost_garbage_raises_no_alarm_but_a_condemned_pack_in_use_does() {
+fn lost_garbage_raises_no_alarm_unless_a_snapshot_or_the_newest_export_needs_it() {
     let catalogue = populated();
     let apply = |command| {
         let index = catalogue.applied() + 1;
@@ -325,8 +325,13 @@ fn lost_garbage_raises_no_alarm_but_a_condemned_pack_in_use_does() {
     }
     assert_eq!(count(), (2, 2));
     apply(Command::EndSessions { sessions: vec![SessionId([0; 16])] });
+    let before = catalogue.applied();
     apply(Command::CondemnPacks { packs });
     assert_eq!(catalogue.view().unwrap().counts().condemned_packs, 2);
+    assert_eq!(count(), (1, 1));
+    apply(Command::RecordExport { export: base_export(1, before) });
+    assert_eq!(count(), (2, 2));
+    apply(Command::RecordExport { export: base_export(2, before + 1) });
     assert_eq!(count(), (1, 1));
 }
 
@@ -497,6 +502,14 @@ fn only_re_encoded_packs_are_queued_for_verification() {
     assert!(waits(102, 3, (2, 1, 1)), "it was re-encoded");
 }
 
+fn base_export(which: u8, to: u64) -> ExportRecord {
+    let shard = |node| ShardRecord { node: Some(NodeId(node)), hash: ShardHash([which; 32]) };
+    let scheme = Scheme::new(1, 1, 1).unwrap();
+    let part = ExportPart { pack: PackId([which; 32]), len: 9, scheme, shards: vec![shard(1), shard(2)] };
+    let id = ExportId([which; 16]);
+    ExportRecord { id, base: true, from: 0, to, time_ms: 0, made_ms: 0, bytes: 9, parts: vec![part] }
+}
+
 /// No pack references an export's shards. Deleting them as orphans would go unnoticed until
 /// disaster recovery needs them.
 #[test]
@@ -508,13 +521,7 @@ fn shards_of_a_recorded_export_are_not_orphans() {
         index += 1;
         tx.apply(index, &Proposal { time_ms: 77, actor: ACTOR, command }).unwrap()
     };
-    let export = |which: u8| {
-        let shard = |node| ShardRecord { node: Some(NodeId(node)), hash: ShardHash([which; 32]) };
-        let scheme = farshore_core::erasure::Scheme::new(1, 1, 1).unwrap();
-        let part = ExportPart { pack: PackId([which; 32]), len: 9, scheme, shards: vec![shard(1), shard(2)] };
-        let (id, to) = (ExportId([which; 16]), which.into());
-        ExportRecord { id, base: true, from: 0, to, time_ms: 0, made_ms: 0, bytes: 9, parts: vec![part] }
-    };
+    let export = |which: u8| base_export(which, which.into());
     let orphan = |which: u8, index| {
         let shard = ShardId { stripe: export(which).parts[0].stripe(), index };
         let copies = vec![Orphan { shard, session: None, seen: 0 }];
