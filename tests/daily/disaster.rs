@@ -98,6 +98,25 @@ fn two_commands_bring_back_four_jobs_under_another_host_name() {
 }
 
 #[test]
+fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
+    let (home, _disks, [a, b, c]) = set_up();
+    for version in ["first", "second"] {
+        fs::remove_dir_all(home.path("source")).unwrap();
+        home.write("source/file", noise(version, 200_000));
+        home.back_up();
+    }
+    home.ok(&["forget", "--keep-last=1", "--purge"]);
+    home.ok(&["prune"]);
+    destroy(&home);
+    home.ok(&["setup", "--recover", &a, &b, &c, "--yes"]);
+    let (status, check) = (home.text(&["status"]), home.ok(&["check"]));
+    assert!(
+        !status.contains("cannot be read") && !check.contains("lacks full redundancy"),
+        "{status}{check}"
+    );
+}
+
+#[test]
 fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     let (home, _disks, stores) = set_up();
     home.ok(&["-r", "other", "setup"]);

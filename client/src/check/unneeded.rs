@@ -33,6 +33,7 @@ pub(super) async fn check(
         }
     }
     let lost = std::mem::take(&mut report.unreadable);
+    report.under_target -= lost;
     report.damaged.retain(|pack| pack.readable || pack.shards.is_empty());
     let text = format!("unreadable pieces of data that no snapshot outside the trash needs: {lost}");
     progress.event(Event::Notice { text: &text });
