@@ -34,10 +34,7 @@ impl Report {
             Code::UnderTarget => "some data awaits repair".into(),
             Code::RegionFatal => match self.status().promised_fatal.as_deref() {
                 Some(fatal @ [_, ..]) => {
-                    let names = Vec::from_iter(fatal.iter().map(|name| match name.contains(['/', ' ']) {
-                        true => name.clone(),
-                        false => format!("the stores {name}/…"),
-                    }));
+                    let names = Vec::from_iter(fatal.iter().map(|domain| self.stores_of(domain)));
                     format!("some data would not survive the loss of {}", names.join(", or of "))
                 }
                 _ => return finding,
@@ -60,6 +57,13 @@ impl Report {
             finding.next = self.advice_for_unreadable().into();
         }
         finding
+    }
+
+    /// Names a provider by the labels of its stores, and any other failure domain as it is.
+    fn stores_of(&self, domain: &str) -> String {
+        let is_in = |label: &&str| label.split_once('/').is_some_and(|(provider, _)| provider == domain);
+        let labels = Vec::from_iter(self.regions().into_keys().filter(is_in));
+        if labels.is_empty() { domain.into() } else { labels.join(" and ") }
     }
 
     fn reword_witness_outage(&self, mut finding: Finding) -> Finding {
