@@ -2,11 +2,13 @@
 
 use super::error::CatalogueError;
 use super::live::LiveSet;
-use super::read::Read;
+use super::read::{Read, clock_of};
 use super::stored_live;
 use super::tables::{LiveSets, Trash};
 use super::view::View;
-use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job};
+use farshore_core::__private::{
+    BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job, unconfirmed_since,
+};
 use farshore_core::catalogue::{JobFailed, JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -67,14 +69,17 @@ impl View {
         readable.map_or(Ok(true), |readable| Ok(self.live_of(repo, id)?.without(readable).is_empty()))
     }
 
-    /// The newest wanted snapshot that has not failed, and needs only `readable` chunks if those are given.
+    /// The newest wanted snapshot up to `until_ms` that has not failed, and needs only `readable` chunks if
+    /// those are given.
     pub(crate) fn last_good(
         &self,
         repo: RepoId,
         readable: Option<&LiveSet>,
+        until_ms: u64,
         is_wanted: impl Fn(&SnapshotRecord) -> bool,
     ) -> Result<Option<JobSaved>, CatalogueError> {
         let mut all = self.labels(repo, false, |row| !has_failed(&row.label.tags) && is_wanted(row))?;
+        all.retain(|row| row.committed_ms <= until_ms);
         all.sort_by_key(|row| Reverse(row.committed_ms));
         for row in all {
             if self.needs_only(repo, row.id, readable)? {
@@ -109,7 +114,10 @@ impl View {
         readable: Option<&LiveSet>,
     ) -> Result<JobRecord, CatalogueError> {
         let Some(JobSaved { at_ms, snapshot }) = job.saved else {
-            // A recovered catalogue may end between a job's first snapshot and its report.
+            // A recovered catalogue may end between a job's first snapshot and its report. Any other run
+            // that has not ended can still fail.
+            let recovered_ms = clock_of(self, &self.state)?.recovered.map_or(0, |(_, at_ms)| at_ms);
+            let until_ms = if job.run.is_some() { recovered_ms } else { u64::MAX };
             let incomplete = BackupResult::Incomplete.tag().and_then(TagHash::reserved);
             let is_whole =
                 |row: &SnapshotRecord| incomplete.is_none_or(|tag| !row.label.tags.contains(&tag.0));
@@ -119,7 +127,7 @@ impl View {
                     && is_whole(row)
                     && is_of_job(row, job.name.as_str(), None)
             };
-            return Ok(JobRecord { saved: self.last_good(repo, readable, is_unreported)?, ..job });
+            return Ok(JobRecord { saved: self.last_good(repo, readable, until_ms, is_unreported)?, ..job });
         };
         let reported = match self.snapshot_row(repo, snapshot)? {
             Some(row) if !has_failed(&row.label.tags) && self.needs_only(repo, snapshot, readable)? => {
@@ -128,8 +136,8 @@ impl View {
             None => self.get::<Trash>(&(repo, snapshot))?,
             listed => listed,
         };
-        let saved =
-            self.last_good(repo, readable, |row| is_of_job(row, job.name.as_str(), reported.as_ref()))?;
+        let is_own = |row: &SnapshotRecord| is_of_job(row, job.name.as_str(), reported.as_ref());
+        let saved = self.last_good(repo, readable, unconfirmed_since(&job).unwrap_or(u64::MAX), is_own)?;
         let code = if readable.is_some() { BACKUPS_UNREADABLE } else { BACKUPS_GONE };
         Ok(JobRecord {
             saved,

@@ -20,7 +20,7 @@ pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueErro
             last.push((job.name.as_str(), view.with_last_good(id, job.clone(), readable.get(&id))?.saved));
         }
         if last.is_empty() {
-            last.push(("", view.last_good(id, readable.get(&id), |_| true)?));
+            last.push(("", view.last_good(id, readable.get(&id), u64::MAX, |_| true)?));
         }
         for (job, saved) in last {
             let snapshot = saved.map(|saved| view.snapshot_row(id, saved.snapshot)).transpose()?.flatten();
