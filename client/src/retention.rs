@@ -171,9 +171,12 @@ impl ForgetPlan {
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
     }
-    fn keep_last_good(&mut self, snapshots: impl Iterator<Item = SnapshotId>) {
+    /// Holds those of the snapshots that nothing else keeps.
+    fn hold_leaving(&mut self, snapshots: impl IntoIterator<Item = SnapshotId>, hold: &Hold) {
         let leaving = self.removed();
-        self.hold(snapshots.filter(|id| leaving.contains(id)).map(|id| (id, Hold::LastGood)).collect());
+        self.hold(
+            snapshots.into_iter().filter(|id| leaving.contains(id)).map(|id| (id, hold.clone())).collect(),
+        );
     }
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
     fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {

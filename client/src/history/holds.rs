@@ -22,6 +22,8 @@ pub(crate) enum Hold {
     LastOfJob,
     /// It is the last good one of a job that fails or runs.
     LastGood,
+    /// The retention policy keeps it whatever its rules say, as the last of a removed job or for its gaps.
+    Policy,
     /// It is from before a recovery, and stays until this time.
     Recovery(u64),
     /// It is the last before a collapse or the first after it, and stays until this time.
@@ -35,6 +37,7 @@ impl Hold {
             Hold::LastWith(path) => format!("last to hold {}", String::from_utf8_lossy(path)),
             Hold::LastOfJob => "last of its job".into(),
             Hold::LastGood => "last good one of its job".into(),
+            Hold::Policy => "last of a job, or needed by that one".into(),
             Hold::Recovery(_) => "from before a recovery or a clone".into(),
             Hold::Collapse(_) => "around a collapse of its source".into(),
         }
@@ -48,6 +51,7 @@ impl Hold {
         match self {
             Hold::LastOfJob => "the job runs again or is removed".into(),
             Hold::LastGood => "the job succeeds or is removed".into(),
+            Hold::Policy => "it is forgotten by its id".into(),
             _ => self.end_ms().map_or("a newer one does too".into(), rfc3339),
         }
     }

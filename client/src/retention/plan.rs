@@ -3,9 +3,9 @@
 use super::{ForgetPlan, GroupBy, GroupKey, GroupPlan, Keep, locked_until_ms, stored};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::history::{History, Saved};
+use crate::history::{History, Hold, Saved};
 use crate::list::Filter;
-use farshore_core::__private::{fallback_of, mark_unconfirmed, split_by_owner};
+use farshore_core::__private::{Succession, fallback_of, mark_unconfirmed, split_by_owner};
 use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{
@@ -62,7 +62,9 @@ pub fn plan_history(
     let series = Vec::from_iter(all.iter().copied().filter(|one| selection.is_in_series(one)));
     // If the requested policy is the stored one, its reasons would be listed twice.
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
-    let own = stored(settings)?.filter(|own| !is_own(own));
+    let own = stored(settings)?;
+    let is_stored = own.as_ref().is_some_and(is_own);
+    let own = own.filter(|_| !is_stored);
     let kept = own.map(|own| kept_by(&own, keys, &all, &selection.jobs, now_ms)).unwrap_or_default();
     let mut groups = Vec::new();
     for (key, members) in group(&all, &series, keep.group_by, selection) {
@@ -99,7 +101,11 @@ pub fn plan_history(
     // Only a user who has confirmed it can empty a group.
     if plan.check().is_ok() {
         plan.hold(history.last_of_jobs(&plan.removed()));
-        plan.keep_last_good(selection.jobs.iter().filter_map(fallback_of));
+        plan.hold_leaving(selection.jobs.iter().filter_map(fallback_of), &Hold::LastGood);
+        if is_stored {
+            let succession = Succession::new(all.iter().map(|one| candidate(keys, one)).collect());
+            plan.hold_leaving(succession.held(now_ms), &Hold::Policy);
+        }
     }
     Ok(plan)
 }
