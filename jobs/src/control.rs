@@ -11,6 +11,7 @@ use crate::file::{JobsFile, path_text};
 use crate::input::paths;
 use crate::install::local::sheet;
 use crate::output::terminal::warn;
+use crate::output::zone;
 use crate::record;
 use crate::{environment, timer};
 use farshore_core::__private::os;
@@ -150,14 +151,26 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
         notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
     }
+    let results = file.config.state_of(&job).results();
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
     Hold::ALL.into_iter().try_for_each(|hold| file.config.state_of(&job).lift(hold))?;
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
-    if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
-        let name = cluster_name(&job, &global);
+    let name = cluster_name(&job, &global);
+    let report = if results.has_untagged_failure() {
+        let since = results.saved_ms.map(|ms| format!(" after {}", zone::time(ms))).unwrap_or_default();
+        notes.warnings.push(format!(
+            "this job's snapshots{since} are of failed runs, but may be listed as good. So that they displace \
+             no good one, the status still lists the job. Forget them by their ids, then run `farshore agent \
+             forget {name}`"
+        ));
+        JobReport::Planned { promised_ms: None }
+    } else {
+        JobReport::Gone
+    };
+    if let Err(exit) = send_report(&global, &job, report).await {
         notes.warnings.push(format!(
             "the cluster was not told ({}); if its status still lists the job, run `farshore agent forget {name}`",
             exit.message

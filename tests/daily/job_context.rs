@@ -101,11 +101,59 @@ fn the_stored_policy_waits_for_the_result_of_a_run() {
 fn forget_during_a_first_run_keeps_the_backup_before_it() {
     let home = Home::set_up(&STORES);
     home.back_up();
-    let after = format!("--after='{}' forget --keep-last=1; false", env!("CARGO_BIN_EXE_farshore"));
-    home.ok(&["schedule", "source", "--no-timer", &after]);
-    home.fails(&["schedule", "run"], 1, "the after hook failed");
-    assert!(home.ok(&["schedule", "log", "source", "1"]).contains("keep 2 snapshots"));
-    assert_eq!(home.json(&["snapshots"]).as_array().unwrap().len(), 2);
+    home.ok(&["schedule", "source", "--no-timer", WAITING_HOOK]);
+    let mut run = run_until_hook(&home);
+    assert!(home.ok(&["forget", "--keep-last=1"]).contains("keep 2 snapshots"));
+    fs::remove_file(home.path("wait")).unwrap();
+    assert!(run.wait().unwrap().success());
+    assert!(home.ok(&["forget", "--keep-last=1"]).contains("remove 1 snapshot"));
+}
+
+const WAITING_HOOK: &str = "--after=touch checking; while test -e wait; do sleep 1; done";
+
+/// Starts a run, and returns once its [`WAITING_HOOK`] waits for the removal of `wait`.
+fn run_until_hook(home: &Home) -> std::process::Child {
+    home.write("wait", "");
+    let _ = fs::remove_file(home.path("checking"));
+    let run = home.command().args(["schedule", "run", "--quiet"]).spawn().unwrap();
+    wait_up_to(120, "the hook starts", || home.path("checking").exists());
+    run
+}
+
+#[test]
+fn a_run_that_is_killed_during_its_hook_displaces_no_good_snapshot() {
+    let home = Home::set_up(&STORES);
+    let kill_a_run = || {
+        let mut run = run_until_hook(&home);
+        run.kill().unwrap();
+        run.wait().unwrap();
+        fs::remove_file(home.path("wait")).unwrap();
+    };
+    let failed = || {
+        let all = home.json(&["snapshots"]);
+        Vec::from_iter(all.as_array().unwrap().iter().map(|one| one.to_string().contains("farshore:failed")))
+    };
+    home.ok(&["schedule", "source", "--no-timer", "--keep-last=2", WAITING_HOOK]);
+    home.ok(&["schedule", "run"]);
+    kill_a_run();
+    home.ok(&["schedule", "run"]);
+    assert_eq!(failed(), [false, true, false]);
+    kill_a_run();
+    assert!(home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
+    home.ok(&["forget", "--keep-last=1"]);
+    assert_eq!(failed().len(), 2, "the last good one and the killed one");
+}
+
+#[test]
+fn the_preview_of_the_stored_policy_keeps_the_last_snapshot_of_a_removed_job() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source", "--no-timer"]);
+    home.ok(&["schedule", "run"]);
+    home.ok(&["schedule", "remove", "source"]);
+    home.back_up();
+    home.ok(&["forget", "--keep-last=1", "--set-policy"]);
+    home.ok(&["maintain"]);
+    assert!(home.ok(&["forget", "--use-policy", "--dry-run"]).contains("keep 2 snapshots"));
 }
 
 #[test]
@@ -131,6 +179,12 @@ fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
     assert_eq!(kept(), 2);
+    home.write("source/bad", "bad");
+    for _ in 0..2 {
+        home.fails(&["schedule", "run"], 1, "the after hook failed");
+    }
+    assert!(home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
+    assert_eq!(kept(), 4, "the removal of the job does not make them good");
 }
 
 #[test]

@@ -200,6 +200,10 @@ impl Backup<'_> {
         let Backup { runner, run, .. } = *self;
         let warn = |exit: Exit| run.log.add_cause(&exit.message);
         if let Ok(id) = saved {
+            // If the run is killed during a hook that can fail it, the next run tags its snapshot.
+            if runner.job.hooks.strict.contains(&Hook::After) {
+                self.note_result(BackupResult::Failed);
+            }
             match runner.hook(Hook::After, &[("FARSHORE_SNAPSHOT", id.to_string())], Some(run)).await {
                 Err(exit) if runner.job.hooks.strict.contains(&Hook::After) => {
                     saved = Err(after_saving(exit))
@@ -308,15 +312,25 @@ impl Backup<'_> {
         });
     }
 
+    /// Notes the tag that the run's snapshot needs to show this result, if any.
+    fn note_result(&self, result: BackupResult) {
+        // An unchanged source has the snapshot of an earlier run, which this run can only confirm.
+        let is_own = |own: &&Snapshot| own.summary.snapshot_id.is_some() || result == BackupResult::Good;
+        let Some(own) = self.snapshot.as_ref().filter(is_own) else { return };
+        self.runner.agent.store.update_results(&self.runner.job.name, |results| {
+            match result.tag().filter(|_| own.result < result) {
+                Some(tag) => results.untagged.insert(own.id.to_string(), tag.into()),
+                None => results.untagged.remove(&own.id.to_string()),
+            };
+        });
+    }
+
     /// Tags the run's snapshot if it does not show this result yet, and those that earlier runs could not tag.
     async fn mark(&self, result: BackupResult) {
         let (runner, store, name) = (self.runner, &self.runner.agent.store, &self.runner.job.name);
-        // An unchanged source has the snapshot of an earlier run.
-        let own =
-            self.snapshot.as_ref().filter(|own| own.result < result && own.summary.snapshot_id.is_some());
-        own.zip(result.tag()).into_iter().for_each(|(own, tag)| {
-            store.update_results(name, |results| _ = results.untagged.insert(own.id.to_string(), tag.into()))
-        });
+        self.note_result(result);
+        let has_failed = result == BackupResult::Failed;
+        store.update_results(name, |results| results.was_tag_refused &= has_failed);
         for (id, tag) in store.results(name).untagged.into_iter().filter(|_| self.snapshot.is_some()) {
             let stop = async {
                 runner.stopped(Some(self.run)).await;
@@ -327,7 +341,10 @@ impl Backup<'_> {
             {
                 Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
                 // The snapshot may be gone, or the key put-only.
-                Ok(_) => store.update_results(name, |results| _ = results.untagged.remove(&id)),
+                Ok(code) => store.update_results(name, |results| {
+                    results.untagged.remove(&id);
+                    results.was_tag_refused |= has_failed && code != exit::OK;
+                }),
             }
         }
     }

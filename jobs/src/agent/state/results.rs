@@ -35,6 +35,8 @@ pub struct Results {
     pub collapsed: Option<(u64, String)>,
     /// The snapshots that still need the tag of their run's result, with that tag.
     pub untagged: BTreeMap<String, String>,
+    /// Whether a run has failed since the last success, and its snapshot could not be tagged.
+    pub was_tag_refused: bool,
     /// Whether its hooks were seen to attach or detach a store.
     pub attaches_stores: bool,
 }
@@ -89,6 +91,11 @@ impl Results {
                 .collect(),
             ..Results::new(now_ms)
         }
+    }
+
+    /// Whether a failed or killed run may have left a snapshot that looks good.
+    pub(crate) fn has_untagged_failure(&self) -> bool {
+        self.was_tag_refused || self.untagged.values().any(|tag| Some(&**tag) == BackupResult::Failed.tag())
     }
 
     /// Records that the agent ended during a backup.
