@@ -104,7 +104,7 @@ async fn check_retention(job: &Job, global: &Global, notes: &mut Notes) {
         let access = profile::open_any_key(global).await?;
         let Ok(repository) = access.whole() else {
             return Ok(Some(
-                "a put-only key cannot remove snapshots, so --keep-… fails every run; use forget --set-policy instead",
+                "a put-only key cannot remove snapshots, so --keep-… fails every run; use --keep-last 0 and forget --set-policy instead",
             ));
         };
         notes.has_policy = repository.settings().await?.0.retention.is_some();
