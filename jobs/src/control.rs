@@ -3,20 +3,24 @@
 use crate::agent;
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease::{cluster_name, send_report};
-use crate::agent::state::{Hold, Memory, Request};
+use crate::agent::state::{Hold, Kind, Memory, Request};
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::edit::{self, ACCEPT};
 use crate::exit::Exit;
 use crate::file::{JobsFile, path_text};
-use crate::input::paths;
+use crate::input::{paths, profile};
 use crate::install::local::sheet;
 use crate::output::terminal::warn;
-use crate::output::zone;
 use crate::record;
 use crate::{environment, timer};
+use farshore_client::list::Filter;
+use farshore_client::tag::TagChange;
 use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
+use farshore_sdk::local_cluster;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -159,12 +163,17 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     let name = cluster_name(&job, &global);
-    let report = if results.has_untagged_failure() {
-        let since = results.saved_ms.map(|ms| format!(" after {}", zone::time(ms))).unwrap_or_default();
+    local_cluster::note_cause(global.profile(), global.repo.as_deref(), &name, &job.name, None);
+    let is_tagged = Box::pin(tag_snapshots(&results.untagged, &global)).await.is_ok();
+    let report = if results.was_tag_refused || !is_tagged && results.awaits_failed_tag() {
+        let history = file.config.state_of(&job).history();
+        let good = history.runs().filter(|run| run.kind == Kind::Backup && !run.has_failed());
+        let which = good.filter_map(|run| run.snapshot_id?.parse::<SnapshotId>().ok()).next();
+        let which = which.map_or("newest snapshots".into(), |id| format!("snapshots after {}", id.short()));
         notes.warnings.push(format!(
-            "this job's snapshots{since} are of failed runs, but may be listed as good. So that they displace \
-             no good one, the status still lists the job. Forget them by their ids, then run `farshore agent \
-             forget {name}`"
+            "this job's {which} are of failed runs, but may be listed as good. The status keeps listing the \
+             job, which protects its good snapshots. Forget the failed ones by their ids, with a key that is \
+             not put-only, then run `farshore agent forget {name}`"
         ));
         JobReport::Planned { promised_ms: None }
     } else {
@@ -183,4 +192,20 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
         notes.info.push(timer::remove(&file.path).await?);
     }
     Ok(notes)
+}
+
+/// Gives snapshots, by id, the tags that a job's next run would have given them.
+async fn tag_snapshots(untagged: &BTreeMap<String, String>, global: &Global) -> Result<(), Exit> {
+    if untagged.is_empty() {
+        return Ok(());
+    }
+    let repository = profile::open(global).await?;
+    for snapshot in repository.snapshots(&Filter::default()).await? {
+        if let Some(tag) = untagged.get(&snapshot.id.to_string()) {
+            repository
+                .tag(&snapshot, &TagChange::Edit { add: vec![tag.clone()], remove: Vec::new() })
+                .await?;
+        }
+    }
+    Ok(())
 }

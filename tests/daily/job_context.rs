@@ -139,7 +139,9 @@ fn a_run_that_is_killed_during_its_hook_displaces_no_good_snapshot() {
     home.ok(&["schedule", "run"]);
     assert_eq!(failed(), [false, true, false]);
     kill_a_run();
-    assert!(home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
+    assert!(!home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
+    assert_eq!(failed(), [false, true, false, true], "the removal marks it");
+    assert!(!home.text(&["status"]).contains("running"));
     home.ok(&["forget", "--keep-last=1"]);
     assert_eq!(failed().len(), 2, "the last good one and the killed one");
 }
@@ -179,11 +181,15 @@ fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
     assert_eq!(kept(), 2);
+    let good = home.json(&["snapshots"])[1]["short_id"].as_str().unwrap().to_owned();
     home.write("source/bad", "bad");
     for _ in 0..2 {
         home.fails(&["schedule", "run"], 1, "the after hook failed");
     }
-    assert!(home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
+    assert!(
+        home.text(&["schedule", "remove", "source"]).contains(&format!("after {good} are of failed runs"))
+    );
+    assert!(!home.text(&["status"]).contains("farshore schedule run"));
     assert_eq!(kept(), 4, "the removal of the job does not make them good");
 }
 

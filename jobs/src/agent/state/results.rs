@@ -93,9 +93,9 @@ impl Results {
         }
     }
 
-    /// Whether a failed or killed run may have left a snapshot that looks good.
-    pub(crate) fn has_untagged_failure(&self) -> bool {
-        self.was_tag_refused || self.untagged.values().any(|tag| Some(&**tag) == BackupResult::Failed.tag())
+    /// Whether the snapshot of a failed or killed run still needs its tag.
+    pub(crate) fn awaits_failed_tag(&self) -> bool {
+        self.untagged.values().any(|tag| Some(&**tag) == BackupResult::Failed.tag())
     }
 
     /// Records that the agent ended during a backup.
