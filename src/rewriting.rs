@@ -27,8 +27,8 @@ pub(crate) async fn select(
     if !args.dry_run {
         repository.check_may_revise().await?;
     }
-    let (mut snapshots, mut seen) =
-        (select_snapshots(repository, &args.snapshots, args.filter).await?, BTreeSet::new());
+    let mut snapshots = select_snapshots(repository, &args.snapshots, args.filter).await?;
+    let mut seen = BTreeSet::new();
     snapshots.retain(|snapshot| seen.insert(snapshot.id));
     let mut options = Options::default();
     (options.forget, options.dry_run) = (args.forget, args.dry_run);
@@ -44,7 +44,8 @@ pub(crate) async fn run(
     damage: Option<&Damage>,
     global: &Global,
 ) -> Result<Summary, Exit> {
-    let (mut summary, mut code) = (Summary { dry_run: options.dry_run, ..Summary::default() }, 0);
+    let mut summary = Summary { dry_run: options.dry_run, ..Summary::default() };
+    let mut code = 0;
     for snapshot in snapshots {
         let paths = Arc::new(PathLog {
             meter: Meter::new(global, Work::Rewrite),
@@ -85,7 +86,8 @@ pub(crate) async fn run(
 fn print_result(original: &Snapshot, done: &Rewritten, global: &Global) {
     let Rewritten { snapshot, files_removed, bytes_removed, bytes_read, .. } = *done;
     if global.json {
-        let (old_snapshot_id, new_snapshot_id) = (Id::new(original.id), snapshot.map(Id::new));
+        let old_snapshot_id = Id::new(original.id);
+        let new_snapshot_id = snapshot.map(Id::new);
         return json::print(&Changed {
             old_snapshot_id,
             new_snapshot_id,
@@ -185,7 +187,8 @@ impl Summary {
             (false, _, true) => ("changed", "; the originals are in the trash"),
             (false, _, false) => ("changed", "; the originals stay until you repeat this with --forget"),
         };
-        let (changed, unchanged) = (count(self.changed_snapshots, "snapshot"), self.unchanged_snapshots);
+        let changed = count(self.changed_snapshots, "snapshot");
+        let unchanged = self.unchanged_snapshots;
         print_info(global, &format!("{changed} {verb}, {unchanged} unchanged{originals}"));
     }
 }

@@ -47,7 +47,8 @@ impl Dialect {
     pub fn read(self, response: &HeaderMap) -> Headers {
         let own = |header: &HeaderName| {
             let values: Vec<&[u8]> = response.get_all(header).iter().map(HeaderValue::as_bytes).collect();
-            let (header, bytes) = (header.as_str(), values.join(&b','));
+            let header = header.as_str();
+            let bytes = values.join(&b',');
             let user = ["x-amz-meta-", "x-goog-meta-", "x-ms-meta-"]
                 .iter()
                 .find_map(|start| header.strip_prefix(start));
@@ -79,7 +80,8 @@ impl Dialect {
 
     /// The header that stores a saved one, if there is one. `prefix` starts those of user metadata.
     pub fn write(self, prefix: &str, name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
-        let (mut bytes, user) = (original(name, value), name.strip_prefix(USER));
+        let mut bytes = original(name, value);
+        let user = name.strip_prefix(USER);
         match self {
             _ if bytes.is_ascii() => {}
             Dialect::Azure => return None,
@@ -196,7 +198,9 @@ mod tests {
     fn missing_extra_and_garbled_headers_differ() {
         let one = |name: &str, value: &str| Headers::from([(name.into(), value.into())]);
         let differs = |wanted, found| Dialect::Compatible.difference(wanted, found).is_some();
-        let (none, plain, word) = (Headers::new(), one("meta.a", "é"), one("meta.a", "=?UTF-8?B?w6k=?="));
+        let none = Headers::new();
+        let plain = one("meta.a", "é");
+        let word = one("meta.a", "=?UTF-8?B?w6k=?=");
         let default = one("content-type", "binary/octet-stream");
         assert!(differs(&none, &plain) && differs(&plain, &none) && differs(&plain, &word));
         assert!(!differs(&none, &default));

@@ -145,8 +145,11 @@ pub(crate) fn with_element(xml: &[u8], name: &str, text: &str) -> Vec<u8> {
 
 pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn std::error::Error>> {
     let mut reader = quick_xml::Reader::from_str(std::str::from_utf8(xml)?);
-    let (mut page, mut entries, mut entry) = (Fields::new(), Vec::new(), None::<Fields>);
-    let (mut depth, mut text) = (0usize, String::new());
+    let mut page = Fields::new();
+    let mut entries = Vec::new();
+    let mut entry = None::<Fields>;
+    let mut depth = 0usize;
+    let mut text = String::new();
     loop {
         match reader.read_event()? {
             Event::Start(start) => {

@@ -96,8 +96,12 @@ mod tests {
             let period = LockPeriod::parse(Provider::S3, text).unwrap();
             assert_eq!(period.to_string().try_into(), Ok(period));
             for now in (0..100).map(|at| 1_800_000_000_000 + at * period.step_ms() / 40) {
-                let (least, until) = (now + period.pass_ms() + period.as_ms(), period.until_ms(now));
-                assert!(least < until && until <= least + period.step_ms() && until % 1_000 == 0, "{text}");
+                let least = now + period.pass_ms() + period.as_ms();
+                let until = period.until_ms(now);
+                assert!(
+                    least < until && until <= least + period.step_ms() && until.is_multiple_of(1_000),
+                    "{text}"
+                );
             }
         }
         assert_eq!(LockPeriod::parse(Provider::S3, "off").unwrap().until_ms(7), 7);

@@ -81,7 +81,8 @@ impl Bucket {
     /// Like [`Bucket::connect`], with options that override `env`. Their prefix is ignored.
     pub fn connect_with(options: BucketOptions, env: Environment) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
-            let (provider, learned) = (options.url.provider, Arc::<Learned>::default());
+            let provider = options.url.provider;
+            let learned = Arc::<Learned>::default();
             let layer = |transport| ExactKeys { provider, learned: learned.clone(), transport };
             let connected = connect_through(layer, true, &options, &env).await;
             let store: Arc<dyn Store> = match connected.map_err(io::Error::other)? {
@@ -132,7 +133,8 @@ impl Bucket {
         range: Range<u64>,
         etag: Option<String>,
     ) -> io::Result<(Object, Bytes)> {
-        let (pinned, if_match) = (etag.clone(), etag.filter(|etag| !etag.starts_with(WEAK)));
+        let pinned = etag.clone();
+        let if_match = etag.filter(|etag| !etag.starts_with(WEAK));
         let options = GetOptions { range: Some(range.into()), if_match, ..GetOptions::default() };
         match self.get(key, options, u64::MAX).await {
             // Not every server evaluates If-Match.
@@ -150,7 +152,8 @@ impl Bucket {
     ) -> BoxFuture<'a, io::Result<(Object, Bytes)>> {
         options.extensions = extra(Extra::Read);
         Box::pin(async move {
-            let (path, mut attempt) = (path_of(key), 0);
+            let path = path_of(key);
+            let mut attempt = 0;
             loop {
                 let mut found = self.call(self.store.get_opts(&path, options.clone())).await?;
                 let headers =

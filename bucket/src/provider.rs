@@ -149,7 +149,8 @@ pub(crate) async fn connect_through<C: HttpConnector>(
     farshore_proto::tls::share_cryptography();
     // A store whose saved variable names a file that is gone may not need it.
     let roots = extra_roots(options.url.provider, env).await.inspect_err(|why| tracing::warn!("{why}"));
-    let (bucket, roots) = (options.url.bucket.clone(), roots.unwrap_or_default());
+    let bucket = options.url.bucket.clone();
+    let roots = roots.unwrap_or_default();
     let server = Arc::new(Server {
         bucket,
         roots,
@@ -157,7 +158,8 @@ pub(crate) async fn connect_through<C: HttpConnector>(
         renewal: renewal(options.clone(), env.clone()),
         ..Server::default()
     });
-    let (http, retry) = (layer(Transport(server.clone())), retry());
+    let http = layer(Transport(server.clone()));
+    let retry = retry();
     match options.url.provider {
         Provider::S3 => {
             let (builder, sources) = aws_credentials::configure(s3_builder(options, env), env).await?;

@@ -20,7 +20,8 @@ pub async fn back_up(profile: &Path, name: &str, passphrase: &str, paths: Vec<Pa
 #[tokio::main]
 async fn main() -> Result<()> {
     let of = |name| env::var(name).expect("source the env file of `farshore dev` first");
-    let (profile, name) = (of("FARSHORE_PROFILE"), of("FARSHORE_REPOSITORY"));
+    let profile = of("FARSHORE_PROFILE");
+    let name = of("FARSHORE_REPOSITORY");
     let paths = env::args_os().skip(1).map(PathBuf::from).collect();
     println!("snapshot {} saved", back_up(profile.as_ref(), &name, &of("FARSHORE_PASSWORD"), paths).await?);
     Ok(())

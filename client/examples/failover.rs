@@ -43,7 +43,8 @@ async fn main() {
     let writer = Writer::connect(&cluster.profile()).await;
     let load = writer.load();
     println!("election timeouts: {}", cluster.election());
-    let (mut times, mut gaps) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut gaps = Vec::new();
     for round in 1..=rounds {
         cluster.wait_until_whole(&writer).await;
         load.lock().expect("lock poisoned").clear();
@@ -134,7 +135,8 @@ impl Writer {
     fn load(&self) -> Arc<Mutex<Vec<Instant>>> {
         let moments = Arc::new(Mutex::new(Vec::new()));
         for _ in 0..WRITERS {
-            let (writer, moments) = (self.clone(), moments.clone());
+            let writer = self.clone();
+            let moments = moments.clone();
             tokio::spawn(async move {
                 loop {
                     writer.write().await;

@@ -107,7 +107,9 @@ impl Floor {
 
     /// The time to hash a shard once, and to encrypt it once.
     fn one_pass(&self, shard: &Bytes) -> (Duration, Duration) {
-        let (mut hash, mut cipher, mut sums) = (Duration::ZERO, Duration::ZERO, SumBuilder::new());
+        let mut hash = Duration::ZERO;
+        let mut cipher = Duration::ZERO;
+        let mut sums = SumBuilder::new();
         let mut buffer = Vec::new();
         for frame in shard.chunks(FRAME_BYTES) {
             buffer.clear();

@@ -29,8 +29,8 @@ impl Repository {
     /// The attachments of the snapshots, newest first. Of equal ones, only the newest is returned.
     #[doc(hidden)]
     pub async fn attachments(&self) -> Result<Vec<Attachment>> {
-        let (keys, mut listed) =
-            (self.newest_keys().await?, records(self.catalogue(), self.id(), false).await?);
+        let keys = self.newest_keys().await?;
+        let mut listed = records(self.catalogue(), self.id(), false).await?;
         // A copy or a rewrite is committed long after its original was made.
         let dates = self.dates().await?;
         listed.sort_by_key(|(record, _)| {
@@ -47,7 +47,8 @@ impl Repository {
     /// Gives a snapshot another attachment. Fails if its description has changed since `old` was read.
     #[doc(hidden)]
     pub async fn replace_attachment(&self, old: &Attachment, bytes: &[u8]) -> Result<()> {
-        let (keys, record) = (self.newest_keys().await?, &old.record);
+        let keys = self.newest_keys().await?;
+        let record = &old.record;
         let entropy = self.host().entropy.as_ref();
         let change = RepoChange::Describe {
             snapshot: record.id,

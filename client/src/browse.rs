@@ -45,7 +45,8 @@ pub async fn page(
     let Spot::Dir(root) = find(source.as_ref(), snapshot, path).await? else {
         return Err(Error::Invalid(format!("{} is not a directory", String::from_utf8_lossy(path))));
     };
-    let (dir, (mut iter, total)) = (parse(path)?, DirIter::at(source, root, skip).await?);
+    let dir = parse(path)?;
+    let (mut iter, total) = DirIter::at(source, root, skip).await?;
     let mut entries = Vec::new();
     while entries.len() < limit
         && let Some(entry) = iter.next().await?

@@ -105,7 +105,8 @@ pub async fn diff(
     attributes: bool,
     each: &mut (dyn FnMut(Difference) + Send),
 ) -> Result<Totals> {
-    let (old, new) = (root_of(source.as_ref(), one).await?, root_of(source.as_ref(), other).await?);
+    let old = root_of(source.as_ref(), one).await?;
+    let new = root_of(source.as_ref(), other).await?;
     compare_trees(source, (old, new), attributes, &mut |difference, _| each(difference)).await
 }
 
@@ -194,7 +195,8 @@ impl Comparison<'_> {
             return;
         }
         let half = |root| Half { entries: DirIter::new(self.source.clone(), root), next: None };
-        let (old, new) = (old.map(half), new.map(half));
+        let old = old.map(half);
+        let new = new.map(half);
         self.open.push(Level { path, old, new });
     }
 
@@ -205,7 +207,8 @@ impl Comparison<'_> {
     /// Compares the next name. Returns false at the end.
     async fn step(&mut self) -> bool {
         let Some(level) = self.open.last_mut() else { return false };
-        let (pair, dir) = (level.pair().await, level.path.clone());
+        let pair = level.pair().await;
+        let dir = level.path.clone();
         let (old, new) = match pair {
             Ok((None, None)) => {
                 self.open.pop();
@@ -231,7 +234,8 @@ impl Comparison<'_> {
             Some(Node::Dir { root }) => Some(*root),
             _ => None,
         };
-        let (old_root, new_root) = (root(&old), root(&new));
+        let old_root = root(&old);
+        let new_root = root(&new);
         if let Some(change) = self.change(&old, &new) {
             let mut shown = absolute(&RelPath::root(), &path);
             if old_root.or(new_root).is_some() {

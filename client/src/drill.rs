@@ -112,7 +112,8 @@ pub async fn run(
 /// existing files could let a drill pass without reading the backup.
 async fn open_target(repository: &Repository, options: &Options) -> Result<Option<RealTarget>> {
     let Some(dir) = &options.dir else { return Ok(None) };
-    let (host, failed) = (repository.host(), |e| Error::local(format!("cannot use {}", dir.display()), e));
+    let host = repository.host();
+    let failed = |e| Error::local(format!("cannot use {}", dir.display()), e);
     let target = RealTarget::open(host, dir, WriteMode::default()).await.map_err(failed)?;
     if let Some(name) = &options.name {
         let own = format!("farshore-drill-{name}");

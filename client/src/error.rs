@@ -249,7 +249,8 @@ mod tests {
 
     #[test]
     fn messages_are_one_line_and_codes_follow_the_contract() {
-        let (id, tried) = (SnapshotId([0xab; 32]), vec!["a:1".to_string(), "b:2".to_string()]);
+        let id = SnapshotId([0xab; 32]);
+        let tried = vec!["a:1".to_string(), "b:2".to_string()];
         let io = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
         let cases = [
             (Error::RepositoryMissing("x".into()), 10),

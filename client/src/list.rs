@@ -150,7 +150,8 @@ async fn open_listing(ring: &KeyRing, listed: &[Listed], filter: &Filter) -> Lis
 
 /// Opens and sorts the snapshots. Also returns whether newer keys might open more.
 fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing, bool) {
-    let (mut all, mut later) = (Listing::default(), false);
+    let mut all = Listing::default();
+    let mut later = false;
     for listed in listed {
         match open(keys, listed) {
             Ok(snapshot) if filter.admits(&snapshot.info) => all.snapshots.push(snapshot),
@@ -158,7 +159,10 @@ fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing,
             Err(error) => {
                 later |= matches!(error, Error::LaterKeys { .. });
                 let (SnapshotRecord { id, committed_ms, .. }, marks) = listed;
-                let (id, committed_ms, marks, why) = (*id, *committed_ms, *marks, error.to_string());
+                let id = *id;
+                let committed_ms = *committed_ms;
+                let marks = *marks;
+                let why = error.to_string();
                 all.unreadable.push(Unreadable { id, committed_ms, marks, why });
             }
         }

@@ -241,7 +241,8 @@ mod tests {
     /// Naive backtracking over each `**` would take hours for this pattern.
     #[test]
     fn many_stars_cost_no_more_than_one() {
-        let (text, path) = ("a/**/".repeat(20) + "b", vec![b"a".as_slice(); 100]);
+        let text = "a/**/".repeat(20) + "b";
+        let path = vec![b"a".as_slice(); 100];
         assert!(!pattern(&text).matches(&path));
         assert!(pattern(&text).matches(&[path.as_slice(), &[b"b"]].concat()));
     }

@@ -70,7 +70,8 @@ impl Repository {
 
     async fn lost_packs(&self, nodes: &[NodeRecord]) -> Result<BTreeSet<PackNo>> {
         let counts = |id: NodeId| nodes.iter().any(|node| node.id == id && node.state.counts());
-        let (mut lost, mut from) = (BTreeSet::new(), Some(PackNo(0)));
+        let mut lost = BTreeSet::new();
+        let mut from = Some(PackNo(0));
         while let Some(first) = from {
             let page = self.catalogue().list_packs(self.id(), first).await?;
             lost.extend(page.packs.iter().filter(|pack| pack.stripe.is_lost(counts)).map(|pack| pack.no));

@@ -130,7 +130,8 @@ impl Rewrite<'_> {
     ) -> Result<Rewritten> {
         let Rewrite { repository, original, options, .. } = *self;
         let draft = self.build(replay, &*ctx.progress).await?;
-        let (info, dates) = (self.describe(&draft), repository.dates().await?);
+        let info = self.describe(&draft);
+        let dates = repository.dates().await?;
         let was_ms = dates.of(original.id, original.committed_ms);
         let date_ms = options.time_ms.unwrap_or(was_ms);
         let mut outcome =
@@ -181,7 +182,9 @@ impl Rewrite<'_> {
 
     /// Decides whether the draft may take the original's place.
     fn judge(&self, draft: &Draft, is_relabelled: bool, lock_ms: Option<u64>) -> Result<Rewritten> {
-        let (was, now, id) = (&self.original.info.stats, &draft.stats, self.original.id.short());
+        let was = &self.original.info.stats;
+        let now = &draft.stats;
+        let id = self.original.id.short();
         let has_new_gaps = now.unreadable > was.unreadable;
         let is_changed = is_relabelled || has_new_gaps || draft.root != self.original.info.root;
         let is_emptied = now.total_files + now.others == 0 && was.total_files + was.others > 0;
@@ -212,7 +215,8 @@ impl Rewrite<'_> {
 
     /// Keeps the times of the scan, by which `import` and `copy` know not to bring the original back.
     fn describe(&self, draft: &Draft) -> SnapshotInfo {
-        let (mut info, options) = (self.original.info.clone(), self.options);
+        let mut info = self.original.info.clone();
+        let options = self.options;
         let SnapshotStats { total_files, total_bytes, others, unreadable, .. } = draft.stats;
         info.stats = SnapshotStats { total_files, total_bytes, others, unreadable, ..info.stats };
         (info.root, info.unreadable) = (draft.root, draft.gaps.clone());

@@ -75,8 +75,10 @@ impl SavedFile {
     }
 
     fn fetch(&self, wanted: u64) -> BoxFuture<'static, Result<Vec<Bytes>>> {
-        let (chunks, content, size, from) =
-            (self.chunks.clone(), self.content.clone(), self.size, self.position);
+        let chunks = self.chunks.clone();
+        let content = self.content.clone();
+        let size = self.size;
+        let from = self.position;
         let (wanted, ahead) = if self.is_sequential {
             (wanted.max(SEQUENTIAL_BYTES_MIN), VIEW_AHEAD_BYTES)
         } else {

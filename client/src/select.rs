@@ -37,7 +37,8 @@ impl Select {
     /// Compiles the patterns. Do that once to test many paths.
     #[doc(hidden)]
     pub fn compile(&self) -> Selector {
-        let (include, exclude) = (PatternList::new(&self.include), PatternList::new(&self.exclude));
+        let include = PatternList::new(&self.include);
+        let exclude = PatternList::new(&self.exclude);
         Selector { include, exclude, sample: self.sample }
     }
 

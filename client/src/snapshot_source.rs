@@ -280,7 +280,8 @@ impl SnapshotFile {
 
     /// Returns the next chunks, covering at least `bytes` unless the file ends.
     async fn places(&mut self, bytes: u64) -> io::Result<Vec<Placed>> {
-        let (mut places, mut sum) = (Vec::new(), 0);
+        let mut places = Vec::new();
+        let mut sum = 0;
         while sum < bytes {
             let Some(placed) = self.next_place().await? else { break };
             sum += u64::from(placed.len);

@@ -184,7 +184,8 @@ impl State {
         let known = self.packs.values().find(|p| p.repo == repo && p.id == pack.id).map(|p| p.no);
         let no = known.unwrap_or(PackNo(self.packs.len() as u64 + 1));
         if known.is_none() {
-            let (k, m) = (pack.scheme.k() as u8, pack.scheme.m() as u8);
+            let k = pack.scheme.k() as u8;
+            let m = pack.scheme.m() as u8;
             let stripe = StripeRecord {
                 id: StripeId::of(repo, pack.id, k, m, CODEC_RS),
                 scheme: pack.scheme,
@@ -460,7 +461,8 @@ impl Planter {
         let id = RepoId([7; 16]);
         let keys = master.keys(id);
         let note = SlotNote { user: "tester".into(), host: "bench".into(), created_ms: 1 };
-        let (secret, entropy) = (Secret::passphrase("secret"), &real::OsEntropy);
+        let secret = Secret::passphrase("secret");
+        let entropy = &real::OsEntropy;
         let slot = wrap(id, &master, &master, &secret, KdfParams::CHEAPEST, &note, entropy).unwrap();
         let record = RepoRecord {
             id,
@@ -519,7 +521,8 @@ impl Planter {
         let Some(pack) = self.packs.remove(&slot) else { return };
         let pack = pack.close();
         let repo = self.keys.repo();
-        let (k, m) = (self.scheme.k() as u8, self.scheme.m() as u8);
+        let k = self.scheme.k() as u8;
+        let m = self.scheme.m() as u8;
         let stripe = StripeId::of(repo, pack.id, k, m, CODEC_RS);
         let mut shards = Vec::new();
         for (index, payload) in
@@ -552,7 +555,8 @@ impl Planter {
 
     /// Stores a file's contents, cut every `cut` bytes.
     pub async fn content(&mut self, bytes: &[u8], cut: usize) -> Content {
-        let (mut builder, mut made) = (ContentBuilder::new(self.keys.clone()), Vec::new());
+        let mut builder = ContentBuilder::new(self.keys.clone());
+        let mut made = Vec::new();
         for piece in bytes.chunks(cut) {
             let id = self.chunk(PackKind::Data, piece).await;
             builder.push(ContentChunk { id, len: piece.len() as u32 }, &mut made);
@@ -565,7 +569,8 @@ impl Planter {
     /// Stores a directory; entries may come in any order.
     pub async fn dir(&mut self, mut entries: Vec<Entry>) -> ChunkId {
         entries.sort_by(|a, b| a.name.cmp(&b.name));
-        let (mut builder, mut made) = (DirBuilder::new(self.keys.clone()), Vec::new());
+        let mut builder = DirBuilder::new(self.keys.clone());
+        let mut made = Vec::new();
         entries.iter().for_each(|entry| builder.push(entry, &mut made).unwrap());
         let root = builder.finish(&mut made).id;
         self.nodes(made).await;
@@ -623,7 +628,8 @@ pub fn entry(name: &[u8], node: Node) -> Entry {
     let mode = if matches!(node, Node::Dir { .. }) { 0o755 } else { 0o644 };
     let time = FileTime { secs: 1_700_000_000, nanos: 123_456_789 };
     // Use our own ids, so that the test needs no privileges.
-    let (uid, gid) = (os::user_id(), os::group_id());
+    let uid = os::user_id();
+    let gid = os::group_id();
     let meta = Meta { mode, uid, gid, mtime: time, ctime: time, nlink: 1, ..Meta::default() };
     Entry { name: name.to_vec(), node, meta, inconsistent: false }
 }

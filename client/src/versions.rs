@@ -69,7 +69,8 @@ pub async fn versions(source: &dyn ChunkSource, snapshots: &[Snapshot], path: &[
             version.snapshots.push(snapshot.id);
         } else {
             let entry = ListedEntry::new(absolute(&RelPath::root(), &path), entry.clone());
-            let (newest, oldest) = (snapshot.clone(), snapshot.clone());
+            let newest = snapshot.clone();
+            let oldest = snapshot.clone();
             result.versions.push(Version { entry, newest, oldest, snapshots: vec![snapshot.id] });
         }
     }

@@ -156,7 +156,8 @@ impl Tasks {
             );
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, why));
         }
-        let (id, began_ms) = (tasks.front().map_or(1, |task| task.id + 1), SystemClock.now_ms());
+        let id = tasks.front().map_or(1, |task| task.id + 1);
+        let began_ms = SystemClock.now_ms();
         let (counts, outcome, cancelled) = Default::default();
         let task = Arc::new(Task { id, kind, subject, began_ms, bytes_total, counts, outcome, cancelled });
         tasks.push_front(task.clone());

@@ -69,14 +69,16 @@ pub(crate) struct Term {
 impl Term {
     /// The number times `factor`; `None` unless that is a whole number and fits.
     pub(crate) fn times(self, factor: u64) -> Option<u64> {
-        let (product, scale) = (u128::from(self.digits) * u128::from(factor), 10u128.pow(self.decimals));
+        let product = u128::from(self.digits) * u128::from(factor);
+        let scale = 10u128.pow(self.decimals);
         u64::try_from(product / scale).ok().filter(|_| product % scale == 0)
     }
 }
 
 /// Splits a duration into its terms. A repeated unit is refused: it is most likely a typo.
 pub(crate) fn terms(text: &str) -> Option<Vec<Term>> {
-    let (mut terms, mut rest) = (Vec::<Term>::new(), text.trim());
+    let mut terms = Vec::<Term>::new();
+    let mut rest = text.trim();
     if rest == "0" {
         return Some(vec![Term { digits: 0, decimals: 0, unit: Unit::Hours }]);
     }

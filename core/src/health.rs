@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn only_failures_of_the_node_itself_are_remembered() {
-        let (health, node) = (NodeHealth::new(), NodeId(1));
+        let health = NodeHealth::new();
+        let node = NodeId(1);
         health.record_failure(
             node,
             &ShardError::Missing(node, ShardId { stripe: StripeId([0; 16]), index: 0 }),
@@ -274,7 +275,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backoff_doubles_while_a_node_stays_unreachable() {
-        let (health, node) = (NodeHealth::new(), NodeId(1));
+        let health = NodeHealth::new();
+        let node = NodeId(1);
         let gone = ShardError::Unreachable(node, String::new());
         for doublings in [0, 1, 2, 3, 3] {
             assert!(health.readable(node));
@@ -296,7 +298,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn at_most_half_of_the_nodes_are_marked_slow_and_marks_expire() {
-        let (health, nodes) = (NodeHealth::new(), [1, 2, 3, 4, 5, 6].map(NodeId));
+        let health = NodeHealth::new();
+        let nodes = [1, 2, 3, 4, 5, 6].map(NodeId);
         health.mark_slow(nodes[0], 6);
         assert!(!health.readable(nodes[0]) && health.writable(nodes[0]));
         nodes.iter().for_each(|node| health.mark_slow(*node, 6));
@@ -307,7 +310,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_reported_as_slow_is_deprioritised_for_a_while() {
-        let (health, nodes) = (NodeHealth::new(), [1, 2].map(NodeId));
+        let health = NodeHealth::new();
+        let nodes = [1, 2].map(NodeId);
         health.set_reported_slow([nodes[0]]);
         assert!(!health.readable(nodes[0]) && health.writable(nodes[0]));
         assert!(health.readable(nodes[1]));
@@ -323,7 +327,8 @@ mod tests {
 
     #[test]
     fn the_hedge_delay_follows_throughput() {
-        let (health, bytes) = (NodeHealth::new(), 8 << 20);
+        let health = NodeHealth::new();
+        let bytes = 8 << 20;
         let ms = || health.hedge_delay(bytes).as_millis() as u64 - HEDGE_MS;
         assert_eq!(ms(), bytes / HEDGE_BYTES_PER_MS_FIRST);
         health.record_read(THROUGHPUT_SAMPLE_BYTES_MIN - 1, Duration::from_secs(60));

@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn another_scheme_is_another_stripe() {
-        let (repo, pack) = (RepoId([1; 16]), PackId([2; 32]));
+        let repo = RepoId([1; 16]);
+        let pack = PackId([2; 32]);
         assert_ne!(StripeId::of(repo, pack, 4, 2, 1), StripeId::of(repo, pack, 8, 4, 1));
     }
 }

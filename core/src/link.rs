@@ -79,7 +79,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_transfers_add_up_and_queueing_does_not_count() {
-        let (link, began) = (Link::default(), Instant::now());
+        let link = Link::default();
+        let began = Instant::now();
         assert_eq!(link.window(), 0);
         tokio::time::sleep(Duration::from_secs(1)).await;
         link.record_transfer(3 << 20, began);

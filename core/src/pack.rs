@@ -220,7 +220,8 @@ fn parse_table(tail: &[u8], pack_len: u64) -> Option<PackTable> {
         return None;
     }
     let kind = kind_of(trailer[9])?;
-    let (count, table_len) = (number(12)? as usize, number(16)? as usize);
+    let count = number(12)? as usize;
+    let table_len = number(16)? as usize;
     if count > PACK_CHUNKS_MAX || table_len != count * ROW_BYTES {
         return None;
     }
@@ -267,7 +268,8 @@ mod tests {
             builder.close()
         };
         assert_ne!(made(0).id, made(7).id);
-        let (bytes, len) = (made(7).bytes, made(7).bytes.len() as u64);
+        let bytes = made(7).bytes;
+        let len = made(7).bytes.len() as u64;
         assert_eq!(read_table(&bytes, len).unwrap().chunks, made(0).chunks);
     }
 

@@ -268,7 +268,9 @@ impl<'a> Problem<'a> {
         let hash = u128::from_le_bytes(stripe.0);
         let order = draw_order(copyset, once.into_values());
         let n = scheme.n();
-        let (mut regions, mut providers, mut provider) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut regions = BTreeMap::new();
+        let mut providers = BTreeMap::new();
+        let mut provider = Vec::new();
         let region = order.iter().map(|node| {
             *regions.entry(node.region.as_str()).or_insert_with(|| {
                 let name = if scheme.per_provider() < n { node.region.provider() } else { "" };
@@ -444,7 +446,8 @@ impl<'a> Solver<'a> {
             return open.next().map(|rank| (rank, ChoiceReason::Drawn));
         }
         let load = |&rank: &usize| {
-            let (provider, region) = (self.problem.provider_of(rank), self.problem.region[rank]);
+            let provider = self.problem.provider_of(rank);
+            let region = self.problem.region[rank];
             (self.at_provider[provider], self.in_region[region], self.on_node[rank], rank)
         };
         open.min_by_key(load).map(|rank| (rank, ChoiceReason::Lightest))

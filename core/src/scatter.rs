@@ -94,7 +94,8 @@ async fn put(io: &dyn ShardIo, shard: ShardPut, index: usize, node: NodeId, paus
     if !pause.is_zero() {
         tokio::time::sleep(pause).await;
     }
-    let (id, hash) = (shard.header.id, shard.header.hash);
+    let id = shard.header.id;
+    let hash = shard.header.hash;
     let result = io.put(node, shard).await.and_then(|receipt| {
         let right = receipt == Receipt { node, shard: id, hash };
         right
@@ -138,7 +139,8 @@ impl<'a> ScatterState<'a> {
         puts: &'a [ShardPut],
     ) -> Self {
         let header = &puts.first().expect("a stripe has at least two shards").header;
-        let (stripe, scheme) = (header.id.stripe, header.scheme);
+        let stripe = header.id.stripe;
+        let scheme = header.scheme;
         let in_order = puts.iter().enumerate().all(|(i, put)| usize::from(put.header.id.index) == i);
         assert!(in_order && puts.len() == scheme.n(), "the n shards of a stripe, in order");
         assert!(puts.iter().all(|put| put.header.id.stripe == stripe), "the shards of one stripe");
@@ -149,7 +151,8 @@ impl<'a> ScatterState<'a> {
         let slow = health.slow();
         if candidates.iter().any(|c| slow.contains(&c.id)) {
             let quick = candidates.iter().filter(|c| !reserve.contains(&c.id) && !slow.contains(&c.id));
-            let (quick, none) = (quick.cloned().collect::<Vec<_>>(), vec![None; puts.len()]);
+            let quick = quick.cloned().collect::<Vec<_>>();
+            let none = vec![None; puts.len()];
             if assign(stripe, scheme, per_node, &quick, &none, &|_, _| false).level == Level::Full {
                 reserve.extend(slow);
             }
@@ -292,7 +295,9 @@ mod tests {
 
     #[tokio::test]
     async fn all_is_well() {
-        let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+        let io = FakeIo::new();
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         let found = scatter(&io, &health, &candidates(&[2, 2, 2]), &puts).await;
         check(&io, &found, &puts);
         assert_eq!((found.level, found.failed.len()), (Level::Full, 0));
@@ -302,7 +307,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_dead_node_is_replaced_and_then_avoided() {
-        let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+        let io = FakeIo::new();
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         io.set(NodeId(1), Fault::Unreachable);
         let found = scatter(&io, &health, &candidates(&[3, 3, 3]), &puts).await;
         let all = candidates(&[2, 2, 2]);
@@ -323,7 +330,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_node_is_passed_over_where_others_are_enough() {
-        let (health, puts) = (NodeHealth::new(), puts_of(scheme(), PACK));
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         health.set_reported_slow([NodeId(1)]);
         for (sizes, asked) in [([3, 3, 3], 0), ([2, 2, 2], 1)] {
             let io = FakeIo::new();
@@ -335,7 +343,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_region_leaves_two_shards_a_node() {
-        let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+        let io = FakeIo::new();
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         io.set(NodeId(5), Fault::Unreachable);
         io.set(NodeId(6), Fault::Unreachable);
         let found = scatter(&io, &health, &candidates(&[2, 2, 2]), &puts).await;
@@ -347,7 +357,9 @@ mod tests {
     /// One full disk must not put three shards of every pack in the largest region.
     #[tokio::test]
     async fn the_neighbour_of_a_full_node_takes_two() {
-        let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+        let io = FakeIo::new();
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         io.set(NodeId(7), Fault::Full);
         let found = scatter(&io, &health, &candidates(&[3, 2, 2]), &puts).await;
         check(&io, &found, &puts);
@@ -359,7 +371,9 @@ mod tests {
     #[tokio::test]
     async fn full_refusing_and_faulty_nodes_are_skipped() {
         for fault in [Fault::Full, Fault::Refuse, Fault::WrongReceipt, Fault::Corrupt] {
-            let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+            let io = FakeIo::new();
+            let health = NodeHealth::new();
+            let puts = puts_of(scheme(), PACK);
             let all = candidates(&[3, 3, 3]);
             let drawn = ScatterState::new(&health, scheme().m(), &all, &puts).assign_open();
             let (_, bad) = drawn[0];
@@ -374,7 +388,9 @@ mod tests {
 
     #[tokio::test]
     async fn all_nodes_unreachable() {
-        let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+        let io = FakeIo::new();
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
         let all = candidates(&[2, 2, 2]);
         all.iter().for_each(|c| io.set(c.id, Fault::Unreachable));
         let found = scatter(&io, &health, &all, &puts).await;
@@ -390,7 +406,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_on_its_second_try_gets_nothing_new() {
-        let (health, puts, all) = (NodeHealth::new(), puts_of(scheme(), PACK), candidates(&[2, 2, 2]));
+        let health = NodeHealth::new();
+        let puts = puts_of(scheme(), PACK);
+        let all = candidates(&[2, 2, 2]);
         let mut work = ScatterState::new(&health, scheme().m(), &all, &puts);
         let drawn = work.assign_open();
         let fails = |at: usize| {
@@ -413,7 +431,9 @@ mod tests {
     #[tokio::test]
     async fn a_transient_failure_is_retried() {
         for slow in [None, Some(NodeId(3))] {
-            let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
+            let io = FakeIo::new();
+            let health = NodeHealth::new();
+            let puts = puts_of(scheme(), PACK);
             health.set_reported_slow(slow);
             io.set(NodeId(3), Fault::UnreachableOnce);
             let found = scatter(&io, &health, &candidates(&[2, 2, 2]), &puts).await;

@@ -74,7 +74,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, BadUnit> {
 
 /// Writes seconds as `0:07` or `2:15:03`, as restic does.
 pub fn clock(seconds: u64) -> String {
-    let (h, m, s) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let h = seconds / 3600;
+    let m = seconds / 60 % 60;
+    let s = seconds % 60;
     if h > 0 { format!("{h}:{m:02}:{s:02}") } else { format!("{m}:{s:02}") }
 }
 
@@ -88,7 +90,8 @@ const CYCLE_DAYS: i64 = 146_097;
 
 /// The (year, month, day) of a day counted from 1970-01-01, in the proleptic Gregorian calendar.
 pub fn civil(day: i64) -> (i64, i64, i64) {
-    let (cycles, day) = (day.div_euclid(CYCLE_DAYS), day.rem_euclid(CYCLE_DAYS));
+    let cycles = day.div_euclid(CYCLE_DAYS);
+    let day = day.rem_euclid(CYCLE_DAYS);
     let date = EPOCH.date() + SignedDuration::from_secs(day * DAY_SECS);
     (cycles * CYCLE_YEARS + i64::from(date.year()), date.month().into(), date.day().into())
 }
@@ -96,8 +99,10 @@ pub fn civil(day: i64) -> (i64, i64, i64) {
 /// The day, counted from 1970-01-01, of the first of a month: the inverse of [`civil`].
 /// A month outside 1 to 12 carries into the year.
 pub fn first_of_month(year: i64, month: i64) -> i64 {
-    let (year, month) = (year + (month - 1).div_euclid(12), (month - 1).rem_euclid(12) + 1);
-    let (cycles, year) = (year.div_euclid(CYCLE_YEARS), year.rem_euclid(CYCLE_YEARS));
+    let year = year + (month - 1).div_euclid(12);
+    let month = (month - 1).rem_euclid(12) + 1;
+    let cycles = year.div_euclid(CYCLE_YEARS);
+    let year = year.rem_euclid(CYCLE_YEARS);
     cycles * CYCLE_DAYS + days_since_epoch(date(year as i16, month as i8, 1))
 }
 
@@ -123,7 +128,8 @@ pub fn rfc3339(unix_ms: u64) -> String {
 /// digits, and one before 0 has a sign.
 pub fn date_time(unix_secs: i64, separator: char) -> String {
     let (year, month, day) = civil(unix_secs.div_euclid(DAY_SECS));
-    let (sign, year) = (if year < 0 { "-" } else { "" }, year.abs());
+    let sign = if year < 0 { "-" } else { "" };
+    let year = year.abs();
     let time = EPOCH.time().wrapping_add(SignedDuration::from_secs(unix_secs.rem_euclid(DAY_SECS)));
     format!("{sign}{year:04}-{month:02}-{day:02}{separator}{time}")
 }
@@ -186,7 +192,8 @@ mod tests {
     /// Hinnant's civil-from-days, as an independent reference.
     fn reference_date(day: i64) -> (i64, i64, i64) {
         let z = day + 719_468;
-        let (era, doe) = (z.div_euclid(146_097), z.rem_euclid(146_097));
+        let era = z.div_euclid(146_097);
+        let doe = z.rem_euclid(146_097);
         let yoe = (doe - doe / 1_460 + doe / 36_524 - doe / 146_096) / 365;
         let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
         let mp = (5 * doy + 2) / 153;

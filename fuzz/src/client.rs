@@ -122,7 +122,8 @@ impl ChunkSource for PrefixSource {
 fn tree(bytes: &[u8]) {
     let source =
         Arc::new(PrefixSource(pieces(bytes).into_iter().map(Bytes::copy_from_slice).collect(), 0.into()));
-    let (root, mut last) = (ChunkId([0; 32]), Vec::new());
+    let root = ChunkId([0; 32]);
+    let mut last = Vec::new();
     let mut entries = DirIter::new(source.clone(), root);
     // Nodes may be shared many times, so the iteration can be practically endless.
     for _ in 0..100 {
@@ -252,7 +253,8 @@ fn is_list(bytes: &[u8]) -> bool {
     // The table, an id, the description and the lengths of both.
     let tail = number(8) * 44 + 32 + number(4) + 8;
     let sum = checksum(&[&bytes[bytes.len().saturating_sub(tail)..]]);
-    let (len, list) = (bytes.len() + sum.len(), MemoryFile([bytes, &sum].concat()));
+    let len = bytes.len() + sum.len();
+    let list = MemoryFile([bytes, &sum].concat());
     read_tail(&list, len as u64).expect("memory can be read").is_some()
 }
 
@@ -312,7 +314,8 @@ fn fetch_plan(bytes: &[u8]) {
     let packs = reply.packs.into_iter().filter_map(|pack| PackRecord::try_from(pack).ok());
     let packs: std::collections::BTreeMap<PackNo, PackRecord> = packs.map(|pack| (pack.no, pack)).collect();
     let place = |place: wire::ChunkPlace| {
-        let (ordinal, pack) = (Ordinal(place.ordinal), PackNo(place.pack));
+        let ordinal = Ordinal(place.ordinal);
+        let pack = PackNo(place.pack);
         place.found.then_some(ChunkPlace { ordinal, pack, offset: place.offset, len: place.len })
     };
     let places: Vec<_> = reply.places.into_iter().map(place).collect();

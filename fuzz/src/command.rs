@@ -163,7 +163,8 @@ fn restic_seeds() -> Vec<Vec<u8>> {
         r#"{"nodes":[{"name":"a\\xff\\u00a0\\n","type":"file","mode":420,"mtime":TIME,"content":[ID]},
             {"name":"b","type":"symlink","linktarget_raw":"/g==","extended_attributes":[{"name":"a","value":"dg=="}]}]}"#,
     ];
-    let (id, time) = (format!("{:?}", "ab".repeat(32)), r#""2026-11-20T15:59:58.123456789+01:00""#);
+    let id = format!("{:?}", "ab".repeat(32));
+    let time = r#""2026-11-20T15:59:58.123456789+01:00""#;
     seeds.map(|seed| seed.replace("ID", &id).replace("TIME", time).into()).into()
 }
 
@@ -176,7 +177,8 @@ fn text(bytes: &[u8]) {
 
 fn text_seeds() -> Vec<Vec<u8>> {
     let utf16 = "\u{feff}a\u{1f600}\r\n".encode_utf16();
-    let (little, big) = (utf16.clone().flat_map(u16::to_le_bytes), utf16.skip(1).flat_map(u16::to_be_bytes));
+    let little = utf16.clone().flat_map(u16::to_le_bytes);
+    let big = utf16.skip(1).flat_map(u16::to_be_bytes);
     vec!["\u{feff}a\r\nb\r".into(), little.collect(), big.collect()]
 }
 

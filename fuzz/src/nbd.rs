@@ -49,8 +49,10 @@ async fn client(stream: Box<dyn ByteStream>) -> io::Result<()> {
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![b"nbd+unix:///disk?socket=/a%20b".to_vec()];
     block_on(async {
-        let ((near, a), (b, far)) = (duplex(1 << 10), duplex(1 << 10));
-        let ((from_a, to_a), (from_b, to_b)) = (split(a), split(b));
+        let (near, a) = duplex(1 << 10);
+        let (b, far) = duplex(1 << 10);
+        let (from_a, to_a) = split(a);
+        let (from_b, to_b) = split(b);
         let done = tokio::try_join!(
             record(from_a, to_b),
             record(from_b, to_a),

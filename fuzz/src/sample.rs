@@ -37,7 +37,9 @@ pub fn fixtures(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
 /// The shard metadata of a small pack.
 pub fn pack_info() -> PackInfo {
     let scheme = Scheme::new(4, 2, 2).expect("a scheme");
-    let (cluster, repo, pack) = (ClusterId([1; 16]), RepoId([2; 16]), PackId([3; 32]));
+    let cluster = ClusterId([1; 16]);
+    let repo = RepoId([2; 16]);
+    let pack = PackId([3; 32]);
     PackInfo { cluster, repo, pack, pack_len: 1_000, scheme }
 }
 

@@ -65,11 +65,13 @@ fn run(bytes: &[u8]) {
 
 /// Stores the nodes with their placeholders resolved. Returns the id of the last one.
 async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
-    let (mut ids, mut left) = (vec![planter.chunk(PackKind::Data, b"contents").await], PLACEHOLDERS_MAX);
+    let mut ids = vec![planter.chunk(PackKind::Data, b"contents").await];
+    let mut left = PLACEHOLDERS_MAX;
     for node in nodes.iter().take(PLACEHOLDERS_MAX) {
         let mut node = node.to_vec();
         for at in 0..node.len().saturating_sub(31) {
-            let (n, place) = (node[at + 31], &mut node[at..at + 32]);
+            let n = node[at + 31];
+            let place = &mut node[at..at + 32];
             if let Some(id) = ids.get(usize::from(n)).filter(|_| left > 0 && *place == placeholder_id(n).0) {
                 place.copy_from_slice(&id.0);
                 left -= 1;
@@ -106,7 +108,8 @@ async fn dump(repository: &Repository, snapshot: &Snapshot) {
 
 /// Runs the operations that compare the snapshot with existing files.
 async fn compare(repository: &Repository, snapshot: &Snapshot) {
-    let (existing, options) = (SimTarget::with(tree(0)), restore::Options::default());
+    let existing = SimTarget::with(tree(0));
+    let options = restore::Options::default();
     let dry = restore::Options { dry_run: true, delete: true, ..options.clone() };
     let _ = repository.restore(snapshot, &dry, &existing, &Silent).await;
     let _ = repository.verify(snapshot, &options, &existing, &Silent).await;

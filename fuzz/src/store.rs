@@ -41,7 +41,8 @@ fn run(bytes: &[u8]) {
 }
 
 async fn with_a_shard() -> (Machine, ShardHeader, Bytes) {
-    let (machine, info) = (Machine::alone(), pack_info());
+    let machine = Machine::alone();
+    let info = pack_info();
     let payload = Bytes::from(vec![7; info.scheme.shard_len(info.pack_len) as usize]);
     let header = info.header(1, hash_shard(info.shard(1), &payload).0);
     let stored = async {

@@ -181,7 +181,8 @@ fn ranges(bytes: &[u8]) {
     for frame in frames {
         let Some(([said, from, blocks, flip], said_high)) = frame.split_first_chunk::<4>() else { continue };
         let at = |block: usize| (block * SHARD_BLOCK_BYTES).min(payload.len());
-        let (from, to) = (at(usize::from(*from)), at(usize::from(*from) + usize::from(*blocks)));
+        let to = at(usize::from(*from) + usize::from(*blocks));
+        let from = at(usize::from(*from));
         let mut sent = payload.slice(from..to).to_vec();
         if let Some(last) = sent.last_mut() {
             *last ^= flip;
@@ -194,7 +195,8 @@ fn ranges(bytes: &[u8]) {
 }
 
 fn ranges_seeds() -> Vec<Vec<u8>> {
-    let (near, far) = ([5, 0, 0, 10, 0, 0], [0, 0, 1, 0, 0, 1]);
+    let near = [5, 0, 0, 10, 0, 0];
+    let far = [0, 0, 1, 0, 0, 1];
     let asked = [near, far].concat();
     vec![
         super::joined([asked.as_slice(), &[0, 0, 3, 0]]),

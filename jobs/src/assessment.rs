@@ -39,7 +39,8 @@ impl Assessment {
         let report = local_cluster::report(client, global.profile()).await?;
         let report = if global.json || global.verbose > 0 { report } else { in_plain_words(report) };
         let all = assess(report, client, global.profile(), global.repo.as_deref()).await?;
-        let (report, listed) = (&all.report, &all.listed);
+        let report = &all.report;
+        let listed = &all.listed;
         // Catalogue time stands still while nothing is written.
         let now_ms = report.status().catalogue_ms.max(SystemClock.now_ms());
         let mut machines =

@@ -85,7 +85,8 @@ pub(crate) fn make_due(config: &ConfigFile, job: &Job) -> Result<(), Exit> {
 
 /// Resuming a recovered job says that its source is back. It is no agreement to its commands.
 pub fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<(), Exit> {
-    let (mut document, job) = (file.document()?, file.config.job(name)?);
+    let mut document = file.document()?;
+    let job = file.config.job(name)?;
     if !is_paused {
         if file.config.state_of(job).has(Hold::Commands) {
             file.config.state_of(job).refuse_if_held()?;
@@ -100,7 +101,8 @@ pub fn set_paused(file: &mut JobsFile, name: &str, is_paused: bool) -> Result<()
 pub async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
     let was_requested = config.state_of(job).run_request().take();
     let Some(number) = running(config, job) else { return Ok(was_requested) };
-    let (request, began) = (config.state_of(job).cancel_request(), Instant::now());
+    let request = config.state_of(job).cancel_request();
+    let began = Instant::now();
     request.submit()?;
     while running(config, job) == Some(number) {
         if request.is_pending() && began.elapsed() > CANCEL_WAIT {
@@ -150,7 +152,9 @@ fn literal(path: &str) -> String {
 
 /// Removes a job, and the timer with the last one.
 pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<Notes, Exit> {
-    let (job, mut document, mut notes) = (file.config.job(name)?.clone(), file.document()?, Notes::default());
+    let job = file.config.job(name)?.clone();
+    let mut document = file.document()?;
+    let mut notes = Notes::default();
     let was_killed = file.config.state_of(&job).record().memory.running;
     if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
         notes.warnings.push("its last run has not finished; check that its finally hook has run".into());

@@ -114,15 +114,13 @@ async fn store_passphrase(config: &ConfigFile, given: &Global) -> Result<String,
         if text.trim_end().contains('\n') {
             continue;
         }
-        let (dir, trial) = (
-            home::secrets_dir()?,
-            Global {
-                password: Some(text.clone()),
-                password_file: None,
-                password_command: None,
-                ..given.clone()
-            },
-        );
+        let dir = home::secrets_dir()?;
+        let trial = Global {
+            password: Some(text.clone()),
+            password_file: None,
+            password_command: None,
+            ..given.clone()
+        };
         if let Err(exit) = open_all(config, &trial).await {
             refusal = exit;
             continue;

@@ -282,7 +282,8 @@ fn wanted(
     named: &BTreeSet<String>,
     global: &Global,
 ) -> BTreeMap<String, String> {
-    let (has_commands, has_buckets) = (runs_commands(config, job), job.paths.iter().any(ObjectUrl::is_url));
+    let has_commands = runs_commands(config, job);
+    let has_buckets = job.paths.iter().any(ObjectUrl::is_url);
     let has_rclone = local_cluster::has_rclone_store(config.global(global, job).profile());
     let mut all = Environment::of_process();
     let inherited = spawn::inherited(&all);

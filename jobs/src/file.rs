@@ -64,7 +64,8 @@ impl JobsFile {
 
     /// Replaces the file, unless somebody else has changed it since it was read.
     pub fn write(&mut self, document: &DocumentMut) -> Result<(), Exit> {
-        let (text, config) = (document.to_string(), parse(document)?);
+        let text = document.to_string();
+        let config = parse(document)?;
         // The file may be a link into a collection of dotfiles.
         let path = self.path.canonicalize().unwrap_or(self.path.clone());
         let dir = path.parent().unwrap_or(Path::new("/"));

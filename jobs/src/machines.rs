@@ -36,11 +36,13 @@ impl MachineBackup {
     /// Sorted by machine. `backups` is empty if the cluster is of an earlier release.
     pub fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
         let of_job = |known: &KnownJob| {
-            let (name, [_, _, state, ..]) = (known.job.name.as_str(), jobs::row(known, now_ms));
+            let name = known.job.name.as_str();
+            let [_, _, state, ..] = jobs::row(known, now_ms);
             let (machine, job) = name.rsplit_once('.').unwrap_or((&known.repo_name, name));
             let backup = backups.iter().find(|backup| backup.repo == known.repo_name && backup.job == name);
             let last = (known.job.saved.map(|saved| saved.at_ms), backup.and_then(|backup| backup.bytes));
-            let (job, state) = (Some(job.into()), state.to_lowercase());
+            let job = Some(job.into());
+            let state = state.to_lowercase();
             MachineBackup {
                 job,
                 state,
@@ -57,7 +59,9 @@ impl MachineBackup {
     }
 
     fn new(machine: &str, repository: &str, (last_good_ms, bytes): (Option<u64>, Option<u64>)) -> Self {
-        let (machine, repository, state) = (machine.into(), repository.into(), "unscheduled".into());
+        let machine = machine.into();
+        let repository = repository.into();
+        let state = "unscheduled".into();
         let last_good = last_good_ms.map(Time::from_ms);
         MachineBackup { machine, job: None, repository, state, last_good, bytes, last_good_ms, known: None }
     }

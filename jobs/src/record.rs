@@ -48,7 +48,8 @@ pub struct Record {
 
 impl Record {
     fn of(file: &JobsFile, global: &Global) -> Result<Self, Exit> {
-        let (config, mut document) = (&file.config, file.document()?);
+        let config = &file.config;
+        let mut document = file.document()?;
         for key in ["profile", "password_file", "password_command", "key_file"] {
             document.remove(key);
         }
@@ -122,7 +123,8 @@ pub async fn load(repository: &Repository) -> Result<Vec<(Record, Attachment)>, 
 /// after a failure, the next backup carries the change.
 pub async fn update(file: &JobsFile, global: &Global) {
     let updated = async {
-        let (new, access) = (Record::of(file, global)?, profile::open_any_key(global).await?);
+        let new = Record::of(file, global)?;
+        let access = profile::open_any_key(global).await?;
         let Ok(repository) = access.whole() else { return Ok(()) };
         let is_own = |(old, _): &(Record, _)| old.host == new.host && old.is_of_same_file(&new);
         if let Some((_, old)) =
@@ -133,7 +135,8 @@ pub async fn update(file: &JobsFile, global: &Global) {
         Ok::<_, Exit>(())
     };
     // Before the first backup here, the record is that of a lost machine with this name.
-    let (config, jobs) = (&file.config, &file.config.jobs);
+    let config = &file.config;
+    let jobs = &file.config.jobs;
     if config.has_secret()
         && (jobs.is_empty() || jobs.iter().any(|job| has_saved(config, job)))
         && let Err(exit) = Box::pin(updated).await

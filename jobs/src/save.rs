@@ -39,7 +39,8 @@ pub async fn save(
 ) -> Result<(Name, Notes), Exit> {
     let name = resolve(&file.config, &mut args, global)?;
     let old = file.config.job(name.as_str()).ok().cloned();
-    let (mut document, mut notes) = (file.document()?, Notes::default());
+    let mut document = file.document()?;
+    let mut notes = Notes::default();
     let table = edit::apply(&mut document, name.as_str(), &args)?;
     let id = old.as_ref().map_or_else(
         || unused(name.as_str(), |id| file.config.jobs.iter().any(|job| job.id().as_str() == id)),
@@ -311,9 +312,8 @@ pub(crate) fn set_cluster(
     global: &Global,
 ) -> Result<(), Exit> {
     let is_new = job.is_none_or(|(_, is_new)| is_new);
-    let (config, cluster_of) = (&file.config, |path: &Path| {
-        farshore_client::local::profile(path).ok().map(|profile| profile.cluster)
-    });
+    let config = &file.config;
+    let cluster_of = |path: &Path| farshore_client::local::profile(path).ok().map(|profile| profile.cluster);
     let is_replaceable = |saved: &PathBuf| config.jobs.is_empty() || matches!(saved.try_exists(), Ok(false));
     match (&config.profile, &global.profile) {
         (None, None) => drop(profile::read_profile(global)?),

@@ -17,8 +17,9 @@ const HEADER: &str = "# Written by `farshore schedule`. Make your own changes wi
 
 /// Installs and starts the units, or returns a line for the crontab.
 pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<String>, Exit> {
-    let (program, watches, minutes) =
-        (spawn::program()?, config.jobs.iter().any(|job| job.watch.is_some()), interval(config));
+    let program = spawn::program()?;
+    let watches = config.jobs.iter().any(|job| job.watch.is_some());
+    let minutes = interval(config);
     Heartbeat::expect(&config.state);
     let Some(systemd) = Systemd::find().await? else {
         let line = crontab_line(&program, path, (!watches).then_some(minutes), Environment::of_process());
@@ -26,7 +27,8 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
             "No systemd runs for this user. The jobs run once `crontab -e` has this line:\n  {line}"
         )]);
     };
-    let ([timer, once, agent], env) = (names(path), Environment::of_process());
+    let [timer, once, agent] = names(path);
+    let env = Environment::of_process();
     let service = service(&program, path, watches, systemd.is_system, &env);
     let proven = if watches { agent.clone() } else { once.clone() };
     let started = if watches {
@@ -155,7 +157,8 @@ mod tests {
 
     #[test]
     fn a_path_stays_one_literal_argument() {
-        let (program, jobs) = (Path::new("/bin/farshore"), Path::new("/it's 100%/$x.toml"));
+        let program = Path::new("/bin/farshore");
+        let jobs = Path::new("/it's 100%/$x.toml");
         let line = crontab_line(program, jobs, Some(5), Environment::default());
         assert!(
             line.starts_with("*/5 * * * * ")

@@ -73,9 +73,11 @@ pub struct JobView {
 impl JobView {
     pub fn new(config: &ConfigFile, job: &Job, global: &Global) -> Self {
         let is_requested = config.state_of(job).run_request().is_pending();
-        let (now, history) = (SystemClock.now_ms(), config.state_of(job).history());
+        let now = SystemClock.now_ms();
+        let history = config.state_of(job).history();
         let record = config.state_of(job).record();
-        let (last_run, mut served) = (history.last(Kind::Backup), record.memory.served_ms);
+        let last_run = history.last(Kind::Backup);
+        let mut served = record.memory.served_ms;
         let scheduled =
             job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
                 Due::Now => {
@@ -89,7 +91,8 @@ impl JobView {
         let hold = config.state_of(job).describe_hold();
         let paused = job.paused || hold.is_some();
         let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !paused);
-        let (global, has_agent) = (config.global(global, job), state::is_claimed(&config.state));
+        let global = config.global(global, job);
+        let has_agent = state::is_claimed(&config.state);
         let overdue = next_ms
             .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
         let mut results = config.state_of(job).results_in(&record);
@@ -187,7 +190,8 @@ fn install_timer(job: &Job) -> String {
 }
 
 pub(crate) fn describe_source(job: &Job) -> String {
-    let (dump, backup) = (job.dump_command(), job.backup().filter(|_| job.paths.is_empty()));
+    let dump = job.dump_command();
+    let backup = job.backup().filter(|_| job.paths.is_empty());
     match backup.map(|backup| backup.disks.qmp) {
         _ if !dump.is_empty() => format!("the output of {}", dump[0]),
         Some(Some(socket)) => format!("the machine at {}", socket.display()),

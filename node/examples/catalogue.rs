@@ -126,7 +126,8 @@ impl Replica {
 
     /// Commits a snapshot with its live set in parts. Returns the size of each part.
     fn commit_snapshot(&mut self, number: u64, live: &RoaringTreemap) -> Vec<usize> {
-        let (session, parts) = (session_id(number), live_parts(live));
+        let session = session_id(number);
+        let parts = live_parts(live);
         let sizes = parts.iter().map(Vec::len).collect();
         let live = encode_manifest(parts.iter().map(|part| part_id(part)));
         for part in parts {
@@ -147,8 +148,10 @@ impl Replica {
 }
 
 async fn build(setup: &Setup, args: &Args) {
-    let (chunks, packs) = (args.number("chunks", 1_000_000), args.number("packs", 31_250));
-    let (snapshots, replaced) = (args.number("snapshots", 200), args.number("replaced", 20));
+    let chunks = args.number("chunks", 1_000_000);
+    let packs = args.number("packs", 31_250);
+    let snapshots = args.number("snapshots", 200);
+    let replaced = args.number("replaced", 20);
     let per_pack = chunks.div_ceil(packs);
     let steps = snapshots - 1;
     let first = (chunks * 1_000 / (1_000 + replaced * steps)).max(1);
@@ -156,8 +159,10 @@ async fn build(setup: &Setup, args: &Args) {
     let mut replica = setup.open().await;
     let is_formed = replica.index > 0;
     prologue().into_iter().skip(is_formed.into()).for_each(|command| drop(replica.apply(command)));
-    let (mut live, mut rng) = (RoaringTreemap::new(), Rng(1));
-    let (mut given, mut packs_made) = (0, 0);
+    let mut live = RoaringTreemap::new();
+    let mut rng = Rng(1);
+    let mut given = 0;
+    let mut packs_made = 0;
     let meter = Meter::start();
     for number in 0..snapshots {
         let session = session_id(number);
@@ -190,7 +195,8 @@ async fn build(setup: &Setup, args: &Args) {
         replica.apply(Command::EndSessions { sessions: vec![session] });
         if number == 0 || (number + 1) % snapshots.div_ceil(10) == 0 || number + 1 == snapshots {
             replica.catalogue.flush().await.expect("flush");
-            let (disk, bytes) = (disk_mib(&setup.dir), sizes.iter().sum::<usize>());
+            let disk = disk_mib(&setup.dir);
+            let bytes = sizes.iter().sum::<usize>();
             println!(
                 "{:4} snapshots: disk {disk:8.1} MiB  live set {bytes} bytes in {} parts  {}",
                 number + 1,
@@ -293,7 +299,9 @@ async fn image(setup: &Setup) {
     println!("frozen: {}", meter.read());
     let (send, receive) = sync_channel::<Page>(4);
     let streaming = AtomicBool::new(true);
-    let (mut ones, mut thousands, mut rng) = (Latencies::default(), Latencies::default(), Rng(3));
+    let mut ones = Latencies::default();
+    let mut thousands = Latencies::default();
+    let mut rng = Rng(3);
     let bytes = std::thread::scope(|scope| {
         let sent = scope.spawn(|| stream(writer, send));
         let staged = scope.spawn(|| {
@@ -390,7 +398,8 @@ async fn garbage(setup: &Setup) {
     println!("look again: {}\n  {totals:?}", meter.read());
 
     let meter = Meter::start();
-    let (mut dropped, mut worst) = (0, Latencies::default());
+    let mut dropped = 0;
+    let mut worst = Latencies::default();
     for packs in batches(&plan.drop) {
         let began = Instant::now();
         dropped += replica.propose(Command::DropPacks { packs, looked }).await;
@@ -429,7 +438,9 @@ async fn garbage(setup: &Setup) {
 fn plan_collection(catalogue: &Catalogue) -> (GarbagePlan, Totals, u64) {
     let view = catalogue.view().expect("view");
     let of = view.repo_use(REPO).expect("what is needed");
-    let (mut whole, mut totals, mut from) = (GarbagePlan::default(), Totals::default(), Some(PackNo(0)));
+    let mut whole = GarbagePlan::default();
+    let mut totals = Totals::default();
+    let mut from = Some(PackNo(0));
     while let Some(first) = from {
         let page = view.pack_uses(&of, first, GARBAGE_PACKS_MAX).expect("packs");
         let part = plan_garbage(&of, &page.rows, SPARSE_PERCENT_DEFAULT, &mut totals);

@@ -34,12 +34,14 @@ async fn main() {
     let (fixed, args) = Args::read();
     let [dir] = fixed.as_slice() else { panic!("usage: churn DIR [name=value]") };
     let dir = PathBuf::from(dir);
-    let (cycles, kept) = (args.number("cycles", 1_800), args.number("kept", 32));
+    let cycles = args.number("cycles", 1_800);
+    let kept = args.number("kept", 32);
     let kv = RealKv::new(&dir);
     let mut node = Node::open(&dir, &kv, &args).await;
     let mut index = Index { kv: kv.open(KvRole::Index).await.expect("open the index") };
     node.commit(prologue()).await;
-    let (meter, mut most) = (Meter::start(), (0.0f64, 0.0f64));
+    let meter = Meter::start();
+    let mut most = (0.0f64, 0.0f64);
     for cycle in 0..cycles {
         node.back_up(cycle).await;
         index.put(cycle).await;

@@ -61,7 +61,9 @@ async fn open(dir: &Path) -> Arc<ShardStore> {
     let options = StoreOptions { capacity: u64::MAX, reserve: 0 };
     let meter = Meter::start();
     let (store, report) = ShardStore::open(&host, CLUSTER, options).await.expect("open the store");
-    let (seconds, adopted, shards) = (meter.seconds(), report.adopted, report.shards);
+    let seconds = meter.seconds();
+    let adopted = report.adopted;
+    let shards = report.shards;
     println!("open, {adopted} of {shards} taken in: {}", meter.read());
     println!("  {:.1} microseconds a shard", seconds * 1e6 / shards.max(1) as f64);
     assert!(report.missing.is_empty() && report.bad.is_empty(), "{report:?}");
@@ -70,7 +72,9 @@ async fn open(dir: &Path) -> Arc<ShardStore> {
 
 fn list(store: &Arc<ShardStore>) {
     let meter = Meter::start();
-    let (mut after, mut listed, mut pages) = (None, 0, Latencies::default());
+    let mut after = None;
+    let mut listed = 0;
+    let mut pages = Latencies::default();
     loop {
         let began = std::time::Instant::now();
         let page = store.list(after, PAGE_ROWS_MAX).expect("list");

@@ -33,12 +33,14 @@ async fn main() {
         for at_once in AT_ONCE {
             // Low concurrency is much slower, so use fewer shards.
             let shards = (shards as usize * at_once.min(8) / 8).max(at_once);
-            let (mut rounds, mut single) = (vec![], vec![]);
+            let mut rounds = vec![];
+            let mut single = vec![];
             for _ in 0..args.number("turns", 5) {
                 single.push(turn(dir, false, shards, bytes, at_once).await);
                 rounds.push(turn(dir, true, shards, bytes, at_once).await);
             }
-            let (rounds, single) = (median(rounds), median(single));
+            let rounds = median(rounds);
+            let single = median(single);
             println!(
                 "{name:>7} {at_once:3}: {:8.0}/s {:5.2}   {:8.0}/s {:5.2}   throughput {:5.2}  syncs {:5.2}",
                 rounds.0,
@@ -67,10 +69,12 @@ async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: us
     let made: Vec<_> = (0..shards).map(|number| test_shard(1_000 + number as u64, bytes)).collect();
     // Keep other processes' dirty pages out of the measurement.
     settle(dir);
-    let (began, before) = (Instant::now(), disk.syncs());
+    let began = Instant::now();
+    let before = disk.syncs();
     let left = Arc::new(std::sync::Mutex::new(made));
     let putting = (0..at_once).map(|_| {
-        let (store, left) = (store.clone(), left.clone());
+        let store = store.clone();
+        let left = left.clone();
         tokio::spawn(async move {
             while let Some(made) = { left.lock().expect("lock poisoned").pop() } {
                 put(&store, made).await;

@@ -171,7 +171,8 @@ pub fn parse_timing(text: &str) -> Result<(Timing, Options), ConfigError> {
     }
     let raw: OnlyTiming =
         toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
-    let (options, timing) = (raw.timing.options()?, raw.timing.check()?);
+    let options = raw.timing.options()?;
+    let timing = raw.timing.check()?;
     options.check(&timing)?;
     Ok((timing, options))
 }

@@ -150,7 +150,8 @@ impl Claim {
             u64::from_be_bytes(part)
         });
         let node = NodeId(numbers.next().unwrap_or(0));
-        let (incarnation, formation) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let incarnation = numbers.next().unwrap_or(0);
+        let formation = numbers.next().unwrap_or(0);
         Ok(Claim { owner: Identity { cluster, node }, incarnation, formation })
     }
 }

@@ -113,7 +113,8 @@ pub(crate) async fn give_up_vote(
     identity: &PeerIdentity,
 ) -> Result<(), String> {
     let mut last = "no leader is known".to_string();
-    let (mut left, mut asked) = (Vec::from_iter(other_nodes.clone()), BTreeSet::new());
+    let mut left = Vec::from_iter(other_nodes.clone());
+    let mut asked = BTreeSet::new();
     while let Some((node, addr)) = left.pop() {
         if !asked.insert((node, addr.clone())) {
             continue;

@@ -286,7 +286,8 @@ impl Node {
         let place = (id, own.region.clone());
         let compute = host.compute.clone();
         let foreground = Arc::new(Foreground::default());
-        let (io, sums) = (shards.clone(), wrap(orders.clone()));
+        let io = shards.clone();
+        let sums = wrap(orders.clone());
         let builder =
             Builder::new(config.cluster, place, store.clone(), io, sums, compute, foreground.clone());
 

@@ -236,7 +236,8 @@ async fn every_node_knows_what_time_it_is(cluster: &Cluster, repo: RepoId) {
     for at in 0..4 {
         let client = cluster.client("backup", at);
         eventually(10, "it knows what time it is", || async {
-            let (mut catalogue, now_ms) = (client.again().catalogue, SystemClock.now_ms());
+            let mut catalogue = client.again().catalogue;
+            let now_ms = SystemClock.now_ms();
             let settings = catalogue.get_settings(wire::GetSettingsRequest { repo: repo.clone() }).await;
             let jobs = catalogue.list_jobs(wire::ListJobsRequest::default()).await;
             settings.is_ok_and(|settings| settings.get_ref().catalogue_ms + 1_000 > now_ms)
@@ -394,7 +395,8 @@ async fn a_slow_disk_is_detected_and_reported_to_all_nodes() {
     let mut client = cluster.client("operator", 1);
     let repo = backed_up(&cluster, &mut client, 1).await;
     let pack = client.locate(repo, 1).await.unwrap();
-    let (sick, shard) = (cluster.id(0), pack.stripe.shard(repo, 0).unwrap());
+    let sick = cluster.id(0);
+    let shard = pack.stripe.shard(repo, 0).unwrap();
     assert_eq!(pack.stripe.shards[0].node, Some(sick));
     let whole = [ShardRange { offset: 0, len: pack.stripe.shard_len }];
     let read_often = async || {

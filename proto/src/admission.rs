@@ -66,7 +66,8 @@ impl Admission {
         if state.handshakes.len() >= HANDSHAKES_MAX {
             state.handshakes.pop_first();
         }
-        let (number, (keep_alive, eviction)) = (state.next, oneshot::channel());
+        let number = state.next;
+        let (keep_alive, eviction) = oneshot::channel();
         state.next += 1;
         state.handshakes.insert(number, keep_alive);
         Some(HandshakeSlot { admission: self.clone(), number, eviction })
@@ -86,7 +87,8 @@ impl Admission {
         let slot = self.slots.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_| TlsError::Handshake(format!("{CONNECTIONS_MAX} connections are open")))?;
-        let (number, (keep_alive, eviction)) = (state.next, oneshot::channel());
+        let number = state.next;
+        let (keep_alive, eviction) = oneshot::channel();
         state.next += 1;
         state.connections.entry(who.clone()).or_default().insert(number, keep_alive);
         let window = state.window(who);
@@ -251,7 +253,8 @@ mod tests {
 
     #[tokio::test]
     async fn no_caller_gets_all_connections() {
-        let (admission, many) = (Admission::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("many".into()));
+        let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
+        let many = Caller::Client("many".into());
         let slots: Vec<ConnectionSlot> =
             (0..CONNECTIONS_PER_CALLER_MAX).map(|_| admission.admit(&many).unwrap()).collect();
         assert!(admission.admit(&many).is_err() && admission.admit(&Caller::Client("one".into())).is_ok());
@@ -264,8 +267,8 @@ mod tests {
     /// A tenant's few certificates must not lock out the administrator who would revoke them.
     #[tokio::test]
     async fn the_client_with_most_connections_is_evicted_for_one_with_few() {
-        let (admission, client) =
-            (Admission::new(CONNECTIONS_MAX), |no: usize| Caller::Client(format!("c{no}")));
+        let admission = Admission::new(CONNECTIONS_MAX);
+        let client = |no: usize| Caller::Client(format!("c{no}"));
         let numbers = 0..CONNECTIONS_MAX - CONNECTIONS_OF_NODES;
         let mut slots: Vec<ConnectionSlot> =
             numbers.map(|no| admission.admit(&client(no.min(1))).unwrap()).collect();
@@ -277,8 +280,8 @@ mod tests {
     /// Hundreds of restores that share a certificate may all depend on the same node.
     #[test]
     fn a_fleet_may_restore_with_one_credential() {
-        let (admission, fleet) =
-            (Admission::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("restore".into()));
+        let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
+        let fleet = Caller::Client("restore".into());
         let slots: Vec<_> = (0..2 * 300).map(|_| admission.admit(&fleet)).collect();
         assert!(slots.iter().all(Result::is_ok) && admission.admit(&Caller::Client("one".into())).is_ok());
     }

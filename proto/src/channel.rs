@@ -61,9 +61,13 @@ pub fn connect_tracked(
     expect: Expect,
     answering: Answering,
 ) -> Channel {
-    let (addr, frame_bytes): (Arc<str>, _) = (addr.into(), tls.own().http2_frame_bytes());
+    let addr: Arc<str> = addr.into();
+    let frame_bytes = tls.own().http2_frame_bytes();
     let connector = tower::service_fn(move |_: Uri| {
-        let (net, tls, addr, answering) = (net.clone(), tls.clone(), addr.clone(), answering.clone());
+        let net = net.clone();
+        let tls = tls.clone();
+        let addr = addr.clone();
+        let answering = answering.clone();
         let attempt = move || open(net.clone(), tls.clone(), addr.clone(), expect);
         async move {
             let (stream, node) = attempt_with_timeout(Duration::from_millis(CONNECT_MS), attempt).await?;

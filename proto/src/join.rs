@@ -209,7 +209,8 @@ pub async fn join(
         }
         let cluster: ClusterId = answer.cluster.parse().map_err(malformed)?;
         let who = identify_pem(&answer.cert_pem, cluster)?;
-        let (cert_pem, extra) = (answer.cert_pem, answer.extra);
+        let cert_pem = answer.cert_pem;
+        let extra = answer.extra;
         Ok(Joined { cluster, who, ca_pem, cert_pem, key_pem: key.pem(), extra })
     };
     tokio::time::timeout(TIMEOUT, all)
@@ -294,7 +295,8 @@ mod tests {
 
     #[tokio::test]
     async fn neither_a_wrong_secret_nor_another_cluster_does() {
-        let ((ours, _), (other, _)) = (authority(1), authority(2));
+        let (ours, _) = authority(1);
+        let (other, _) = authority(2);
         let code = JoinCode::new("h:1".into(), ours.ca_cert_pem(), &OsEntropy);
         let guessed = JoinCode { secret: [0; 16], ..code.clone() };
         let (admitted, joined) = meet(&ours, &code, &guessed, &Guest::Node).await;

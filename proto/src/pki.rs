@@ -154,7 +154,8 @@ impl Authority {
         let mut params = authority_params(cluster)?;
         set_validity(&mut params, validity);
         let cert_pem = params.self_signed(&key).map_err(issue)?.pem();
-        let (issuer, ends_ms) = (Issuer::new(params, key), validity.not_after_ms);
+        let issuer = Issuer::new(params, key);
+        let ends_ms = validity.not_after_ms;
         Ok(Authority { cluster, cert_pem, issuer, ends_ms, is_root: true })
     }
 
@@ -195,7 +196,8 @@ impl Authority {
         }
         let mut params = authority_params(self.cluster)?;
         set_validity(&mut params, validity);
-        let (own, key) = (params.self_signed(self.issuer.key()).map_err(issue)?.pem(), self.ca_key_pem());
+        let own = params.self_signed(self.issuer.key()).map_err(issue)?.pem();
+        let key = self.ca_key_pem();
         let others = pem_blocks(&self.cert_pem).filter(|block| Authority::load(block, &key).is_err());
         let trusted = others.fold(own, |all, block| format!("{all}{block}\n"));
         Authority::load(&trusted, &key)

@@ -71,7 +71,8 @@ mod tests {
         let mut listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
         let url = format!("http://ann:p%40ss@{}", listener.local_addr());
         let proxy = async {
-            let (mut stream, mut request) = (listener.accept().await.unwrap().0, String::new());
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut request = String::new();
             while !request.ends_with("\r\n\r\n") {
                 request.push(stream.read_u8().await.unwrap().into());
             }
@@ -79,7 +80,8 @@ mod tests {
             request
         };
         let client = async {
-            let (net, mut text) = (ProxyNet::new(Arc::new(TcpNet), &url).unwrap(), String::new());
+            let net = ProxyNet::new(Arc::new(TcpNet), &url).unwrap();
+            let mut text = String::new();
             net.dial("[2001:db8::1]:7400").await?.read_to_string(&mut text).await.map(|_| text)
         };
         tokio::join!(proxy, client)

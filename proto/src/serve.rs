@@ -145,7 +145,8 @@ async fn connection(
         let span = trace::of_call(&request);
         routes.clone().oneshot(request).instrument(span)
     });
-    let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(service));
+    let stream = TokioIo::new(stream);
+    let service = TowerToHyperService::new(service);
     let mut running =
         pin!(http(slot.window).max_frame_size(who.http2_frame_bytes()).serve_connection(stream, service));
     let ended = tokio::select! {

@@ -238,8 +238,10 @@ impl Shards for Store {
         for range in ranges {
             let Some(blocks) = blocks_for(shard.payload_len, range) else { continue };
             for first in blocks.clone().step_by(per_frame) {
-                let (from, to) = (first as usize, (first as usize + per_frame).min(blocks.end as usize));
-                let (from, to) = (from * SHARD_BLOCK_BYTES, sent.len().min(to * SHARD_BLOCK_BYTES));
+                let from = first as usize;
+                let to = (first as usize + per_frame).min(blocks.end as usize);
+                let from = from * SHARD_BLOCK_BYTES;
+                let to = sent.len().min(to * SHARD_BLOCK_BYTES);
                 parts.push(get_reply::Part::Blocks(Blocks { first, bytes: sent.slice(from..to) }));
             }
         }

@@ -148,7 +148,8 @@ impl Tls {
     /// Validates the credentials and builds the client and server configurations.
     pub fn new(credentials: &Credentials, clock: Arc<dyn WallClock>) -> Result<Tls, TlsError> {
         let (own, configs) = Self::prepare(credentials, clock.clone())?;
-        let (cluster, configs) = (credentials.cluster, RwLock::new(configs));
+        let cluster = credentials.cluster;
+        let configs = RwLock::new(configs);
         Ok(Tls { cluster, own, clock, configs, expiring_clients: ExpiringClients::default() })
     }
 

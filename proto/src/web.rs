@@ -180,7 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn repeated_bad_certificates_are_blocked_under_load() {
-        let (world, foreign) = (World::new(1), World::new(2));
+        let world = World::new(1);
+        let foreign = World::new(2);
         let _serving = serve_nothing(&world, Authentication::Locked(world.node().1)).await;
         for _ in 0..HANDSHAKE_FAILURES_MAX {
             let stream = world.net.dial("node:80").await.unwrap();

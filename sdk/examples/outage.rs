@@ -25,11 +25,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert!(!connector.health().await?.findings.iter().any(is_outage));
     cluster.kill("aws/eu").await?;
 
-    let (latest, back) = (repository.latest().await?, temp.path().join("back"));
+    let latest = repository.latest().await?;
+    let back = temp.path().join("back");
     Restore::new(&repository, &latest, &back).run_strict().await?;
     assert!(std::fs::read_to_string(back.join("dump.sql"))? == dump);
 
-    let (mut file, mut last_row) = (repository.open_file(&latest, "/dump.sql").await?, String::new());
+    let mut file = repository.open_file(&latest, "/dump.sql").await?;
+    let mut last_row = String::new();
     file.seek(SeekFrom::End(-11)).await?;
     file.read_to_string(&mut last_row).await?;
     assert_eq!(last_row, "row 499999\n");

@@ -140,7 +140,8 @@ impl Connector {
     /// Connects and opens the repository with a passphrase or another [`Secret`]. It reads from the
     /// stores that cost least.
     pub async fn open(&self, secret: impl Into<Secret>) -> Result<Repository> {
-        let (secret, (client, sealed)) = (secret.into(), self.find().await?);
+        let secret = secret.into();
+        let (client, sealed) = self.find().await?;
         client.warm_up();
         // Prices need a quorum, and no read depends on them.
         let client = match self.freshness {

@@ -94,8 +94,10 @@ impl EmbeddedOptions {
     /// The directory remembers the stores and settings, so a store that is left out stays. New stores are
     /// tested first, and one that holds another cluster's shards is refused.
     pub async fn start(self) -> Result<Embedded> {
-        let ((running, stopped), (ending, ended)) = (oneshot::channel(), oneshot::channel());
-        let (thread, (ready, started)) = (Thread { running, ended }, oneshot::channel());
+        let (running, stopped) = oneshot::channel();
+        let (ending, ended) = oneshot::channel();
+        let thread = Thread { running, ended };
+        let (ready, started) = oneshot::channel();
         let cannot_start =
             |why: &dyn std::fmt::Display| Error::failure(format!("cannot start the nodes: {why}"));
         let runtime = cluster_runtime().map_err(|why| cannot_start(&why))?;

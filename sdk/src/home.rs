@@ -93,7 +93,8 @@ impl Defaults {
     }
 
     pub fn save(&self) -> Result<(), Error> {
-        let (path, text) = (Self::path()?, toml::to_string(self).map_err(Error::failure)?);
+        let path = Self::path()?;
+        let text = toml::to_string(self).map_err(Error::failure)?;
         path.parent().map_or(Ok(()), files::make_dir)?;
         files::write(
             &path,

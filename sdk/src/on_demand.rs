@@ -168,7 +168,8 @@ fn start(dir: &Path, Starter { program, env: current }: &Starter) -> Result<Chil
     let path = Some(paths.join(":")).filter(|path| !path.is_empty());
     env.extend(spawn::inherited(current).into_iter().chain(path.map(|path| ("PATH".into(), path))));
     env.extend(current.0.clone().into_iter().filter(|(name, _)| PASSED_ON.contains(&name.as_str())));
-    let (log, mut command) = (open_log(dir)?, spawn::detached(program));
+    let log = open_log(dir)?;
+    let mut command = spawn::detached(program);
     log.set_len(0).map_err(cannot_start)?;
     command.env_clear().envs(env).current_dir("/").stdout(open_log(dir)?).stderr(log);
     command.args(["up", "--on-demand", "--quiet", "--dir"]).arg(dir);

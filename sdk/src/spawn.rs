@@ -45,8 +45,8 @@ fn find_program() -> Result<PathBuf, Error> {
         std::env::current_exe().map_err(|e| Error::failure(format!("cannot find this program: {e}")))?;
     let path =
         path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or(path.clone(), PathBuf::from);
-    let (called, search) =
-        (PathBuf::from(std::env::args_os().next().unwrap_or_default()), std::env::var_os("PATH"));
+    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let search = std::env::var_os("PATH");
     let on_path = search
         .iter()
         .flat_map(std::env::split_paths)

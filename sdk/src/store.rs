@@ -320,7 +320,8 @@ impl Store {
 
     /// Opens its versions and locks, if it is an S3 bucket.
     pub async fn versioned(&self) -> Result<Option<Arc<VersionedBucket>>, Error> {
-        let (env, is_s3) = (self.environment()?, self.url().is_some_and(|url| url.provider == Provider::S3));
+        let env = self.environment()?;
+        let is_s3 = self.url().is_some_and(|url| url.provider == Provider::S3);
         let Some(remote) = self.remote(&env).filter(|_| is_s3) else { return Ok(None) };
         Ok(BucketDisk::connect(&remote, &env).await.map_err(Error::failure)?.versioned())
     }

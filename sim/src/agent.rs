@@ -168,8 +168,10 @@ impl Agent {
         let profile = cluster.profile(cluster.client_name)?;
         let endpoints = profile.endpoints.len();
         let (scope, label, seed, host) = cluster.client_host();
-        let (world, host_name) = (cluster.world.clone(), host_name.to_string());
-        let (history, part_sizes) = (cluster.history.clone(), cluster.part_sizes);
+        let world = cluster.world.clone();
+        let host_name = host_name.to_string();
+        let history = cluster.history.clone();
+        let part_sizes = cluster.part_sizes;
         let opening = scope.spawn(seed, async move {
             let client =
                 connect_with(host, profile, part_sizes).await?.with_catalogue(|api| history.wrap(api, label));
@@ -247,8 +249,9 @@ impl Agent {
     /// Starts a backup of a tree into the repository with this index.
     pub fn begin_backup(&self, number: usize, tree: &Tree, kind: SnapshotKind) -> Backup {
         self.source.set(tree.clone());
-        let (repository, source, progress) =
-            (self.repositories[number].clone(), self.source.clone(), self.progress());
+        let repository = self.repositories[number].clone();
+        let source = self.source.clone();
+        let progress = self.progress();
         let options = backup::Options {
             paths: vec![b"/src".to_vec()],
             kind,
@@ -273,18 +276,22 @@ impl Agent {
         promise: Arc<Promise>,
         existing: Tree,
     ) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
-        let (repository, id) = (self.repositories[promise.repository].clone(), promise.id.clone());
+        let repository = self.repositories[promise.repository].clone();
+        let id = promise.id.clone();
         let target = SimTarget::with(existing.clone());
         let options = restore::Options { delete: !existing.is_empty(), ..restore::Options::default() };
-        let (into, progress, world, label) =
-            (target.clone(), self.progress(), self.world.clone(), self.label);
+        let into = target.clone();
+        let progress = self.progress();
+        let world = self.world.clone();
+        let label = self.label;
         let task = self.spawn(async move {
             let (snapshot, _) = repository.resolve(id.as_bytes(), &Filter::default()).await?;
             repository.restore(&snapshot, &options, &into, progress.as_ref()).await
         });
         async move {
             let summary = ended(task).await?;
-            let (problems, mut found) = (summary.problems, target.tree());
+            let problems = summary.problems;
+            let mut found = target.tree();
             // A file that could not be restored is missing or unchanged.
             found.retain(|path, entry| problems == 0 || existing.get(path) != Some(&*entry));
             let missing = |line: &&String| problems > 0 && line.ends_with(tree::MISSING);
@@ -377,7 +384,8 @@ impl Agent {
     }
 
     fn spawn_check(&self, number: usize) -> JoinHandle<Result<check::Report, Error>> {
-        let (repository, progress) = (self.repositories[number].clone(), self.progress());
+        let repository = self.repositories[number].clone();
+        let progress = self.progress();
         let options = check::Options { read: check::Subset::All };
         self.spawn(async move { repository.check(options, progress.as_ref()).await })
     }
@@ -435,7 +443,8 @@ impl Backup {
             other => other?,
         };
         let saved = summary.snapshot.ok_or_else(|| Failure::Broken("no snapshot was saved".into()))?;
-        let (id, degraded) = (saved.to_string(), summary.under_target);
+        let id = saved.to_string();
+        let degraded = summary.under_target;
         event!(self.world, self.label, "snapshot {id} acknowledged, {degraded} packs under target");
         match summary.info.stats.unreadable {
             0 => Ok((Promise { repository: self.repository, id, tree: self.tree }, degraded)),

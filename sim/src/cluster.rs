@@ -109,11 +109,17 @@ impl Machine {
         seed: u64,
         run: Arc<Mutex<Run>>,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let (world, hub, exits) = (cluster.world.clone(), cluster.hub.clone(), cluster.exits.clone());
-        let (relays, options) = (cluster.relays.clone(), cluster.options);
-        let (label, disk, stores, clock) =
-            (self.label, self.disk.clone(), self.stores.clone(), self.clock.clone());
-        let (config, credentials) = (self.config.clone(), self.credentials.clone());
+        let world = cluster.world.clone();
+        let hub = cluster.hub.clone();
+        let exits = cluster.exits.clone();
+        let relays = cluster.relays.clone();
+        let options = cluster.options;
+        let label = self.label;
+        let disk = self.disk.clone();
+        let stores = self.stores.clone();
+        let clock = self.clock.clone();
+        let config = self.config.clone();
+        let credentials = self.credentials.clone();
         async move {
             for attempt in 0.. {
                 let seed = splitmix(seed, attempt);
@@ -126,7 +132,9 @@ impl Machine {
                     compute: Arc::new(Inline),
                 };
                 let scope = Scope::default();
-                let (config, credentials, keep) = (config.clone(), credentials.clone(), run.clone());
+                let config = config.clone();
+                let credentials = credentials.clone();
+                let keep = run.clone();
                 let relays = relays.clone();
                 let stop = {
                     let mut run = run.lock().expect("lock poisoned");
@@ -242,7 +250,8 @@ impl Default for Settings {
     fn default() -> Self {
         // Compaction is off, because the linearizability checker knows only packs that clients
         // created.
-        let (collect_every, compact_below) = (COLLECT_EVERY, 0);
+        let collect_every = COLLECT_EVERY;
+        let compact_below = 0;
         let timing = Timing { grace: GRACE, collect_every, compact_below, ..Timing::default() };
         Settings { timing, raft: RaftTuning::default(), near_us: None, capacity: CAPACITY }
     }
@@ -267,9 +276,11 @@ impl Cluster {
         rng.fill(&mut id);
         let authority = Authority::create(ClusterId(id), validity()).map_err(|e| e.to_string())?;
         let hub = Hub::new(world.clone());
-        let (history, machines) = (History::new(world.clone()), Vec::new());
+        let history = History::new(world.clone());
+        let machines = Vec::new();
         history.set_lease(settings.timing.session_lease);
-        let (clients, exits) = (CLIENT_LABEL_BASE, Exits::default());
+        let clients = CLIENT_LABEL_BASE;
+        let exits = Exits::default();
         let mut cluster = Cluster {
             world,
             hub,
@@ -304,7 +315,8 @@ impl Cluster {
 
     /// Adds a machine with a new key and empty disks. All existing machines are its peers.
     pub fn add(&mut self, region: usize) -> Result<usize, Violation> {
-        let (at, label) = (self.machines.len(), self.machines.len() as Label + 1);
+        let at = self.machines.len();
+        let label = self.machines.len() as Label + 1;
         let name: Region = format!("cloud{}/r{region}", self.layout.provider_of(region))
             .parse()
             .map_err(|_| "region name")?;
@@ -595,7 +607,8 @@ impl Cluster {
             let Some(node) = self.node(at) else { continue };
             let view =
                 node.view().map_err(|e| format!("p{} cannot read its catalogue: {e}", machine.label))?;
-            let (applied, hash) = (view.applied(), view.state_hash());
+            let applied = view.applied();
+            let hash = view.state_hash();
             event!(self.world, machine.label, "at {applied} has state {hash}");
             if let Some((other, label)) = seen.insert(applied, (hash, machine.label))
                 && other != hash
@@ -612,7 +625,8 @@ impl Cluster {
             let Some(node) = self.node(at) else { continue };
             let of = |e: String| format!("audit: p{}: {e}", machine.label);
             let view = node.view().map_err(|e| of(e.to_string()))?;
-            let (mut check, mut more) = (AuditCheck::default(), true);
+            let mut check = AuditCheck::default();
+            let mut more = true;
             while more {
                 let rows = view.audit(check.head().seq + 1, PAGE_ROWS_MAX).map_err(|e| of(e.to_string()))?;
                 more = !rows.is_empty();

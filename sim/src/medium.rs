@@ -55,7 +55,8 @@ impl Medium {
     /// Creates an empty device without faults.
     pub fn new(world: World, label: u64) -> Self {
         let rng = Rng::new(world.seed() ^ label << 8, 0x4d45);
-        let (capacity, rate) = (DISK_BYTES, (Ops::Any, 0));
+        let capacity = DISK_BYTES;
+        let rate = (Ops::Any, 0);
         let state = State { capacity, files: 0, rows: 0, slow: 1, failing: Vec::new(), rate, rng };
         Medium { world, label, state: Arc::new(Mutex::new(state)) }
     }

@@ -240,7 +240,9 @@ impl Row {
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seeds = format!("{}/{}", self.seeds, self.bound);
-        let (name, place, verdict) = (&self.mutant, self.place, self.verdict());
+        let name = &self.mutant;
+        let place = self.place;
+        let verdict = self.verdict();
         write!(f, "{name:<20} {place:<20} {seeds:>8}  {verdict:<19}  {}", self.statement)
     }
 }

@@ -33,7 +33,8 @@ pub struct Site {
 impl Site {
     /// Starts the nodes and creates a repository.
     pub async fn new(nodes_per_region: usize, timing: Timing) -> Self {
-        let (world, mut rng) = (World::new(1, None), Rng::new(1, 1));
+        let world = World::new(1, None);
+        let mut rng = Rng::new(1, 1);
         let files = tree::grow(&mut rng, 0, now_secs(&world));
         let layout = Layout { regions: vec![nodes_per_region; 3], providers: vec![0, 1, 2, 3] };
         let mut cluster = Cluster::new(world, &layout, Settings { timing, ..Settings::default() }).unwrap();
@@ -65,7 +66,8 @@ impl Site {
         let mut upkeep = Upkeep::default();
         for &from in &regions {
             for &to in regions.iter().filter(|to| **to != from) {
-                let (from, to) = (from.clone(), to.clone());
+                let from = from.clone();
+                let to = to.clone();
                 upkeep.links.push(LinkBudget { from, to, bytes_s: None, bytes_day, micros_gib: 0 });
             }
         }

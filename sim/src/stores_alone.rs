@@ -39,10 +39,8 @@ pub(crate) async fn open(
 ) -> anyhow::Result<Repository> {
     let node =
         |disk: DiskImage| NodeDir { store: "store".into(), disk: Arc::new(disk), prefix: String::new() };
-    let (stored, name) = (
-        StoredCluster::open(stores.into_iter().map(node).collect(), None).await?,
-        repository_name(repository),
-    );
+    let stored = StoredCluster::open(stores.into_iter().map(node).collect(), None).await?;
+    let name = repository_name(repository);
     let (client, _) = stored.into_client(host, &name, Need::Catalogue, &[])?;
     Ok(client.open_repository(&name, PASSPHRASE).await?)
 }
@@ -50,7 +48,8 @@ pub(crate) async fn open(
 /// Restores a snapshot, and compares it with the files of its time.
 pub(crate) async fn compare(repository: &Repository, promise: &Promise) -> anyhow::Result<()> {
     let (snapshot, _) = repository.resolve(promise.id.as_bytes(), &Filter::default()).await?;
-    let (target, options) = (SimTarget::with(Tree::new()), restore::Options::default());
+    let target = SimTarget::with(Tree::new());
+    let options = restore::Options::default();
     let restored = repository.restore(&snapshot, &options, &target, &Silent).await;
     restored.with_context(|| format!("snapshot {} does not restore", promise.id))?;
     let differences = tree::differences(&promise.tree, &target.tree());

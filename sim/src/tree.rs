@@ -32,7 +32,8 @@ const FILE_BYTES_LARGE: u64 = 3_000_000;
 
 /// Fills a file below `src` with random bytes.
 pub(crate) fn write_random(tree: &mut Tree, name: &str, len: usize, rng: &mut Rng, secs: i64) {
-    let (mut bytes, mut stat) = (vec![0; len], tree[&b"src"[..]].stat.clone());
+    let mut bytes = vec![0; len];
+    let mut stat = tree[&b"src"[..]].stat.clone();
     rng.fill(&mut bytes);
     (stat.kind, stat.meta.mtime) = (FileKind::File { size: len as u64 }, FileTime { secs, nanos: 0 });
     tree.insert(format!("src/{name}").into(), Entry { stat, bytes: bytes.into() });
@@ -207,7 +208,8 @@ pub fn differences(wanted: &Tree, found: &Tree) -> Vec<String> {
             lines.push(name(path) + MISSING);
             continue;
         };
-        let (a, b) = (&want.stat.meta, &have.stat.meta);
+        let a = &want.stat.meta;
+        let b = &have.stat.meta;
         if want.stat.kind != have.stat.kind {
             lines.push(format!("{} is {:?}, not {:?}", name(path), have.stat.kind, want.stat.kind));
         } else if want.bytes != have.bytes {

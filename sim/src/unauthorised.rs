@@ -324,7 +324,8 @@ mod tests {
     use farshore_core::host::task::set_strict;
 
     async fn probe(agent: &Agent, targets: Targets) -> Result<u64, Violation> {
-        let (client, host) = (agent.client().clone(), agent.repository(0).host().clone());
+        let client = agent.client().clone();
+        let host = agent.repository(0).host().clone();
         let call =
             agent.begin_call(async move { Ok(try_unauthorised_calls(client, host, targets, 0).await) });
         call.await.unwrap_or_else(|_| panic!("the client lives"))

@@ -73,7 +73,8 @@ pub async fn weeks(world: &World) -> Result<(), Violation> {
 
 impl Weeks {
     async fn begin(world: &World) -> Result<Self, Violation> {
-        let (mut rng, layout) = (Rng::new(world.seed(), 0x5745), Layout::of(REGIONS.to_vec()));
+        let mut rng = Rng::new(world.seed(), 0x5745);
+        let layout = Layout::of(REGIONS.to_vec());
         let mut cluster = Cluster::new(world.clone(), &layout, Settings::default())?;
         cluster.hub.set_latency(300, 2_000);
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
@@ -81,7 +82,9 @@ impl Weeks {
         let skewed = rng.below(layout.nodes() as u64) as usize;
         cluster.set_clock(skewed, rng.range(0, 2 * YEAR_MS) as i64 - YEAR_MS as i64);
         let tree = tree::grow(&mut rng, 0, now_secs(world));
-        let (world, policy, left) = (world.clone(), Policy::default(), Vec::new());
+        let world = world.clone();
+        let policy = Policy::default();
+        let left = Vec::new();
         Ok(Weeks { world, rng, cluster, agent, tree, policy, left })
     }
 
@@ -154,15 +157,17 @@ impl Weeks {
         let Some(newest) = listed.last().filter(|newest| newest.id.to_string() == promise.id) else {
             return Err(format!("agree: snapshot {} is not the newest that is listed", promise.id));
         };
-        let (id, committed_ms, now) = (newest.id, newest.committed_ms, now_ms(&self.world));
+        let id = newest.id;
+        let committed_ms = newest.committed_ms;
+        let now = now_ms(&self.world);
         if !(now - COMMITTED_MS..=now).contains(&committed_ms) {
             return Err(format!("locked: catalogue time was {committed_ms}, and it is {now} now"));
         }
         let locked_hours = self.rng.range(HOURS_MAX, LOCKED_HOURS_MAX);
         let locked_until_ms = self.rng.one_in(3).then_some((now / HOUR_MS + locked_hours) * HOUR_MS);
         if let Some(until_ms) = locked_until_ms {
-            let (repository, lock) =
-                (self.agent.repository(0), Lock { mode: LockMode::Governance, until_ms });
+            let repository = self.agent.repository(0);
+            let lock = Lock { mode: LockMode::Governance, until_ms };
             self.must_call(async move { repository.lock_snapshot(id, lock, false).await }).await?;
         }
         let candidate = Candidate {

@@ -113,7 +113,8 @@ impl World {
             sent: VecDeque::with_capacity(RECENT_SENT),
             trace,
         };
-        let (start, log) = (Instant::now(), Mutex::new(log));
+        let start = Instant::now();
+        let log = Mutex::new(log);
         World(Arc::new(Inner {
             seed,
             start,
@@ -176,7 +177,8 @@ impl World {
     /// demand.
     pub fn sent(&self, from: u64, to: u64, bytes: &[u8]) {
         self.0.taint.watch(bytes, || format!("what p{from} sends p{to}"));
-        let (now, len) = (self.now_us(), bytes.len() as u64);
+        let now = self.now_us();
+        let len = bytes.len() as u64;
         let sent = Sent { now, from, to, len, sum: fold(0, bytes) };
         let mut log = self.log();
         for word in [now, from << 32 | to, len, sent.sum] {
@@ -351,7 +353,8 @@ mod tests {
             world.mark_end(1, "away");
             (world.digest(), world.take_timeline())
         };
-        let ((digest, kept), (without, nothing)) = (run(true), run(false));
+        let (digest, kept) = run(true);
+        let (without, nothing) = run(false);
         assert_eq!(digest, without);
         assert_eq!(digest.events, 2);
         let kept = kept.unwrap();

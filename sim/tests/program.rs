@@ -66,8 +66,10 @@ fn a_run_that_takes_too_long_fails_and_no_further_one_begins() {
 
 #[test]
 fn a_replay_has_the_same_hash_and_its_timeline_loads() {
-    let (plan, timeline) = (scratch("plan"), scratch("picture"));
-    let (plan_path, timeline_path) = (plan.to_str().unwrap(), timeline.to_str().unwrap());
+    let plan = scratch("plan");
+    let timeline = scratch("picture");
+    let plan_path = plan.to_str().unwrap();
+    let timeline_path = timeline.to_str().unwrap();
     let first = lines(&run(&["--seed", "4", "--json", "--plan-out", plan_path])).remove(0);
     let again = sim(&["replay", plan_path, "--json", "--timeline", timeline_path]);
     assert_eq!(lines(&again)[0]["hash"], first["hash"], "recording a timeline does not change the run");

@@ -38,7 +38,8 @@ async fn check(path: &Path, global: &Global) -> Result<u8, Exit> {
     local.iter().for_each(|warning| warn(global, warning));
     let remote = agent::check::open_repositories(&config, global).await?;
     remote.iter().for_each(|warning| warn(global, warning));
-    let (file, jobs) = (path.display(), count(config.jobs.len() as u64, "job"));
+    let file = path.display();
+    let jobs = count(config.jobs.len() as u64, "job");
     match local.len() + remote.len() {
         0 => println!("{file} is right: {jobs}"),
         some => println!("{file} is valid: {jobs}, {}", count(some as u64, "warning")),

@@ -49,7 +49,10 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     }
     let is_named = !args.snapshots.is_empty();
     let snapshots = select_snapshots(&from, &args.snapshots, args.filter).await?;
-    let (mut copied, mut skipped, mut incomplete, mut degraded) = (0, 0, 0, false);
+    let mut copied = 0;
+    let mut skipped = 0;
+    let mut incomplete = 0;
+    let mut degraded = false;
     // The last copy in a group of host and paths becomes its `latest`. So after an incomplete copy,
     // the group's later snapshots wait until it is completed.
     let mut waiting = BTreeSet::new();
@@ -110,7 +113,8 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
                 bytes_sent: stats.bytes_sent,
             });
         } else if !global.quiet {
-            let (read, sent) = (summary.info.stats.bytes_read, summary.info.stats.bytes_sent);
+            let read = summary.info.stats.bytes_read;
+            let sent = summary.info.stats.bytes_sent;
             let short = id.get(..8).unwrap_or(&id);
             println!(
                 "snapshot {} copied as {short}: read {}, sent {}",

@@ -22,7 +22,8 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
         println!("Changes from {} to {}:\n", one.id.short(), other.id.short());
     }
     let mut each = |difference: Difference| {
-        let (letter, path) = (difference.change.letter(), display_path(&difference.path));
+        let letter = difference.change.letter();
+        let path = display_path(&difference.path);
         let line = if global.json {
             json::to_value(&ChangedPath { path, modifier: letter }).to_string()
         } else {

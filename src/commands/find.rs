@@ -44,7 +44,9 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         snapshots.reverse();
     }
     let mut finder = repository.finder(wanted);
-    let (mut report, mut damaged, mut why) = (Vec::new(), Vec::new(), None);
+    let mut report = Vec::new();
+    let mut damaged = Vec::new();
+    let mut why = None;
     for snapshot in &snapshots {
         let mut found = Vec::new();
         let mut first = true;
@@ -54,7 +56,8 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
                 return;
             }
             if std::mem::take(&mut first) {
-                let (id, time) = (snapshot.id.short(), zone::time(snapshot.info.time_ms));
+                let id = snapshot.id.short();
+                let time = zone::time(snapshot.info.time_ms);
                 stdout::write(format_args!("In snapshot {id} of {time}:\n"));
             }
             stdout::write(entry_text(&entry, &args.format) + "\n");

@@ -29,8 +29,8 @@ enum Way<'a> {
 
 /// Runs `farshore invite`.
 pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> {
-    let (name, dir) =
-        (&args.name, local_cluster::given_or_with_authority(args.dir.as_deref(), global.profile())?);
+    let name = &args.name;
+    let dir = local_cluster::given_or_with_authority(args.dir.as_deref(), global.profile())?;
     let login = args
         .ssh
         .as_deref()
@@ -167,7 +167,8 @@ async fn admit(way: Way<'_>, client: &Client, args: &InviteMachineArgs, global: 
 }
 
 async fn wait_for_guest(invitation: Invitation<'_>, name: &Name, welcome: &Welcome) -> Result<(), Exit> {
-    let (guest, welcome) = (Guest::Client(name.clone()), json::to_value(welcome).to_string());
+    let guest = Guest::Client(name.clone());
+    let welcome = json::to_value(welcome).to_string();
     tokio::select! {
         biased;
         _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; no machine has joined")),

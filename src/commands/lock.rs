@@ -26,7 +26,8 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     let for_ms =
         for_ms.map_err(|e| Exit::failure(format!("--for: {e}")))?.map(|time| time.as_millis() as u64);
     if let (Some(text), Some(ms)) = (args.for_time.as_deref().filter(|text| has_bare_m(text)), for_ms) {
-        let (text, span) = (text.trim(), span(ms));
+        let text = text.trim();
+        let span = span(ms);
         let number: String = text.chars().take_while(char::is_ascii_digit).collect();
         let months = if text == format!("{number}m") { &number } else { "6" };
         terminal::warn(

@@ -22,7 +22,8 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "this cluster is not one of `setup` or `up` on this machine; its nodes maintain themselves",
         )
     };
-    let (dir, line) = (local_cluster::up(global.profile()).ok_or_else(elsewhere)?, Line::new(global));
+    let dir = local_cluster::up(global.profile()).ok_or_else(elsewhere)?;
+    let line = Line::new(global);
     // Maintenance must run on a full disk too.
     let _ = std::fs::write(dir.join(RETRY_FILE), "");
     let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far, global))).await?;

@@ -42,7 +42,9 @@ pub async fn run(args: NbdArgs, global: &Global) -> Result<u8, Exit> {
     }
     let serving = async {
         let (listener, url) = Listener::bind(&args).await?;
-        let (id, time, size) = (snapshot.id.short(), zone::time(snapshot.info.time_ms), Bytes(image.size()));
+        let id = snapshot.id.short();
+        let time = zone::time(snapshot.info.time_ms);
+        let size = Bytes(image.size());
         print_info(
             global,
             &format!(

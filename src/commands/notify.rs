@@ -16,7 +16,8 @@ use std::path::Path;
 
 /// Runs the sub-command.
 pub async fn run(NotifyCommand::Test(args): NotifyCommand, global: &Global) -> Result<u8, Exit> {
-    let (targets, message) = (targets(&args)?, Message::test());
+    let targets = targets(&args)?;
+    let message = Message::test();
     let attempt = async |target: &Target| Attempt {
         target: target.to_string(),
         error: send(target, &message).await.err(),

@@ -34,7 +34,8 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
 }
 
 fn text(all: &Assessment, global: &Global) -> String {
-    let (report, now) = (&all.report, SystemClock.now_ms());
+    let report = &all.report;
+    let now = SystemClock.now_ms();
     let last = match all.last_backup_ms.clone() {
         Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
         Ok(None) => "never; make the first with `farshore backup PATH`".into(),

@@ -64,7 +64,8 @@ fn line(event: &Event, unit: &str) -> Line {
         EventKind::Recovered => ("recovered", format!("a recovery wrote a catalogue with {snapshots}")),
         _ => ("other_cluster", "another cluster wrote its catalogue".into()),
     };
-    let (time, as_of) = (Time::from_ms(event.at_ms), Time::from_ms(event.at_ms.saturating_sub(1)));
+    let time = Time::from_ms(event.at_ms);
+    let as_of = Time::from_ms(event.at_ms.saturating_sub(1));
     Line { time, as_of, event: kind, count: event.count, summary }
 }
 

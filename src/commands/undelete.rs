@@ -57,7 +57,8 @@ async fn show_trash(repository: &Repository, trash: &Listing, global: &Global) -
     }
     let mut table = Table::new(["ID", "Time", "Expires", "Host", "Paths"].map(left));
     for s in &trash.snapshots {
-        let (time, expires) = (zone::time(s.info.time_ms), zone::time(expiry(&s.marks)));
+        let time = zone::time(s.info.time_ms);
+        let expires = zone::time(expiry(&s.marks));
         table.row([s.id.short(), time, expires, s.info.host.clone(), display_paths(&s.info.paths).join(" ")]);
     }
     for s in &trash.unreadable {

@@ -237,7 +237,8 @@ impl Bench {
     async fn timed<T>(&self, work: impl Future<Output = Result<T, Exit>>) -> Result<(T, Times), Exit> {
         // Flush earlier writes first, so that they are not counted.
         syncfs(&self.disk).map_err(Exit::failure)?;
-        let (began, spent) = (Instant::now(), processor_seconds());
+        let began = Instant::now();
+        let spent = processor_seconds();
         let done = work.await?;
         syncfs(&self.disk).map_err(Exit::failure)?;
         let took = Times { wall: began.elapsed().as_secs_f64(), cpu: processor_seconds() - spent };
@@ -312,7 +313,8 @@ impl Restic {
     }
 
     async fn take(&self, step: Step, bench: &Bench) -> Result<(), Exit> {
-        let (tree, target) = (bench.tree.as_os_str(), bench.target.as_os_str());
+        let tree = bench.tree.as_os_str();
+        let target = bench.target.as_os_str();
         let [backup, restore, latest, to, include] =
             ["backup", "restore", "latest", "--target", "--include"].map(OsStr::new);
         match step {

@@ -38,7 +38,8 @@ struct Steps {
 
 impl Steps {
     fn step(&mut self, what: impl Display, result: impl Display, passed: bool) {
-        let (mark, seconds) = (if passed { "ok" } else { "FAIL" }, self.begun.elapsed().as_secs_f64());
+        let mark = if passed { "ok" } else { "FAIL" };
+        let seconds = self.begun.elapsed().as_secs_f64();
         println!("{mark:<4} {seconds:>6.1} s  {what}\n{:17}{result}", "");
         self.all_passed &= passed;
         self.begun = Instant::now();
@@ -92,7 +93,8 @@ async fn run_steps(steps: &mut Steps, work: &Path, source: &Path) -> Result<(), 
     let mut cluster = DevCluster::start(&work.join("cluster"), &shape).await?;
     let client = cluster.client().await?;
     cluster.ready(&client).await?;
-    let (nodes, regions) = (cluster.children.len(), cluster.regions().len());
+    let nodes = cluster.children.len();
+    let regions = cluster.regions().len();
     steps.step(format!("start {nodes} nodes in {regions} regions, mutual TLS"), "a leader is elected", true);
 
     let policy = Policy::default();

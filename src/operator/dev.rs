@@ -23,7 +23,8 @@ pub fn run(args: DevArgs) -> LocalBoxFuture<'static, Result<u8, Exit>> {
         let mut table =
             Table::new([left("NAME"), left("REGION"), left("ADDRESS"), left("HTTP"), right("PID")]);
         for (node, child) in cluster.nodes.iter().zip(&cluster.children) {
-            let (pid, http) = (child.pid().unwrap_or(0), node.http.as_deref().unwrap_or("-"));
+            let pid = child.pid().unwrap_or(0);
+            let http = node.http.as_deref().unwrap_or("-");
             table.row([node.name.as_str(), &node.region, &node.addr, http, &pid.to_string()]);
         }
         println!("{table}");

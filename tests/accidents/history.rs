@@ -99,7 +99,8 @@ fn full_stores_still_take_the_export_of_a_forget() {
 
 #[test]
 fn a_bucket_is_healthy_only_while_it_takes_writes_and_outranks_an_old_copy() {
-    let (work, server) = (temp_dir(), S3::start());
+    let work = temp_dir();
+    let server = S3::start();
     let work = work.path();
     let up =
         Up::start(work, "shore", &[&bucket(work, "a/x", &server), "b/x=b", "--set", "timing.store_poll=1s"]);

@@ -20,7 +20,8 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
 
 #[tokio::test]
 async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
-    let (home, work) = (Home::set_up(&STORES), temp_dir());
+    let home = Home::set_up(&STORES);
+    let work = temp_dir();
     home.back_up();
     home.ok(&["schedule", "source", "--no-timer"]);
     home.wait_until_stopped();
@@ -40,7 +41,8 @@ async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
     passed(up.command().env("FARSHORE_PASSWORD", "of the library").arg("init").output().unwrap());
     let client = Client::from_profile(up.dir.join("profile.toml")).await.unwrap();
     let repository = client.open_repository("main", "of the library").await.unwrap();
-    let (root, back) = (home.path(""), work.path().join("back"));
+    let root = home.path("");
+    let back = work.path().join("back");
     Backup::new(&repository, [&root]).exclude(home.path("b").to_str().unwrap()).run().await.unwrap();
     let latest = repository.latest().await.unwrap();
     let restore = |into: &Path| {
@@ -65,7 +67,8 @@ async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
 #[test]
 fn keys_that_were_saved_on_purpose_come_back_but_replace_none() {
     let home = Home::set_up(&STORES);
-    let (dir, sheet) = (home.cluster().display().to_string(), home.cluster().join("recovery-sheet.txt"));
+    let dir = home.cluster().display().to_string();
+    let sheet = home.cluster().join("recovery-sheet.txt");
     failed(home.run(&["backup", &dir]), 0, "leaving out");
     home.wait_until_stopped();
     fs::write(&sheet, "newer").unwrap();

@@ -39,7 +39,8 @@ fn damage(shard: &Path, block: u64) {
 #[test]
 fn the_first_status_is_not_ok_after_a_start_without_a_store() {
     let work = temp_dir();
-    let (up, work) = (backed_up(work.path()), work.path());
+    let up = backed_up(work.path());
+    let work = work.path();
     up.wait_until_healthy();
     up.stop();
     fs::rename(work.join("C"), work.join("unmounted")).unwrap();
@@ -50,7 +51,8 @@ fn the_first_status_is_not_ok_after_a_start_without_a_store() {
 #[test]
 fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
     let work = temp_dir();
-    let (up, work) = (backed_up(work.path()), work.path());
+    let up = backed_up(work.path());
+    let work = work.path();
     // Nothing on this path changes, and its trees are cached, so the backups move no shard.
     let backup = |flags: &[&str]| {
         up.command()
@@ -71,7 +73,8 @@ fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
 #[test]
 fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
     let work = temp_dir();
-    let (up, work) = (backed_up(work.path()), work.path());
+    let up = backed_up(work.path());
+    let work = work.path();
     for store in ["A", "B"] {
         data_shards(&work.join(store)).iter().for_each(|shard| fs::remove_file(shard).unwrap());
     }
@@ -84,9 +87,11 @@ fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
 #[test]
 fn damage_stays_within_its_block() {
     let work = temp_dir();
-    let (up, work) = (backed_up(work.path()), work.path());
+    let up = backed_up(work.path());
+    let work = work.path();
     up.stop();
-    let (source, shards) = (work.join("src"), data_shards(work));
+    let source = work.join("src");
+    let shards = data_shards(work);
     let offline = || {
         let mut command = bare(work);
         command.args(STORES.map(|store| format!("--store={store}")));
@@ -107,7 +112,8 @@ fn damage_stays_within_its_block() {
 #[test]
 fn shards_that_are_all_bad_in_different_blocks_are_restored_and_repaired() {
     let work = temp_dir();
-    let (up, work) = (backed_up(work.path()), work.path());
+    let up = backed_up(work.path());
+    let work = work.path();
     let shards = data_shards(work);
     (0..).zip(&shards).for_each(|(block, shard)| damage(shard, block));
     assert_restores(&mut up.command(), &work.join("src"));

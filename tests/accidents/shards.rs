@@ -12,7 +12,8 @@ const DATA_SHARD_BYTES: usize = 100_000;
 
 /// Starts a cluster on the directories `B` and `C` and further arguments, and backs up one file.
 fn back_up(work: &Path, args: &[&str]) -> (Up, PathBuf) {
-    let (source, mut noise) = (work.join("source"), vec![0; 1 << 20]);
+    let source = work.join("source");
+    let mut noise = vec![0; 1 << 20];
     blake3::Hasher::new().finalize_xof().fill(&mut noise);
     fs::create_dir(&source).unwrap();
     fs::write(source.join("noise"), noise).unwrap();
@@ -63,7 +64,8 @@ fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
 
 #[test]
 fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
-    let (dir, server) = (temp_dir(), S3::start());
+    let dir = temp_dir();
+    let server = S3::start();
     let work = dir.path();
     fs::write(work.join("keys"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
     let bucket = format!("a/x=s3://shards/x?endpoint={}&credentials=keys", server.url);

@@ -30,7 +30,8 @@ fn unconfirmed_days(up: &Up) -> u64 {
 fn a_shared_clock_that_jumps_expires_nothing_until_it_is_confirmed() {
     let work = temp_dir();
     let work = work.path();
-    let (library, jumped) = (bad_machine(work), work.join("jumped"));
+    let library = bad_machine(work);
+    let jumped = work.join("jumped");
     let clock =
         [("LD_PRELOAD", &*library), ("BAD_CLOCK_S", "5184000"), ("BAD_CLOCK_IF", jumped.to_str().unwrap())];
     let up = Up::start_where(work, "up", &["a/x=A", "b/x=B", "--set", "timing.collect_every=1s"], &clock);

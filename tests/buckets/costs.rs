@@ -51,7 +51,8 @@ fn idle_hours_a_backup_and_a_scrub_cost_what_was_estimated() {
     // An hour of polling takes 12 seconds.
     let timing = REMOTE_TIMING.replace("\"15m\"", "\"3s\"").replace("\"5m\"", "\"10s\"")
         + "heartbeat = \"200ms\"\nmaintain_every = \"200ms\"\n";
-    let (work, bucket) = (temp_dir(), format!("{bucket}/costs-{}", std::process::id()));
+    let work = temp_dir();
+    let bucket = format!("{bucket}/costs-{}", std::process::id());
     let stores = Stores::start(work.path(), server, &bucket, &timing, &vars);
     let link = &stores.links[0];
     sleep(EXPORT_EVERY * 2);
@@ -74,7 +75,8 @@ fn idle_hours_a_backup_and_a_scrub_cost_what_was_estimated() {
     assert_agrees("idle", idle.0, counts.idle_hour * idle.1);
     assert_agrees("backup", backup.0, counts.backup + counts.idle_hour * backup.1);
     // A scrub on request also reads the exports, which the background scrub never finds due.
-    let (scrubbed, estimated) = (scrub.0, counts.scrub + counts.idle_hour * scrub.1);
+    let scrubbed = scrub.0;
+    let estimated = counts.scrub + counts.idle_hour * scrub.1;
     eprintln!("scrub:\n  counted   {scrubbed:.0?}\n  estimated {estimated:.0?}");
     assert!((scrubbed.downloaded / estimated.downloaded - 1.0).abs() < 0.02);
 }

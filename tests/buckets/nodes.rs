@@ -128,8 +128,10 @@ fn heals(dev: &Dev) {
 /// A node refuses to start on another node's prefix, and names the owner.
 fn refuses_the_other_prefix(dev: &mut Dev, work: &Path) {
     dev.kill_nodes(&["c1"]);
-    let (own, other) = (config_of(work, "c1"), config_of(work, "c2"));
-    let (text, other) = (fs::read_to_string(own).unwrap(), fs::read_to_string(other).unwrap());
+    let own = config_of(work, "c1");
+    let other = config_of(work, "c2");
+    let text = fs::read_to_string(own).unwrap();
+    let other = fs::read_to_string(other).unwrap();
     let section = other.split_once("[store]").unwrap().1;
     let wrong = work.join("dev/nodes/c1/wrong.toml");
     fs::write(&wrong, text.split_once("[store]").unwrap().0.to_owned() + "[store]" + section).unwrap();
@@ -154,8 +156,10 @@ fn a_region_of_bucket_nodes_beside_regions_of_directories() {
     dev.restores("latest", &source, &source);
 
     // The shards are in the buckets and nowhere else.
-    let (s3, azure) = (Bucket::of(&dev, work, "c1"), Bucket::of(&dev, work, "c2"));
-    let (on_s3, on_azure) = (s3.shards(), azure.shards());
+    let s3 = Bucket::of(&dev, work, "c1");
+    let azure = Bucket::of(&dev, work, "c2");
+    let on_s3 = s3.shards();
+    let on_azure = azure.shards();
     assert!(on_s3.len() > 1 && on_azure.len() > 1, "{on_s3:?} {on_azure:?}");
     for name in ["c1", "c2"] {
         let local = work.join("dev/nodes").join(name).join("data/shards");

@@ -24,7 +24,9 @@ fn codes(status: &Value) -> Vec<&str> {
 
 #[test]
 fn a_node_works_on_a_server_like_b2_and_its_outage_is_named() {
-    let (work, server, decoy) = (temp_dir(), S3::start(), S3::start());
+    let work = temp_dir();
+    let server = S3::start();
+    let decoy = S3::start();
     let mut cluster = cluster_on(&server, work.path());
     for name in ["d1", "d2", "s3"] {
         cluster.edit(name, |text| text + "\n[timing]\nexport_every = \"0s\"\n");
@@ -78,7 +80,8 @@ fn diagnose(cluster: &Cluster, vars: &[(&str, &str)]) -> String {
 
 #[test]
 fn credentials_come_from_shared_files_and_profiles() {
-    let (work, server) = (temp_dir(), S3::start());
+    let work = temp_dir();
+    let server = S3::start();
     let cluster = cluster_on(&server, work.path());
     let aws = work.path().join("cluster/.aws");
     fs::create_dir(&aws).unwrap();
@@ -113,7 +116,8 @@ sso_session = company
 
 #[test]
 fn without_credentials_every_source_is_named() {
-    let (work, server) = (temp_dir(), S3::start());
+    let work = temp_dir();
+    let server = S3::start();
     let cluster = cluster_on(&server, work.path());
     let names = |sources: &[&str]| {
         let said = diagnose(&cluster, &[("AZURE_STORAGE_ACCOUNT_NAME", "account")]);

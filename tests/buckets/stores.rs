@@ -22,13 +22,17 @@ fn tree(work: &Path, name: &str, len: usize) -> PathBuf {
 
 #[test]
 fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
-    let (work, paid, free) = (temp_dir(), S3::start(), S3::start());
-    let (work, len) = (work.path(), 20 << 20);
+    let work = temp_dir();
+    let paid = S3::start();
+    let free = S3::start();
+    let work = work.path();
+    let len = 20 << 20;
     // What "Create folder" leaves in a bucket.
     paid.contents().objects.insert("x/node1/".into(), vec![(0, Some("".into()))]);
-    let (a, b) =
-        (bucket(work, "a/x", &paid) + "&class=standard_ia", bucket(work, "b/x", &free) + "&egress_price=0");
-    let (stores, source) = ([&*a, &*b, "c/x=c"], tree(work, "source", len));
+    let a = bucket(work, "a/x", &paid) + "&class=standard_ia";
+    let b = bucket(work, "b/x", &free) + "&egress_price=0";
+    let stores = [&*a, &*b, "c/x=c"];
+    let source = tree(work, "source", len);
     let up = Up::start(work, "shore", &stores);
     up.init();
     assert!(paid.contents().classes.keys().all(|key| key.contains("probe")), "exports and markers have none");
@@ -57,7 +61,9 @@ fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
 
 #[test]
 fn thirty_seconds_of_503_fail_no_backup() {
-    let (work, store, source) = (temp_dir(), S3::start(), Objects::start());
+    let work = temp_dir();
+    let store = S3::start();
+    let source = Objects::start();
     let work = work.path();
     let up = Up::start(work, "shore", &[&bucket(work, "a/x", &store), "--set", "timing.store_poll=1s"]);
     passed(up.run(&["init"]));
@@ -130,7 +136,8 @@ fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
 
 #[test]
 fn a_place_is_used_once_and_keeps_its_keys() {
-    let (work, server) = (temp_dir(), S3::start());
+    let work = temp_dir();
+    let server = S3::start();
     let work = work.path();
     let set_up = |stores: &[&str], variables: &[(&str, &str)]| {
         let mut command = bare(work);

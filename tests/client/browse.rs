@@ -75,7 +75,8 @@ fn dumps(repo: &Repo, source: &Path, work: &Path) {
     // A directory is dumped as an archive with full paths, as in restic.
     let tar = good(repo.run(&["dump", "latest", path]));
     assert!(String::from_utf8_lossy(&tar.stderr).contains("socket: skipped"), "said, and no failure");
-    let (archive, out) = (work.join("all.tar"), work.join("untarred"));
+    let archive = work.join("all.tar");
+    let out = work.join("untarred");
     fs::write(&archive, &tar.stdout).unwrap();
     fs::create_dir(&out).unwrap();
     let untar = |archive: &Path, out: &Path| {
@@ -95,7 +96,8 @@ fn dumps(repo: &Repo, source: &Path, work: &Path) {
     fs::set_permissions(back.join("a/b"), fs::Permissions::from_mode(0o700)).unwrap();
 
     // With --target, the file appears only when complete. Names are relative to the subtree.
-    let (archive, out) = (work.join("a.tar"), work.join("a"));
+    let archive = work.join("a.tar");
+    let out = work.join("a");
     fs::create_dir(&out).unwrap();
     fs::write(&archive, b"private").unwrap();
     fs::set_permissions(&archive, fs::Permissions::from_mode(0o600)).unwrap();
@@ -105,7 +107,8 @@ fn dumps(repo: &Repo, source: &Path, work: &Path) {
     untar(&archive, &out);
     assert_eq!(differences(&source.join("a"), &out), "");
 
-    let (archive, out) = (work.join("many.zip"), work.join("unzipped"));
+    let archive = work.join("many.zip");
+    let out = work.join("unzipped");
     let many = format!("{path}/many");
     good(repo.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
     if compare::second_opinions() {

@@ -17,7 +17,8 @@ fn listings_use_the_cache_and_checks_read_the_cluster() {
     let source = work.path().join("source");
     fs::create_dir_all(source.join("dir")).unwrap();
     fs::write(source.join("dir/empty-file"), "").unwrap();
-    let (cache, path) = (source.join("cache"), source.to_str().unwrap());
+    let cache = source.join("cache");
+    let path = source.to_str().unwrap();
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
     let run = |args: &[&str]| cached(&dev, &cache, args);

@@ -21,7 +21,8 @@ fn a_drill_says_what_would_come_back() {
     dev.ok(&["backup", source.to_str().unwrap()]);
     let regions: Vec<String> =
         dev.nodes().iter().map(|node| format!("region={}", node["region"].as_str().unwrap())).collect();
-    let (one, other) = (&regions[0], regions.iter().find(|region| **region != regions[0]).unwrap());
+    let one = &regions[0];
+    let other = regions.iter().find(|region| **region != regions[0]).unwrap();
     let verified = || {
         let list: Value = serde_json::from_str(&dev.ok(&["snapshots", "--json"])).unwrap();
         !list[0]["verified"].is_null()
@@ -37,8 +38,10 @@ fn a_drill_says_what_would_come_back() {
     assert!(!verified());
 
     // A full restore that is written, read back and reported.
-    let (back, page) = (work.path().join("back"), work.path().join("drill.html"));
-    let (to, report) = (back.to_str().unwrap(), page.to_str().unwrap());
+    let back = work.path().join("back");
+    let page = work.path().join("drill.html");
+    let to = back.to_str().unwrap();
+    let report = page.to_str().unwrap();
     let said = dev.ok(&["drill", "--full", "--lose", one, "--target", to, "--report", report]);
     assert!(said.starts_with("Drill passed") && said.contains("201 files"), "{said}");
     assert!(verified(), "the cluster knows of it");

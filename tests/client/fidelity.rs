@@ -25,7 +25,8 @@ fn restore(dev: &Dev, path: &Path, target: &Path, also: &[&str]) -> Value {
 #[test]
 fn every_attribute_comes_back() {
     let work = tempfile::tempdir().unwrap();
-    let (source, back) = (work.path().join("source"), work.path().join("back"));
+    let source = work.path().join("source");
+    let back = work.path().join("back");
     attributes::make(&source);
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
@@ -288,7 +289,8 @@ fn read_by_nodes(dev: &Dev) -> u64 {
 fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
     let mut rng = Rng::new();
     let work = tempfile::tempdir().unwrap();
-    let (tree, back) = (work.path().join("tree"), work.path().join("back"));
+    let tree = work.path().join("tree");
+    let back = work.path().join("back");
     let total = noise(&tree, &[200, 1, 150, 30, 100, 2, 90, 27]);
     let dev = Dev::start(&work.path().join("dev"));
     small_packs(&dev);

@@ -59,7 +59,8 @@ impl<'a> Restic<'a> {
 
     /// Returns the name of the pack's file.
     fn pack(&self, texts: &[impl AsRef<[u8]>]) -> String {
-        let (mut pack, mut blobs) = (Vec::new(), Vec::new());
+        let mut pack = Vec::new();
+        let mut blobs = Vec::new();
         for text in texts {
             let mut body = text.as_ref().to_vec();
             ctr::Ctr128BE::<aes::Aes256>::new(&[0; 32].into(), &[0; 16].into()).apply_keystream(&mut body);
@@ -76,7 +77,9 @@ impl<'a> Restic<'a> {
     fn snapshot(&self, day: u8, nodes: &[Value]) {
         let dir = json!({"nodes": nodes}).to_string();
         let root = json!({"nodes": [{"name": "d", "type": "dir", "mtime": TIME, "subtree": hash(&dir)}]});
-        let (root, id, time) = (root.to_string(), hash([day]), format!("2020-01-{day:02}T00:00:00Z"));
+        let root = root.to_string();
+        let id = hash([day]);
+        let time = format!("2020-01-{day:02}T00:00:00Z");
         self.pack(&[&dir, &root]);
         let snapshot = json!({"id": id, "tree": hash(root), "time": time, "hostname": self.host});
         self.write(&format!("snapshots/{id}"), format!("{snapshot}\n"));
@@ -110,7 +113,8 @@ fn odd_entries_are_reported_and_the_rest_is_imported() {
     let s = Scratch::start();
     let restic = Restic::new(&s, "odd");
     restic.pack(&["one", "two"]);
-    let (mut null, mut invalid) = (file("null", "one"), file("invalid", "two"));
+    let mut null = file("null", "one");
+    let mut invalid = file("invalid", "two");
     (null["mtime"], null["atime"], null["uid"]) = (Value::Null, Value::Null, Value::Null);
     (invalid["mtime"], invalid["ctime"]) = ("soon".into(), TIME.into());
     restic.snapshot(1, &[null, invalid]);
@@ -119,7 +123,8 @@ fn odd_entries_are_reported_and_the_rest_is_imported() {
     let invalid = s.entries("latest").into_iter().find(|entry| entry["name"] == "invalid").unwrap();
     assert!(invalid["mtime"].as_str().unwrap().starts_with("2019-06"));
 
-    let (irregular, garbled) = (json!({"name": "b", "type": "irregular"}), json!({"name": "c", "uid": "x"}));
+    let irregular = json!({"name": "b", "type": "irregular"});
+    let garbled = json!({"name": "c", "uid": "x"});
     restic.snapshot(
         2,
         &[file("..", "one"), file("a", "one"), file("a", "two"), irregular, garbled, file("z", "two")],

@@ -60,7 +60,8 @@ fn ancestors_need_only_search_permission(s: &Scratch) {
     s.write("home/u/f", "mine");
     ["home/u", "home/u/f"].iter().for_each(|name| chown(s.path(name), Some(4242), Some(4242)).unwrap());
     s.ok("backup home/u");
-    let (home, own) = (s.expand("@/root@/home"), s.expand("@/root@/home/u"));
+    let home = s.expand("@/root@/home");
+    let own = s.expand("@/root@/home/u");
     fs::create_dir_all(&own).unwrap();
     chown(&own, Some(4242), Some(4242)).unwrap();
     fs::set_permissions(&home, Permissions::from_mode(0o711)).unwrap();

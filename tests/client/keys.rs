@@ -17,7 +17,8 @@ fn with(dev: &Dev, keys: &[(&str, &Path)], args: &[&str]) -> Output {
 }
 
 fn ok(output: Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}: {out}{err}", output.status);
     out.into_owned()
 }

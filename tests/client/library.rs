@@ -75,7 +75,8 @@ async fn snapshots(repository: &Repository) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_work_and_cancelled_work_resumes() {
     let work = temp_dir();
-    let (source, back) = (work.path().join("source"), work.path().join("back"));
+    let source = work.path().join("source");
+    let back = work.path().join("back");
     make_tree(&source, 160);
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
@@ -97,7 +98,8 @@ async fn examples_work_and_cancelled_work_resumes() {
     dropped_after(&first, begun.run()).await;
     let stored = first.stored.load(Ordering::Relaxed);
     assert_eq!(snapshots(&repository).await, 0);
-    let (mut seen, mut calls) = (Default::default(), 0);
+    let mut seen = Default::default();
+    let mut calls = 0;
     let show = |counts: &farshore_client::events::Counts| {
         calls += 1;
         seen = counts.clone();
@@ -145,7 +147,8 @@ fn sigusr1_prints_progress(dev: &Dev) {
     // The backup runs until this is closed.
     let mut input = backup.stdin.take().unwrap();
     std::io::Write::write_all(&mut input, b"a dump").unwrap();
-    let (pid, done) = (backup.id(), AtomicBool::new(false));
+    let pid = backup.id();
+    let done = AtomicBool::new(false);
     let status = format!("/proc/{pid}/status");
     let caught = || {
         let status = fs::read_to_string(&status).unwrap();

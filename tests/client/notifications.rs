@@ -22,7 +22,8 @@ pub struct Receiver {
 impl Receiver {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let requests = Arc::default();
         let recorded = Arc::clone(&requests);
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|stream| drop(serve(stream, &recorded)))
@@ -87,7 +88,8 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
 
 #[test]
 fn the_test_command_reports_each_target_and_no_secret() {
-    let (hook, dir) = (Receiver::start(), temp_dir());
+    let hook = Receiver::start();
+    let dir = temp_dir();
     let test = |words: &str| {
         let mut command = farshore();
         command.current_dir(dir.path()).env("FARSHORE_LOG", "trace").args(["notify", "test"]);
@@ -128,10 +130,12 @@ fn the_test_command_reports_each_target_and_no_secret() {
 
 #[test]
 fn an_agent_reports_a_failure_once_and_then_its_end() {
-    let ((s, _dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
+    let (s, _dev) = Scratch::with_own_cluster();
+    let hook = Receiver::start();
     // It accepts connections and never answers.
     let listener = free_port();
-    let (url, silent) = (&hook.url, listener.local_addr().unwrap());
+    let url = &hook.url;
+    let silent = listener.local_addr().unwrap();
     let text = format!(
         "state = '@/state'\nnotify_after = '1h'\n\
          notify = ['http://{silent}/secret', '{url}/json', 'healthchecks={url}/ping', 'ntfy={url}/shaky']\n\
@@ -180,7 +184,8 @@ fn an_agent_reports_a_failure_once_and_then_its_end() {
 
 #[test]
 fn an_agent_reports_promises_drills_and_health() {
-    let ((s, mut dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
+    let (s, mut dev) = Scratch::with_own_cluster();
+    let hook = Receiver::start();
     s.write("docs/a", "1");
     let text = format!(
         "state = '@/state'\nnotify = ['{}/json']\nnotify_after = '1s'\n\
@@ -212,7 +217,8 @@ fn an_agent_reports_promises_drills_and_health() {
 
 #[test]
 fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() {
-    let ((s, _dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
+    let (s, _dev) = Scratch::with_own_cluster();
+    let hook = Receiver::start();
     (0..10).for_each(|number| s.write(&format!("docs/{number}"), "text ".repeat(100)));
     s.repo.ok(&["backup", &s.expand("@/docs")]);
     (0..10).map(|number| format!("docs/{number}")).for_each(|name| s.write(&name, noise(&name, 500)));
@@ -228,7 +234,8 @@ fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() 
 
 #[test]
 fn notifications_change_while_up_runs_and_a_stopped_up_is_named() {
-    let (work, mailbox) = (temp_dir(), Mailbox::start());
+    let work = temp_dir();
+    let mailbox = Mailbox::start();
     let up = Up::start(work.path(), "shore", &STORES);
     passed(bare(work.path()).args(["up", "--dir=shore", "--notify", &mailbox.target]).output().unwrap());
     up.init();

@@ -48,7 +48,8 @@ fn a_server_adds_and_its_owner_reads() {
     fs::write(source.join("much"), (0..9_000_000).map(noise).collect::<Vec<u8>>()).unwrap();
     let repo = Repo::shared();
     repo.fails(&["key", "add", "--put-only", "--recovery"], 1, "cannot be used with");
-    let (key, cache) = (path("server.key"), path("cache"));
+    let key = path("server.key");
+    let cache = path("cache");
     let added = repo.ok(&["key", "add", "--json", "--put-only", "--new-key-file", key.to_str().unwrap()]);
     assert_eq!(json_line(&added, "key_added")["put_only"], true);
     let listed: Value = serde_json::from_str(&repo.ok(&["key", "list", "--json"])).unwrap();
@@ -69,7 +70,8 @@ fn a_server_adds_and_its_owner_reads() {
 
     // The key can neither read nor change anything, including its own snapshots.
     let id = second["snapshot_id"].as_str().unwrap();
-    let (target, only) = (path("back"), "can only add");
+    let target = path("back");
+    let only = "can only add";
     let target = target.to_str().unwrap();
     for args in [
         &["snapshots"][..],

@@ -110,7 +110,8 @@ fn what_is_kept_and_why_and_the_way_back() {
 #[test]
 fn locks_hold_policies_run_and_garbage_goes() {
     let work = temp_dir();
-    let (source, other) = (work.path().join("source"), work.path().join("other"));
+    let source = work.path().join("source");
+    let other = work.path().join("other");
     for (dir, seed) in [(&source, 1), (&other, 2)] {
         fs::create_dir_all(dir).unwrap();
         fs::write(dir.join("file"), noise(seed, 4_000_000)).unwrap();

@@ -94,13 +94,14 @@ async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
 #[tokio::test]
 async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
     let temp = temp_dir();
-    let (dir, refusal) =
-        (temp.path(), async |options: EmbeddedOptions| options.start().await.err().unwrap().to_string());
+    let dir = temp.path();
+    let refusal = async |options: EmbeddedOptions| options.start().await.err().unwrap().to_string();
     assert!(refusal(Embedded::at(dir.join("state"))).await.contains("name its stores"));
     assert!(refusal(three_stores(dir).set("timing.grase", "1d")).await.contains("grase"));
 
     let cluster = tokio::spawn(three_stores(dir).start()).await.unwrap().unwrap();
-    let (repository, connector) = (create(&cluster).await, cluster.connector().repository("main"));
+    let repository = create(&cluster).await;
+    let connector = cluster.connector().repository("main");
     assert_eq!(connector.health().await.unwrap().verdict, Verdict::Empty);
     assert_eq!(
         connector.clone().repository("mian").health().await.unwrap_err().kind(),
@@ -146,7 +147,8 @@ async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
 async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
     let temp = temp_dir();
     let cluster = three_stores(temp.path()).start().await.unwrap();
-    let (repository, bytes) = (create(&cluster).await, noise(12 << 20));
+    let repository = create(&cluster).await;
+    let bytes = noise(12 << 20);
     let stream = |path: &str, bytes: &[u8]| Backup::of_stream(&repository, path, Cursor::new(bytes.to_vec()));
     let cut_short = stream("a", b"half").confirm_with(async { Err(io::Error::other("the writer died")) });
     assert!(cut_short.run().await.unwrap_err().to_string().contains("the writer died"));
@@ -155,7 +157,8 @@ async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
 
     for len in [0, 100, bytes.len()] {
         stream("dir/file", &bytes[..len]).run().await.unwrap();
-        let (latest, mut all) = (repository.latest().await.unwrap(), Vec::new());
+        let latest = repository.latest().await.unwrap();
+        let mut all = Vec::new();
         let mut file = repository.open_file(&latest, "/dir/file").await.unwrap();
         file.read_to_end(&mut all).await.unwrap();
         assert!(all == bytes[..len] && file.size() == len as u64);

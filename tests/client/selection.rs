@@ -38,7 +38,8 @@ fn with_input(repo: &Repo, args: &[&str], input: &[u8]) -> Output {
 
 #[test]
 fn exclusions_leave_out_what_they_name() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let tree = &work.path().join("tree");
     for name in ["a.log", "keep.log", "b.txt", "sub/c.LOG", "sub/d.txt", "build/x", "cache/y", "marked/z"] {
         put(&tree.join(name), name.as_bytes());
@@ -79,7 +80,8 @@ fn exclusions_leave_out_what_they_name() {
         fs::write(mount.join("elsewhere"), b"x").unwrap();
         let taken = |args: &[&str]| names(repo, &backup(repo, args), tree);
         let named = taken(&[path, mount.to_str().unwrap(), "-x"]);
-        let (with, without) = (taken(&[path]), taken(&[path, "-x"]));
+        let with = taken(&[path]);
+        let without = taken(&[path, "-x"]);
         let gone: Vec<_> = with.difference(&without).collect();
         assert!(Command::new("umount").arg(&mount).status().unwrap().success());
         assert_eq!(gone, ["mounted/elsewhere"]);
@@ -107,12 +109,14 @@ fn exclusions_leave_out_what_they_name() {
 
 #[test]
 fn lists_name_what_is_saved() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let dir = &work.path().join("dir");
     for name in ["one", "two", "odd\nname", " spaced "] {
         put(&dir.join(name), name.as_bytes());
     }
-    let (list, root) = (dir.join("list"), dir.display());
+    let list = dir.join("list");
+    let root = dir.display();
     let take = |flag: &str, text: String| {
         fs::write(&list, text).unwrap();
         names(repo, &backup(repo, &[flag, list.to_str().unwrap()]), dir)
@@ -140,7 +144,8 @@ fn lists_name_what_is_saved() {
 
 #[test]
 fn a_stream_is_saved_only_if_its_command_succeeds() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let work = work.path();
     let bytes = noise(5, 3_000_000);
     let args = ["backup", "--json", "--stdin", "--stdin-filename", "dir/dump.sql", "--tag", "dump"];
@@ -170,7 +175,8 @@ fn a_stream_is_saved_only_if_its_command_succeeds() {
 
 #[test]
 fn flags_choose_the_parent_and_a_dry_run_predicts_the_size() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let dir = &work.path().join("dir");
     put(&dir.join("file"), &noise(9, 200_000));
     let path = dir.to_str().unwrap();
@@ -210,15 +216,18 @@ fn flags_choose_the_parent_and_a_dry_run_predicts_the_size() {
 
 #[test]
 fn a_path_through_a_link_is_saved_where_it_was_asked_for() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let dir = &work.path().join("dir");
     put(&dir.join("disk/shop/file"), b"sold");
     std::os::unix::fs::symlink("disk", dir.join("data")).unwrap();
-    let (whole, shop) = (dir.to_str().unwrap(), dir.join("data/shop"));
+    let whole = dir.to_str().unwrap();
+    let shop = dir.join("data/shop");
     let saved = backup(repo, &[shop.to_str().unwrap()]);
     assert_eq!(names(repo, &saved, &shop), BTreeSet::from(["file".into()]), "where it was asked for");
     // The warning is for typed paths, not for generated lists.
-    let (link, list) = (dir.join("data"), dir.with_extension("list"));
+    let link = dir.join("data");
+    let list = dir.with_extension("list");
     fs::write(&list, link.to_str().unwrap()).unwrap();
     let warns = |args: &[&str]| {
         let said = repo.run(&[&["backup", "--dry-run"], args].concat());
@@ -232,7 +241,8 @@ fn a_path_through_a_link_is_saved_where_it_was_asked_for() {
 
 #[test]
 fn an_image_is_always_read_and_only_its_bytes_count() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let dir = &work.path().join("dir");
     // An image has fixed-size chunks, so one changed block makes one new chunk.
     let mut bytes = noise(3, 9 << 20);
@@ -295,7 +305,8 @@ fn an_image_is_always_read_and_only_its_bytes_count() {
 
 #[test]
 fn flags_choose_what_a_restore_fetches_overwrites_and_deletes() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let work = work.path();
     let source = work.join("source");
     for n in 0..40 {
@@ -304,7 +315,8 @@ fn flags_choose_what_a_restore_fetches_overwrites_and_deletes() {
     put(&source.join("large"), &noise(77, 20_000_000));
     std::os::unix::fs::symlink("large", source.join("link")).unwrap();
     let id = backup(repo, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
-    let (spec, into) = (format!("{id}:{}", source.display()), work.join("into"));
+    let spec = format!("{id}:{}", source.display());
+    let into = work.join("into");
     let target = into.to_str().unwrap();
     let restore = |args: &[&str]| {
         json_line(&repo.ok(&[&["restore", &spec, "--target", target, "--json"], args].concat()), "summary")
@@ -355,9 +367,11 @@ fn flags_choose_what_a_restore_fetches_overwrites_and_deletes() {
 /// the current user, or to the owner of the restored subtree.
 #[test]
 fn a_foreign_target_in_a_shared_directory_is_refused() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let dir = &work.path().join("dir");
-    let (tree, open) = (dir.join("tree"), dir.join("open"));
+    let tree = dir.join("tree");
+    let open = dir.join("open");
     let foreign = open.join("foreign");
     put(&tree.join("file"), b"foreign");
     fs::create_dir_all(&foreign).unwrap();
@@ -376,7 +390,8 @@ fn a_foreign_target_in_a_shared_directory_is_refused() {
 
 #[test]
 fn a_restore_resumes_after_each_of_several_kills() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let work = work.path();
     let source = work.join("large");
     put(&source.join("one"), &noise(123, 60_000_000));
@@ -384,7 +399,8 @@ fn a_restore_resumes_after_each_of_several_kills() {
         put(&source.join(format!("many/{n}")), &noise(1_000 + n, 20_000));
     }
     let id = backup(repo, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
-    let (spec, into) = (format!("{id}:{}", source.display()), work.join("again"));
+    let spec = format!("{id}:{}", source.display());
+    let into = work.join("again");
     let args = ["restore", &spec, "--target", into.to_str().unwrap(), "--resume", "--json"];
     for n in 1..=10u64 {
         let mut child = farshore().envs(repo.env()).args(args).stdout(Stdio::null()).spawn().unwrap();
@@ -402,7 +418,8 @@ fn a_restore_resumes_after_each_of_several_kills() {
 
 #[test]
 fn statistics_and_subsets_add_up() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let work = work.path();
     let tree = work.join("counted");
     for round in 3..6 {
@@ -424,7 +441,8 @@ fn statistics_and_subsets_add_up() {
     assert_eq!(stats("blobs-per-file")["total_blob_count"], 2);
     let all = || serde_json::from_str::<Value>(&repo.ok(&["stats", "--mode", "raw-data", "--json"])).unwrap();
     let stored = all();
-    let (packs, shards) = (stored["total_size"].as_u64().unwrap(), stored["shard_bytes"].as_u64().unwrap());
+    let packs = stored["total_size"].as_u64().unwrap();
+    let shards = stored["shard_bytes"].as_u64().unwrap();
     assert!(shards >= packs * 3 / 2, "4+2: {stored}");
     let of_one: Value =
         serde_json::from_str(&repo.ok(&["stats", &id, "--mode", "raw-data", "--json"])).unwrap();
@@ -441,7 +459,8 @@ fn statistics_and_subsets_add_up() {
     let sum = read(&["1/3"]) + read(&["2/3"]) + read(&["3/3"]);
     assert!((packs()..=most).contains(&sum), "{sum} of {most}");
     let cursor = work.join("cursor");
-    let (mut sum, cursor) = (0, cursor.to_str().unwrap());
+    let mut sum = 0;
+    let cursor = cursor.to_str().unwrap();
     for _ in 0..3 {
         sum += read(&["34%", "--cursor", cursor]);
     }
@@ -453,7 +472,8 @@ fn statistics_and_subsets_add_up() {
 /// `--against` detects a changed byte in a file whose size and time are unchanged.
 #[test]
 fn a_comparison_finds_a_changed_byte() {
-    let (repo, work) = (&Repo::shared(), temp_dir());
+    let repo = &Repo::shared();
+    let work = temp_dir();
     let work = work.path();
     let tree = work.join("compared");
     for name in ["same", "sub/changed", "sub/gone", "sub/rotten", "sub/deep/same"] {
@@ -476,8 +496,8 @@ fn a_comparison_finds_a_changed_byte() {
     fs::remove_file(tree.join("sub/gone")).unwrap();
     put(&tree.join("sub/new"), b"");
     let rotten = tree.join("sub/rotten");
-    let (mut bytes, written) =
-        (fs::read(&rotten).unwrap(), fs::metadata(&rotten).unwrap().modified().unwrap());
+    let mut bytes = fs::read(&rotten).unwrap();
+    let written = fs::metadata(&rotten).unwrap().modified().unwrap();
     bytes[4_000] ^= 1;
     fs::write(&rotten, bytes).unwrap();
     fs::File::options().append(true).open(&rotten).unwrap().set_modified(written).unwrap();
@@ -507,7 +527,8 @@ fn a_comparison_finds_a_changed_byte() {
 #[test]
 fn snapshots_are_copied_once_and_can_be_tagged() {
     // A copy reads everything below /dev again, so the tree cannot be in memory.
-    let (repo, work) = (&Repo::shared(), tempfile::tempdir().unwrap());
+    let repo = &Repo::shared();
+    let work = tempfile::tempdir().unwrap();
     let work = work.path();
     let tree = work.join("copied");
     for n in 0..30 {

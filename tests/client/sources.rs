@@ -100,7 +100,8 @@ fn holes_are_not_read(s: &Scratch) {
     let run = |words| Ran::of(&mut s.command_under(&["prlimit", "--cpu=15"], words)).ends(0, "");
     run("backup thin");
     run("restore latest:@/thin --target thin-back --sparse --verify");
-    let (back, mut end) = (File::open(s.path("thin-back/table")).unwrap(), [0; 4]);
+    let back = File::open(s.path("thin-back/table")).unwrap();
+    let mut end = [0; 4];
     back.read_exact_at(&mut end, LEN - 4).unwrap();
     assert_eq!((&end, back.metadata().unwrap().len()), (b"\0end", LEN));
 }

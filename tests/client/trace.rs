@@ -15,7 +15,8 @@ type Traces = Arc<Mutex<BTreeMap<Vec<u8>, BTreeSet<(String, String)>>>>;
 fn take(mut stream: TcpStream, traces: &Traces) -> Option<()> {
     let mut lines = BufReader::new(stream.try_clone().unwrap());
     loop {
-        let (mut length, mut line) = (0, String::new());
+        let mut length = 0;
+        let mut line = String::new();
         while lines.read_line(&mut line).ok()? > 2 {
             if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
                 length = value.trim().parse().unwrap();

@@ -60,7 +60,8 @@ fn passphrases(s: &Scratch) {
 fn a_passphrase_that_an_earlier_release_took_literally(s: &Scratch) {
     let create = async {
         let client = Client::from_profile(&s.repo.env()["FARSHORE_PROFILE"]).await?;
-        let (policy, config) = ("1 region".parse().unwrap(), RepoConfig::default());
+        let policy = "1 region".parse().unwrap();
+        let config = RepoConfig::default();
         client.create_repository_as("old", policy, "\u{feff}hunter2 ", KdfParams::CHEAPEST, config).await
     };
     block_on(create).unwrap();

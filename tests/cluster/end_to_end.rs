@@ -278,7 +278,8 @@ fn foreign_clients_garbage_and_foreign_data_change_nothing() {
     dev.kill_nodes(&["a2", "c2"]);
     let nodes = work.path().join("dev/nodes");
     let text = fs::read_to_string(nodes.join("a2/node.toml")).unwrap();
-    let (own, foreign) = (nodes.join("a2/data"), nodes.join("c2/data"));
+    let own = nodes.join("a2/data");
+    let foreign = nodes.join("c2/data");
     let text = text.replace(own.to_str().unwrap(), foreign.to_str().unwrap());
     let config = nodes.join("a2/swapped.toml");
     fs::write(&config, text).unwrap();

@@ -24,7 +24,8 @@ fn wait_for_full(dev: &Dev, names: &[String]) {
 fn back_up(dev: &Dev, work: &Path, source: &Path, round: u32) -> Option<(String, PathBuf)> {
     fs::write(source.join(format!("file-{round}")), noise(round + 1, 40_000_000)).unwrap();
     let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     // Exit code 14: saved, but degraded.
     if !matches!(output.status.code(), Some(0 | 14)) {
         assert!(err.contains("full"), "it does not say why: {err}");
@@ -46,7 +47,8 @@ fn a_full_node_and_a_full_region_lose_nothing_that_was_acknowledged() {
     let mut kept = vec![back_up(&dev, work.path(), &source, 0).expect("there is room for the first")];
     let nodes = dev.nodes();
     let name = |at: usize| nodes[at]["name"].as_str().unwrap().to_owned();
-    let (one, region) = (name(0), [name(6), name(7), name(8)]);
+    let one = name(0);
+    let region = [name(6), name(7), name(8)];
 
     dev.offer(&[&one], LITTLE);
     dev.restart();
@@ -110,7 +112,8 @@ fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
     let name = names.find(|name| leader.as_deref() != Some(name)).unwrap();
     dev.kill_nodes(&[name]);
     let home = work.path().join("dev/nodes").join(name);
-    let (full, source) = (work.path().join("full"), work.path().join("source"));
+    let full = work.path().join("full");
+    let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let start = |kept: &str| {
         let mut node = Command::new("unshare");

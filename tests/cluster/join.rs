@@ -70,7 +70,8 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     dev.fails(&again, 1, "invite another name");
 
     // A node joins.
-    let (listen, home) = (free_addr(), work.path().join("new"));
+    let listen = free_addr();
+    let home = work.path().join("new");
     let (code, mut inviting) = invite(&dev, &dir, &["--node", &format!("new=cloud-b/south={listen}")]);
     let nowhere = farshore().args(["node", "join", &code, "--write"]).arg(&source).output().unwrap();
     assert!(!nowhere.status.success(), "a file is no directory, and the code is good still");
@@ -188,7 +189,8 @@ fn check_routes_and_scrape() -> String {
 #[test]
 #[ignore = "needs promtool: .ci/long slow"]
 fn promtool_accepts_the_metrics_and_the_alerts() {
-    let (work, text) = (temp_dir(), check_routes_and_scrape());
+    let work = temp_dir();
+    let text = check_routes_and_scrape();
     let file = work.path().join("metrics");
     fs::write(&file, text).unwrap();
     let judged =

@@ -14,7 +14,8 @@ const NODES: [&str; 3] = ["a=a/x", "b=b/x", "c=c/x"];
 #[test]
 fn nodes_with_new_keys_take_over_the_shards() {
     let work = temp_dir();
-    let (work, source) = (work.path(), work.path().join("source"));
+    let work = work.path();
+    let source = work.join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("file"), "first").unwrap();
     let stores = NAMES.map(|name| format!("--store={name}={}", work.join(name).display()));

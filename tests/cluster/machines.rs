@@ -32,7 +32,8 @@ fn with_ssh(work: &Path, args: &[&str]) -> Command {
 #[test]
 fn a_client_is_invited_listed_and_renewed_through_ssh() {
     let work = temp_dir();
-    let (work, dev) = (work.path(), Dev::start(&work.path().join("dev")));
+    let work = work.path();
+    let dev = Dev::start(&work.join("dev"));
     dev.init();
     succeed(with_ssh(work, &["invite", "web-one", "--ssh", "me@localhost", "--days", "50"]).envs(dev.env()));
     assert!(!fs::read_to_string(work.join("log")).unwrap().contains("web-one"), "names go to standard input");

@@ -17,7 +17,8 @@ struct Work {
 
 impl Work {
     fn new(dir: &Path) -> Self {
-        let (source, copies) = (dir.join("source"), dir.join("copies"));
+        let source = dir.join("source");
+        let copies = dir.join("copies");
         fs::create_dir_all(&source).unwrap();
         fs::create_dir_all(&copies).unwrap();
         Work { source, copies, kept: Vec::new() }

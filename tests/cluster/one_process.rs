@@ -23,7 +23,8 @@ fn sh(work: &Path, script: &str) -> String {
 #[test]
 fn a_node_that_fails_is_restarted_while_the_others_go_on() {
     let work = temp_dir();
-    let (work, source) = (work.path(), source(work.path()));
+    let work = work.path();
+    let source = source(work);
     let up = Up::start(work, "shore", &THREE);
     up.init();
     let nodes = up.nodes();
@@ -49,7 +50,8 @@ fn a_node_that_fails_is_restarted_while_the_others_go_on() {
 fn tap(sockets: &Path) -> Arc<[AtomicU64; 2]> {
     let bytes = Arc::<[AtomicU64; 2]>::default();
     for path in Vec::from_iter(sockets.read_dir().unwrap().map(|entry| entry.unwrap().path())) {
-        let (node, bytes) = (path.with_extension("real"), bytes.clone());
+        let node = path.with_extension("real");
+        let bytes = bytes.clone();
         fs::rename(&path, &node).unwrap();
         let listener = UnixListener::bind(path).unwrap();
         thread::spawn(move || {
@@ -72,8 +74,10 @@ fn tap(sockets: &Path) -> Arc<[AtomicU64; 2]> {
 
 #[test]
 fn shards_take_the_local_path_and_are_verified() {
-    let (work, server) = (tempfile::tempdir_in("/tmp").unwrap(), S3::start());
-    let (work, source) = (work.path(), source(work.path()));
+    let work = tempfile::tempdir_in("/tmp").unwrap();
+    let server = S3::start();
+    let work = work.path();
+    let source = source(work);
     let up = Up::start(work, "shore", &["a/x=a", "b/x=b"]);
     up.init();
     passed(up.run(&["backup", "source"]));

@@ -31,7 +31,8 @@ fn moved(stores: &Stores, s3: &S3, method: &str) -> Vec<String> {
 
 #[test]
 fn a_backup_without_one_store_is_exported_and_only_its_packs_move_later() {
-    let (work, s3) = (temp_dir(), S3::start());
+    let work = temp_dir();
+    let s3 = S3::start();
     // No export and no check of a bucket is due by the clock.
     let timing = REMOTE_TIMING.replace("\"5m\"", "\"1h\"");
     let mut stores = Stores::start(work.path(), &s3.url, "s3://shards/x", &timing, &KEYS);

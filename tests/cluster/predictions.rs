@@ -154,7 +154,8 @@ fn predictions_match_a_real_outage() {
     let led = nodes.iter().find(|n| n["leader"] == true).unwrap()["region"].as_str().unwrap();
     let is_idle = |n: &&Value| n["voter"] == false && n["state"] == "up" && n["region"] != led;
     let idle = nodes.iter().find(is_idle).unwrap();
-    let (idle, left) = (idle["name"].as_str().unwrap(), idle["region"].as_str().unwrap());
+    let left = idle["region"].as_str().unwrap();
+    let idle = idle["name"].as_str().unwrap();
     let worse = ask(&dev, &["what-if", "--node", idle], "what_if");
     assert_eq!((&worse["packs"]["unreadable"], &worse["packs"]["lost_for_good"]), (&json!(packs), &json!(0)));
     assert_eq!(

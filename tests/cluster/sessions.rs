@@ -31,7 +31,8 @@ fn four_thousand_sessions_are_open_at_once() {
 }
 
 async fn all_at_once(profile: &Path) {
-    let ((here, peers), host) = (connect(profile), real::client_host());
+    let (here, peers) = connect(profile);
+    let host = real::client_host();
     let ask =
         |by: &Arc<FailoverConnection>, freshness| GrpcCatalogue::new(by.clone(), peers.clone(), freshness);
     let api = ask(&here, Freshness::Confirmed);

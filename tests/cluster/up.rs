@@ -88,7 +88,8 @@ fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn(
 
 #[test]
 fn the_stores_and_the_passphrase_are_enough() {
-    let (work, servers) = (temp_dir(), [S3::start(), S3::start()]);
+    let work = temp_dir();
+    let servers = [S3::start(), S3::start()];
     let stores = [bucket(work.path(), "a/eu", &servers[0]), bucket(work.path(), "b/eu", &servers[1])];
     lose_the_machine(work.path(), [&stores[0], &stores[1]], |read| {
         let objects = || servers.each_ref().map(|server| server.contents().objects.clone());
@@ -128,7 +129,8 @@ fn the_stores_are_enough_on_real_servers() {
 #[test]
 fn a_recovery_fences_off_the_original() {
     let work = temp_dir();
-    let (work, source) = (work.path(), source(work.path()));
+    let work = work.path();
+    let source = source(work);
     let original = Up::start(work, "original", &["a/x=a", "b/x=b", "c/x=c"]);
     original.init();
     passed(original.run(&["backup", "source"]));
@@ -162,8 +164,10 @@ fn a_recovery_fences_off_the_original() {
 
 #[test]
 fn a_store_that_is_down_is_replaced() {
-    let (work, server) = (temp_dir(), S3::start());
-    let (work, source) = (work.path(), source(work.path()));
+    let work = temp_dir();
+    let server = S3::start();
+    let work = work.path();
+    let source = source(work);
     let up = Up::start(work, "shore", &[&bucket(work, "a/x", &server), "b/x=b", "c/x=c"]);
     up.init();
     passed(up.run(&["backup", "source"]));
@@ -186,7 +190,8 @@ fn a_store_that_is_down_is_replaced() {
 #[test]
 fn a_single_store_works_with_a_warning() {
     let work = temp_dir();
-    let (work, source) = (work.path(), source(work.path()));
+    let work = work.path();
+    let source = source(work);
     let up = Up::start(work, "it's here", &["home/nas=nas"]);
     assert!(up.log().contains("its loss is not survived"), "{}", up.log());
     let env = Command::new("sh").args(["-c", ". ./env && env"]).env_clear().current_dir(&up.dir).output();
@@ -210,12 +215,15 @@ fn a_single_store_works_with_a_warning() {
 
 #[test]
 fn nothing_is_written_unless_every_store_passes_its_test() {
-    let (work, good, bad) = (temp_dir(), S3::start(), S3::start());
+    let work = temp_dir();
+    let good = S3::start();
+    let bad = S3::start();
     let work = work.path();
     bad.contents().fails_with = Some(StatusCode::FORBIDDEN);
     fs::write(work.join("file"), "").unwrap();
     let up = |args: &[&str]| bare(work).args(["up", "--dir", "shore", "c/x=c"]).args(args).output().unwrap();
-    let (a, b) = (bucket(work, "a/x", &good), bucket(work, "b/x", &bad));
+    let a = bucket(work, "a/x", &good);
+    let b = bucket(work, "b/x", &bad);
     failed(up(&[&a, &b]), 1, "store b/x: ");
     failed(up(&[&a, "b/x=file/below"]), 1, "file is not a directory");
     failed(up(&[&a, "b"]), 1, "needs a label");
@@ -231,7 +239,8 @@ fn nothing_is_written_unless_every_store_passes_its_test() {
 #[test]
 fn deleted_garbage_is_not_taken_for_lost_data() {
     let work = temp_dir();
-    let (work, _) = (work.path(), source(work.path()));
+    let work = work.path();
+    source(work);
     let up = Up::start(work, "shore", &["a/x=a", "b/x=b"]);
     up.init();
     passed(up.run(&["backup", "source"]));

@@ -73,7 +73,8 @@ impl Cluster {
     }
     fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{args:?} ended with {}: {out}{err}", output.status);
         out.into_owned()
     }

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 /// Panics if a command, flag, value or variable of a release is gone. An alias counts as being there.
 pub fn assert_still_offered(mut program: Command) {
     program.build();
-    let (name, mut lines) = (program.get_name(), BTreeSet::new());
+    let name = program.get_name();
+    let mut lines = BTreeSet::new();
     list(&program, name, &mut lines);
     released::assert_still_offered(&format!("{name}.txt"), &lines);
 }

@@ -57,7 +57,8 @@ impl Schemas {
 
 #[test]
 fn released_json_fields_are_still_there() {
-    let (schemas, mut lines) = (Schemas::read(), BTreeSet::new());
+    let schemas = Schemas::read();
+    let mut lines = BTreeSet::new();
     for (file, schema) in &schemas.0 {
         schemas.list((file, schema), file.trim_end_matches(".schema.json"), &mut lines);
     }

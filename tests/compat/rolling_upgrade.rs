@@ -11,10 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Backs up a changed tree, restores it and compares.
 fn round_trip(client: impl Fn() -> Command, env: &BTreeMap<String, String>, work: &Path) {
-    let (source, back) = (work.join("source"), tempfile::tempdir_in(work).unwrap());
+    let source = work.join("source");
+    let back = tempfile::tempdir_in(work).unwrap();
     let target = back.path().join("tree");
     fs::write(source.join("changing"), attributes::random_bytes(500_000)).unwrap();
-    let (source_text, spec) = (source.to_str().unwrap(), format!("latest:{}", source.display()));
+    let source_text = source.to_str().unwrap();
+    let spec = format!("latest:{}", source.display());
     for args in [&["backup", source_text][..], &["restore", &spec, "--target", target.to_str().unwrap()]] {
         let output = client().envs(env).args(args).output().unwrap();
         // 14: saved, and repair owes the shard of the node that is down.
@@ -50,7 +52,8 @@ fn the_released_client_works_throughout() {
     dev.ok(&["init"]);
     let saved = json_line(&dev.ok(&["backup", "--json", first.to_str().unwrap()]), "summary");
 
-    let (env, rounds) = (dev.env(), AtomicUsize::new(0));
+    let env = dev.env();
+    let rounds = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let operator = scope.spawn(|| {
             for node in dev.nodes() {
@@ -73,8 +76,8 @@ fn the_released_client_works_throughout() {
     });
     round_trip(farshore, &env, work.path());
     round_trip(|| Command::new(&released), &env, work.path());
-    let (spec, back) =
-        (format!("{}:{}", saved["snapshot_id"].as_str().unwrap(), first.display()), work.path().join("back"));
+    let spec = format!("{}:{}", saved["snapshot_id"].as_str().unwrap(), first.display());
+    let back = work.path().join("back");
     let restored = farshore().envs(&env).args(["restore", &spec, "--target"]).arg(&back).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");
     assert_same(&first, &back, &[]);

@@ -37,7 +37,8 @@ impl Stored {
         unpack(release, home);
         let recorded: i64 = fs::read_to_string(home.join("recorded-at")).unwrap().trim().parse().unwrap();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
-        let (library, shift) = (bad_machine(home), (recorded + 60 - now).to_string());
+        let library = bad_machine(home);
+        let shift = (recorded + 60 - now).to_string();
         let vars = [("LD_PRELOAD", library.as_str()), ("BAD_CLOCK_S", shift.as_str())];
         let up = ["up", SETUP_DIR].into_iter().find(|name| home.join(name).exists());
         let (cluster, dir) = if let Some(name) = up {
@@ -172,7 +173,8 @@ fn relocate_dev(home: &Path) {
 
 /// Like [`relocate_dev`]. `up` generates the rest of the configuration from `up.toml`.
 fn relocate_up(home: &Path, dir: &Path) {
-    let (path, mut ports) = (dir.join("up.toml"), Vec::new());
+    let path = dir.join("up.toml");
+    let mut ports = Vec::new();
     let text = fs::read_to_string(&path).unwrap().replace(RECORDED_HOME, home.to_str().unwrap());
     let moved = |line: &str| match line.split_once(" = ") {
         Some((key @ ("port" | "http_port"), _)) => {

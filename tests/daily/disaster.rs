@@ -45,11 +45,13 @@ fn run_on_desk(home: &Home, job: &str) -> bool {
 
 #[test]
 fn two_commands_bring_back_four_jobs_under_another_host_name() {
-    let ((home, disks, stores), mailbox) = (set_up(), Mailbox::start());
+    let (home, disks, stores) = set_up();
+    let mailbox = Mailbox::start();
     home.write("patterns", "*.tmp\n");
     for name in NAMES {
         home.write(&format!("data/{name}/file"), noise(name, 200_000));
-        let (path, hook) = (format!("data/{name}"), format!("--before=echo {name} >>~/hooks"));
+        let path = format!("data/{name}");
+        let hook = format!("--before=echo {name} >>~/hooks");
         let flags = ["--keep-daily=7", "--exclude-file=patterns", "--notify", &mailbox.target];
         home.ok(&[&["schedule", &path, &hook], &flags[..]].concat());
     }
@@ -109,7 +111,8 @@ fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
     home.ok(&["prune"]);
     destroy(&home);
     home.ok(&["setup", "--recover", &a, &b, &c, "--yes"]);
-    let (status, check) = (home.text(&["status"]), home.ok(&["check"]));
+    let status = home.text(&["status"]);
+    let check = home.ok(&["check"]);
     assert!(
         !status.contains("cannot be read") && !check.contains("lacks full redundancy"),
         "{status}{check}"

@@ -11,7 +11,10 @@ const PASSPHRASE: &str = "kettle orbit maple thunder saddle";
 
 #[test]
 fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nightly_job() {
-    let (home, disks, s3, mailbox) = (Home::empty(), temp_dir(), S3::start(), Mailbox::start());
+    let home = Home::empty();
+    let disks = temp_dir();
+    let s3 = S3::start();
+    let mailbox = Mailbox::start();
     s3.contents().locks.is_offered = true;
     let mut guide = Terminal::start(&home, "setup");
     for (number, name) in [(1, "usb"), (2, "nas")] {

@@ -38,7 +38,8 @@ fn the_timer_and_a_trial_give_a_dump_the_same_directory_and_variables() {
 
 #[test]
 fn a_job_takes_the_flags_and_sources_of_a_backup() {
-    let (home, objects) = (Home::set_up(&STORES), Objects::start());
+    let home = Home::set_up(&STORES);
+    let objects = Objects::start();
     home.write("source/skipped", "x");
     home.write("patterns", "skipped\n");
     for (flag, says) in
@@ -206,7 +207,8 @@ fn a_run_that_is_cancelled_during_its_hook_leaves_no_good_snapshot() {
 
 #[test]
 fn hooks_can_attach_and_detach_the_stores() {
-    let (home, hook) = (Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]), Receiver::start());
+    let home = Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]);
+    let hook = Receiver::start();
     let detach = format!("--finally=flock -n {} true; mv nas off", home.cluster().join("lock").display());
     home.ok(&[
         "schedule",
@@ -237,7 +239,8 @@ fn hooks_can_attach_and_detach_the_stores() {
 
 #[test]
 fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
-    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    let home = Home::set_up(&STORES);
+    let hook = Receiver::start();
     let notify = format!("--notify={}/json", hook.url);
     home.ok(&[
         "schedule",
@@ -271,7 +274,8 @@ fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
 
 #[test]
 fn the_watcher_reports_its_own_trouble() {
-    let (home, mailbox) = (Home::set_up(&STORES), Mailbox::start());
+    let home = Home::set_up(&STORES);
+    let mailbox = Mailbox::start();
     let status = |hours| passed(home.later(hours, &["status"]).output().unwrap()).replace("\n    ", " ");
     home.ok(&[
         "schedule",

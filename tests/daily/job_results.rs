@@ -25,7 +25,8 @@ fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
     }
-    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    let home = Home::set_up(&STORES);
+    let hook = Receiver::start();
     ["source/a[1]/file", "source/b/file"].iter().for_each(|name| home.write(name, "x"));
     home.ok(&[
         "schedule",
@@ -108,7 +109,8 @@ fn a_month_of_an_ordinary_home_sends_few_messages() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
     }
-    let (home, hook) = (Home::set_up(&STORES), Receiver::start());
+    let home = Home::set_up(&STORES);
+    let hook = Receiver::start();
     let profile = ["places.sqlite", "storage/site-1/data.sqlite", "storage/site-2/data.sqlite"];
     let profile = profile.map(|name| format!("source/.mozilla/firefox/default/{name}"));
     profile
@@ -128,7 +130,8 @@ fn a_month_of_an_ordinary_home_sends_few_messages() {
             20 | 23 => set_mode(&home, "source/work", if night == 20 { 0 } else { 0o755 }),
             _ => {}
         }
-        let (is_over, before) = (AtomicBool::new(false), hook.bodies("/json").len());
+        let is_over = AtomicBool::new(false);
+        let before = hook.bodies("/json").len();
         let mut log = File::options().append(true).open(home.path("source/app.log")).unwrap();
         let database =
             profile.get(night % 5).map(|name| File::options().write(true).open(home.path(name)).unwrap());

@@ -48,7 +48,8 @@ fn a_lost_store_is_rebuilt_on_its_replacement() {
 
 #[test]
 fn object_locks_are_extended() {
-    let (home, s3) = (Home::empty(), S3::start());
+    let home = Home::empty();
+    let s3 = S3::start();
     home.write("keys", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret");
     let locked = format!("c/x=s3://shards/x?endpoint={}&credentials=keys&lock=12s", s3.url);
     home.run_setup(&[STORES[0], STORES[1], &locked]);

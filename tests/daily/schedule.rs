@@ -16,7 +16,8 @@ fn jobs(home: &Home) -> String {
 
 #[test]
 fn the_cause_of_a_failure_reaches_the_mail_the_status_and_the_history() {
-    let (home, mailbox) = (Home::set_up(&STORES), Mailbox::start());
+    let home = Home::set_up(&STORES);
+    let mailbox = Mailbox::start();
     home.install("pg_dump", &format!("echo '{CAUSE}' >&2; exit 1"));
     home.ok(&["schedule", "source", "--before=pg_dump", "--keep-last=1", "--notify", &mailbox.target]);
     failed(home.run(&["schedule", "run", "source"]), 1, CAUSE);
@@ -43,7 +44,8 @@ fn the_crontab_line_runs_a_job_once_its_condition_holds() {
     let home = Home::set_up(&STORES);
     let printed = home.ok(&["schedule", ".", "--name=all", "--at=* * * * *", "--only-if=test -e ~/ready"]);
     let line = printed.lines().find_map(|line| line.trim().strip_prefix("*/1 * * * * ")).unwrap();
-    let (library, later) = (bad_machine(&home.path("bin")), home.path("a minute later"));
+    let library = bad_machine(&home.path("bin"));
+    let later = home.path("a minute later");
     let tick = || {
         let mut cron = home.enter(Command::new("sh"));
         cron.env("LD_PRELOAD", &library).env("BAD_CLOCK_S", "61").env("BAD_CLOCK_IF", &later);
@@ -104,7 +106,8 @@ fn the_console_sets_no_command() {
         jobs(&home)
             + "[[job]]\nname = 'dump'\nschedule = 'daily'\nflags = ['--stdin-from-command', '--', 'true']\n",
     );
-    let (console, source) = (Console::of_command(&mut home.command()), home.path("source"));
+    let console = Console::of_command(&mut home.command());
+    let source = home.path("source");
     let fields = "before=planted&finally=planted&only_if=planted&flags=planted&notify=planted";
     assert!(
         console

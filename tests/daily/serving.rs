@@ -8,7 +8,8 @@ use std::process::Stdio;
 
 #[test]
 fn a_second_machine_gets_a_repository_of_its_own() {
-    let (server, laptop) = (Home::set_up(&STORES), Home::empty());
+    let server = Home::set_up(&STORES);
+    let laptop = Home::empty();
     failed(server.run(&["invite", "laptop"]), 1, "loopback only");
     let mut invite = server
         .command()

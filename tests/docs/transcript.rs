@@ -40,7 +40,8 @@ fn regenerate(page: &str, before: &str) -> Option<String> {
     run("true").ok().filter(|output| output.status.success())?;
 
     let mut script = format!("(set -e\n{before}) >&2\n[ $? = 0 ] || exit\n");
-    let (mut command, mut is_in_block) = (String::new(), false);
+    let mut command = String::new();
+    let mut is_in_block = false;
     for line in page.lines() {
         let is_command = is_in_block && (line.starts_with("$ ") || !command.is_empty());
         if !is_in_block || is_command || line == "```" {

@@ -19,7 +19,8 @@ pub fn known() -> BTreeMap<String, String> {
 /// The codes whose alerts would fire. As in the rules, any node can raise a code, but a leader
 /// overrules `NO_QUORUM`.
 pub fn firing(dev: &Dev) -> BTreeSet<String> {
-    let (mut codes, mut has_quorum) = (BTreeSet::new(), false);
+    let mut codes = BTreeSet::new();
+    let mut has_quorum = false;
     for node in dev.nodes() {
         let addr = node["http"].as_str().unwrap();
         let Ok((_, metrics)) = try_get(addr, "GET /metrics") else { continue };
@@ -27,7 +28,8 @@ pub fn firing(dev: &Dev) -> BTreeSet<String> {
             && metrics.contains("code=\"NO_QUORUM\",severity=\"error\"} 0\n");
         for line in metrics.lines() {
             let Some(rest) = line.strip_prefix("farshore_health{code=\"") else { continue };
-            let (code, value) = (rest.split('"').next().unwrap(), rest.rsplit(' ').next().unwrap());
+            let code = rest.split('"').next().unwrap();
+            let value = rest.rsplit(' ').next().unwrap();
             if value.parse::<f64>().unwrap() > 0.0 {
                 codes.insert(code.to_owned());
             }

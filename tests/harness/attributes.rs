@@ -112,7 +112,10 @@ fn make_acls(dir: &Path) {
 /// `linux/posix_acl_xattr.h`: version 2, then tag, permissions and id of each entry.
 fn acl(user: u16, group: u16) -> Vec<u8> {
     const NO_ID: u32 = u32::MAX;
-    let (owner, owning_group, mask, other) = ((1, 7, NO_ID), (4, 5, NO_ID), (16, 7, NO_ID), (32, 4, NO_ID));
+    let owner = (1, 7, NO_ID);
+    let owning_group = (4, 5, NO_ID);
+    let mask = (16, 7, NO_ID);
+    let other = (32, 4, NO_ID);
     let entries: [(u16, u16, u32); 6] =
         [owner, (2, user, 12_345), owning_group, (8, group, 23_456), mask, other];
     let mut bytes = 2u32.to_le_bytes().to_vec();
@@ -135,7 +138,8 @@ fn make_xattrs(dir: &Path) {
 
 fn make_modes(dir: &Path) {
     for mode in [0o400, 0o644, 0o711, 0o1644, 0o2755, 0o4711, 0o6750, 0o7777] {
-        let (file, subdir) = (dir.join(format!("file-{mode:04o}")), dir.join(format!("dir-{mode:04o}")));
+        let file = dir.join(format!("file-{mode:04o}"));
+        let subdir = dir.join(format!("dir-{mode:04o}"));
         fs::write(&file, format!("{mode:o}")).unwrap();
         fs::create_dir(&subdir).unwrap();
         set_mode(&file, mode);
@@ -171,7 +175,8 @@ fn make_privileged(wide: &Path) {
 
 /// Built from the bottom up, since the finished paths are too long for a system call.
 fn make_deep(dir: &Path, large: &[u8]) {
-    let (bottom, up) = (dir.join("d"), dir.join("up"));
+    let bottom = dir.join("d");
+    let up = dir.join("up");
     fs::create_dir_all(bottom.join("empty")).unwrap();
     fs::write(bottom.join("file"), "bottom").unwrap();
     fs::write(bottom.join("large"), large).unwrap();

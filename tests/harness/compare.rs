@@ -46,12 +46,16 @@ fn walk_except(name: &Path, path: &Path, except: &[Except<'_>], visit: &mut dyn 
 /// One line for each entry, and one for each group of hard links.
 pub fn describe(root: &Path, except: &[Except<'_>]) -> BTreeSet<String> {
     let dir_times = !except.iter().any(|except| matches!(except, Except::DirTimes));
-    let (mut lines, mut inodes) = (BTreeSet::new(), BTreeMap::<u64, BTreeSet<PathBuf>>::new());
+    let mut lines = BTreeSet::new();
+    let mut inodes = BTreeMap::<u64, BTreeSet<PathBuf>>::new();
     walk_except(Path::new(""), root, except, &mut |name, path| {
         let meta = fs::symlink_metadata(path).unwrap();
         let mtime = (dir_times || !meta.is_dir()).then(|| (meta.mtime(), meta.mtime_nsec()));
-        let (mode, uid, gid) = (meta.mode(), meta.uid(), meta.gid());
-        let (contents, xattrs) = (contents(path, &meta), xattrs(path));
+        let mode = meta.mode();
+        let uid = meta.uid();
+        let gid = meta.gid();
+        let contents = contents(path, &meta);
+        let xattrs = xattrs(path);
         lines.insert(format!(
             "{name:?} mode {mode:o} owner {uid}:{gid} mtime {mtime:?} {contents} {xattrs:?}"
         ));
@@ -78,7 +82,8 @@ fn contents(path: &Path, meta: &fs::Metadata) -> String {
 
 /// ACLs and capabilities are among them. SELinux labels are not: the policy sets them by location.
 fn xattrs(path: &Path) -> BTreeMap<String, String> {
-    let (mut names, mut value) = (vec![0u8; 1 << 16], vec![0u8; 1 << 16]);
+    let mut names = vec![0u8; 1 << 16];
+    let mut value = vec![0u8; 1 << 16];
     let len = llistxattr(path, &mut names[..]).unwrap();
     let names =
         names[..len].split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | b"security.selinux"));

@@ -112,7 +112,8 @@ pub fn tree_differences(wanted: &Path, found: &Path) -> String {
         lines.sort();
         lines
     };
-    let (a, b) = (list(wanted), list(found));
+    let a = list(wanted);
+    let b = list(found);
     let only = |x: &[String], y: &[String]| x.iter().filter(|l| !y.contains(l)).cloned().collect::<Vec<_>>();
     let mut text = String::from_utf8_lossy(&diff.stdout).into_owned();
     text += &String::from_utf8_lossy(&diff.stderr);

@@ -60,7 +60,8 @@ impl Objects {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (url, bucket) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let bucket = Arc::default();
         let routes = axum::Router::new().fallback(answer).layer(axum::extract::DefaultBodyLimit::disable());
         let routes = routes.with_state(Arc::clone(&bucket));
         runtime.spawn(async move {
@@ -150,8 +151,9 @@ impl Bucket {
             self.objects.iter().filter(|(key, _)| key.starts_with(&prefix)).skip(token.unwrap_or(0));
         let mut xml = String::from("<ListBucketResult><EncodingType>url</EncodingType>");
         for (key, object) in keys.by_ref().take(limit) {
-            let (key, size, etag) =
-                (utf8_percent_encode(key, NON_ALPHANUMERIC), object.bytes.len(), object.etag());
+            let key = utf8_percent_encode(key, NON_ALPHANUMERIC);
+            let size = object.bytes.len();
+            let etag = object.etag();
             xml += &format!("<Contents><Key>{key}</Key><Size>{size}</Size><ETag>{etag}</ETag>");
             xml += &format!("<LastModified>{}</LastModified></Contents>", *STARTED);
         }
@@ -194,7 +196,8 @@ impl Bucket {
             .get("range")
             .and_then(|range| range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
         let Some((from, to)) = range else { return (headers, Body::from(object.bytes)).into_response() };
-        let (from, len) = (from.parse::<usize>().unwrap(), object.bytes.len());
+        let from = from.parse::<usize>().unwrap();
+        let len = object.bytes.len();
         if from >= len {
             return refusal(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange");
         }

@@ -82,7 +82,8 @@ fn relay_requests(client: &TcpStream, mut server: &TcpStream, state: &State) -> 
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         let body_bytes = length.map_or(0, |length| length.parse().unwrap());
         let mut words = head.split(' ').map(String::from);
-        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let path = words.next().unwrap();
         state.requests.lock().unwrap().push(Request { method, path, body_bytes });
         server.write_all(head.as_bytes())?;
         io::copy(&mut client.by_ref().take(body_bytes), &mut server)?;

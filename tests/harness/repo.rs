@@ -80,7 +80,8 @@ impl Repo {
         let env = self.env();
         let create = async {
             let client = Client::from_profile(&env["FARSHORE_PROFILE"]).await?;
-            let (name, password) = (&env["FARSHORE_REPOSITORY"], &env["FARSHORE_PASSWORD"]);
+            let name = &env["FARSHORE_REPOSITORY"];
+            let password = &env["FARSHORE_PASSWORD"];
             client
                 .create_repository_as(name, survive.parse().unwrap(), password, KdfParams::CHEAPEST, config)
                 .await

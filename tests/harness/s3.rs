@@ -49,7 +49,8 @@ impl S3 {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (url, contents) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let contents = Arc::default();
         let routes = axum::Router::new()
             .fallback(answer)
             .layer(axum::extract::DefaultBodyLimit::disable())
@@ -188,14 +189,16 @@ impl Contents {
         if from.parse::<usize>().unwrap() >= bytes.len() {
             return StatusCode::RANGE_NOT_SATISFIABLE.into_response();
         }
-        let (from, to) = (from.parse::<usize>().unwrap(), to.parse::<usize>().unwrap().min(bytes.len() - 1));
+        let from = from.parse::<usize>().unwrap();
+        let to = to.parse::<usize>().unwrap().min(bytes.len() - 1);
         let range = [("content-range", format!("bytes {from}-{to}/{}", bytes.len()))];
         (StatusCode::PARTIAL_CONTENT, about, range, bytes.slice(from..=to)).into_response()
     }
 
     fn list(&self, prefix: &str, is_delimited: bool) -> Response {
         let entry = |(key, all): (&String, &Vec<(u64, Option<Bytes>)>)| {
-            let (below, size) = (key.strip_prefix(prefix)?, all.last()?.1.as_ref()?.len());
+            let below = key.strip_prefix(prefix)?;
+            let size = all.last()?.1.as_ref()?.len();
             Some(match below.split_once('/').filter(|_| is_delimited) {
                 Some((dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{dir}/</Prefix></CommonPrefixes>"),
                 None => format!(

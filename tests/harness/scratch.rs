@@ -61,7 +61,8 @@ impl Scratch {
 
     /// Like [`Scratch::command`], run under another program such as `prlimit`.
     pub fn command_under(&self, wrapper: &[&str], words: &str) -> Command {
-        let (inner, mut command) = (self.command(words), Command::new(wrapper[0]));
+        let inner = self.command(words);
+        let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).arg(inner.get_program()).args(inner.get_args());
         command.envs(self.repo.env()).current_dir(self.dir.path()).stdin(Stdio::null());
         command
@@ -91,7 +92,8 @@ impl Scratch {
     /// Mounts a file system at a new directory. `None`, with the reason printed, where that is not
     /// permitted.
     pub fn mount(&self, kind: &str, name: &str, options: &str) -> Option<Mount> {
-        let (at, options) = (self.path(name), CString::new(self.expand(options)).unwrap());
+        let at = self.path(name);
+        let options = CString::new(self.expand(options)).unwrap();
         fs::create_dir_all(&at).unwrap();
         let mounted = mount("none", &at, kind, MountFlags::empty(), &*options);
         mounted.inspect_err(|error| skip(format!("cannot mount {kind}: {error}"))).ok()?;

@@ -13,7 +13,8 @@ pub struct Mailbox {
 
 impl Mailbox {
     pub fn start() -> Self {
-        let (listener, received) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let received = Arc::default();
         let target = format!("mailto:me@example.org?smtp=smtp://{}", listener.local_addr().unwrap());
         let recorded = Arc::clone(&received);
         std::thread::spawn(move || {

@@ -20,8 +20,10 @@ impl Terminal {
         let mut script = home.enter(Command::new("script"));
         script.args(["-qec", &line, "/dev/null"]).env("TERM", "xterm");
         let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut output, screen) = (child.stdout.take().unwrap(), Arc::<Mutex<Vec<u8>>>::default());
-        let (shown, mut bytes) = (screen.clone(), [0; 4096]);
+        let mut output = child.stdout.take().unwrap();
+        let screen = Arc::<Mutex<Vec<u8>>>::default();
+        let shown = screen.clone();
+        let mut bytes = [0; 4096];
         std::thread::spawn(move || {
             while let Ok(len @ 1..) = output.read(&mut bytes) {
                 shown.lock().unwrap().extend(&bytes[..len]);

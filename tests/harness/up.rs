@@ -65,7 +65,8 @@ impl Up {
     pub fn init(&self) {
         let create = async {
             let client = Client::from_profile(self.dir.join("profile.toml")).await?;
-            let (policy, config) = ("1 provider".parse().unwrap(), RepoConfig::default());
+            let policy = "1 provider".parse().unwrap();
+            let config = RepoConfig::default();
             client.create_repository_as("main", policy, "test", KdfParams::CHEAPEST, config).await
         };
         block_on(create).unwrap();

@@ -35,7 +35,9 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
     // This snapshot has no secret file, but its files share their bundles with one.
     let innocent = site.back_up(&["--exclude", "*.secret"]);
     let all = || Vec::from_iter(site.column("id", &[]).iter().map(|id| site.contents(id)));
-    let (mut expected, times, ids) = (all(), site.column("time", &[]), site.column("id", &[]));
+    let mut expected = all();
+    let times = site.column("time", &[]);
+    let ids = site.column("id", &[]);
     expected.iter_mut().for_each(|entries| entries.retain(|path, _| !path.ends_with(".secret")));
 
     failed(site.up.run(&["rewrite", "--forget", "--exclude", "*"]), 1, "no file would remain");
@@ -62,7 +64,8 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
     failed(held, 1, "may remain");
     site.ok(&["lock", &innocent, "--lift", "--bypass-governance"]);
 
-    let (ids, committed) = (site.column("id", &[]), site.column("committed", &[]));
+    let ids = site.column("id", &[]);
+    let committed = site.column("committed", &[]);
     erase(&site);
     assert!(!site.stores_contain(&secret) && !site.stores_contain(b"015.secret"));
     assert_eq!(["id", "committed", "time"].map(|field| site.column(field, &[])), [ids, committed, times]);

@@ -7,7 +7,8 @@ use std::fs;
 
 /// Backs up, and returns the snapshot with its tree pack and its data pack.
 fn back_up(site: &Site) -> (String, [Shards; 2]) {
-    let (before, id) = (site.packs(), site.back_up(&[]));
+    let before = site.packs();
+    let id = site.back_up(&[]);
     let mut new =
         Vec::from_iter(site.packs().into_values().filter(|shards| !before.contains_key(&shards[&0].1.pack)));
     new.sort_by_key(|shards| shards[&0].1.pack_len);

@@ -86,8 +86,8 @@ impl Site {
     }
 
     pub fn packs(&self) -> BTreeMap<PackId, Shards> {
-        let (mut packs, mut paths) =
-            (BTreeMap::<_, Shards>::new(), ["a", "b", "c"].map(|name| self.path(name)).to_vec());
+        let mut packs = BTreeMap::<_, Shards>::new();
+        let mut paths = ["a", "b", "c"].map(|name| self.path(name)).to_vec();
         while let Some(path) = paths.pop() {
             paths.extend(path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()));
             let header = fs::read(&path)
@@ -104,7 +104,8 @@ impl Site {
     /// hide a part of it.
     #[track_caller]
     pub fn stores_contain(&self, needle: &[u8]) -> bool {
-        let (keys, mut strays) = (self.keys(), Vec::new());
+        let keys = self.keys();
+        let mut strays = Vec::new();
         let found = self.packs().into_values().any(|shards| {
             let Some(pack) = read_pack(&shards) else {
                 strays.push(shards);
@@ -124,7 +125,8 @@ impl Site {
 
     fn keys(&self) -> RepoKeys {
         let load = async {
-            let (client, mut api) = (Client::from_profile(self.up.dir.join("profile.toml")).await?, None);
+            let client = Client::from_profile(self.up.dir.join("profile.toml")).await?;
+            let mut api = None;
             drop(client.with_catalogue(|inner| api.insert(inner).clone()));
             api.unwrap().get_repository(&"main".parse().unwrap()).await
         };
@@ -136,7 +138,8 @@ impl Site {
 
 /// Returns `None` if a data shard is missing, as while garbage collection deletes the pack.
 fn read_pack(shards: &Shards) -> Option<Vec<u8>> {
-    let (header, mut pack) = (&shards.get(&0)?.1, Vec::new());
+    let header = &shards.get(&0)?.1;
+    let mut pack = Vec::new();
     for index in 0..header.scheme.k() as u8 {
         pack.extend(
             &fs::read(&shards.get(&index)?.0).ok()?[SHARD_HEADER_BYTES..][..header.payload_len as usize],

@@ -300,7 +300,8 @@ fn sibling_imports() -> BTreeMap<String, BTreeSet<String>> {
     for (name, text) in &sources {
         let shipped = text.split("\nmod tests {").next().unwrap();
         let code: String = code_lines(shipped).flat_map(|(_, line)| [line, "\n"]).collect();
-        let (own, mut paths) = (module_of(name), Vec::new());
+        let own = module_of(name);
+        let mut paths = Vec::new();
         for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
             if !code[..at].ends_with("::") {
                 read_paths(&mut &code[at..], own.clone(), &mut paths);
@@ -320,8 +321,8 @@ fn sibling_imports() -> BTreeMap<String, BTreeSet<String>> {
 fn import_cycles_are_inherent() {
     let imports = sibling_imports();
     let reachable = |from: &String| {
-        let (mut seen, mut queue) =
-            (BTreeSet::<&String>::new(), Vec::from_iter(imports.get_key_value(from).map(|e| e.0)));
+        let mut seen = BTreeSet::<&String>::new();
+        let mut queue = Vec::from_iter(imports.get_key_value(from).map(|e| e.0));
         while let Some(module) = queue.pop() {
             queue.extend(imports.get(module).into_iter().flatten().filter(|next| seen.insert(*next)));
         }

@@ -26,7 +26,8 @@ fn attack_and_recover(site: &Site) {
     site.back_up(&up, "second", 300_000);
     site.outlive_present_locks();
     wait_for_status(&up, "protected until");
-    let (snapshots, saved_at) = (snapshot_ids(&mut up.command()), Timestamp::now().to_string());
+    let snapshots = snapshot_ids(&mut up.command());
+    let saved_at = Timestamp::now().to_string();
 
     site.mocks.iter().for_each(|mock| mock.contents().locks.frozen_at = Some(Timestamp::now()));
     purge(&up);
@@ -77,7 +78,8 @@ fn attack_and_recover(site: &Site) {
 
 /// Overwrites every key, and deletes every older version that the server lets go.
 fn destroy(site: &Site, at: usize) {
-    let (bucket, names) = (site.client(at), site.versions(at));
+    let bucket = site.client(at);
+    let names = site.versions(at);
     site.runtime.block_on(async {
         for (number, (name, versions)) in names.iter().enumerate() {
             bucket.put(name, noise(name, versions[0].size.unwrap_or(0) as usize).into()).await.unwrap();
@@ -97,7 +99,8 @@ fn plant_cluster(site: &Site) {
     other.init();
     other.stop();
     for at in 0..2 {
-        let (bucket, dir) = (site.client(at), site.work().join(format!("planted{at}")));
+        let bucket = site.client(at);
+        let dir = site.work().join(format!("planted{at}"));
         for name in
             passed(Command::new("find").arg(&dir).args(["-type", "f", "-printf", "%P\n"]).output().unwrap())
                 .lines()
@@ -110,7 +113,8 @@ fn plant_cluster(site: &Site) {
 /// Runs the tagged blocks, with the first time of the timeline. Also returns the command of the recovery.
 fn follow_runbook(site: &Site) -> (Up, Command) {
     let shell = |block: &str, when: &str| {
-        let (mut shell, like) = (Command::new("bash"), bare(site.work()));
+        let mut shell = Command::new("bash");
+        let like = bare(site.work());
         shell
             .env_clear()
             .envs(like.get_envs().filter_map(|(name, value)| Some((name, value?))))
@@ -157,7 +161,8 @@ fn a_later_era_is_rolled_back_in_buckets_without_locks_and_in_a_directory() {
     let attacker = site.up("attacker", 0, &["--recover"]);
     purge(&attacker);
     site.back_up(&attacker, "ransom note", 100);
-    let (planted, later) = (snapshot_ids(&mut attacker.command()), format!("--as-of={}", Timestamp::now()));
+    let planted = snapshot_ids(&mut attacker.command());
+    let later = format!("--as-of={}", Timestamp::now());
     fs::remove_file(site.source().join("ransom note")).unwrap();
     assert_eq!(snapshot_ids(&mut site.offline(&["--store=nas", &as_of])), snapshots);
     failed(

@@ -9,7 +9,8 @@ use std::fs;
 #[test]
 fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
     let work = temp_dir();
-    let (up, source) = (Up::start(work.path(), "shore", &["a/x=./a", "b/x=./b"]), work.path().join("source"));
+    let up = Up::start(work.path(), "shore", &["a/x=./a", "b/x=./b"]);
+    let source = work.path().join("source");
     up.init();
     let fill = |dir: &str, start: &[u8], seed: &str| {
         fs::create_dir_all(source.join(dir)).unwrap();

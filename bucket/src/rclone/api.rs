@@ -73,7 +73,8 @@ impl Api {
     /// Reads a file, or a range of it. Also returns the file's size.
     pub async fn download(&self, name: &str, range: Option<Range<u64>>) -> Result<(u64, Bytes)> {
         let path = format!("[{STORE}]/{}", utf8_percent_encode(name, ESCAPED)).replace("%2F", "/");
-        let (path, range) = (&path, &range);
+        let path = &path;
+        let range = &range;
         let get = |process: Arc<Process>| async move {
             let with = |request: RequestBuilder, range: &Range<u64>| {
                 request.header("range", format!("bytes={}-{}", range.start, range.end - 1))
@@ -93,13 +94,14 @@ impl Api {
                 |why| failed(permanent(format!("cannot write to {}: {why}", process.dir().display())));
             let file = tempfile::NamedTempFile::new_in(process.dir()).map_err(spooling)?;
             tokio::fs::write(file.path(), bytes).await.map_err(spooling)?;
-            let (dir, spooled) =
-                (process.dir().to_string_lossy(), file.path().file_name().map(|name| name.to_string_lossy()));
+            let dir = process.dir().to_string_lossy();
+            let spooled = file.path().file_name().map(|name| name.to_string_lossy());
             let mut arguments = json!({
                 "srcFs": dir, "srcRemote": spooled, "dstFs": STORE, "dstRemote": name, "_group": spooled,
                 "_config": {"IgnoreTimes": true}
             });
-            let (meter, mut sent) = (Meter::current(), 0);
+            let meter = Meter::current();
+            let mut sent = 0;
             if let Some(rate) = meter.limit(Direction::Up) {
                 arguments["_config"]["BwLimitFile"] = format!("{rate}B").into();
                 meter.advance(Direction::Up, 0).await;
@@ -239,10 +241,12 @@ async fn send(process: &Process, request: RequestBuilder) -> Result<Response> {
 async fn read(response: Response) -> Result<Reply> {
     let range = response.headers().get("content-range").and_then(|range| range.to_str().ok());
     let bounds = range.and_then(|range| {
-        let (first, size) = (range.strip_prefix("bytes ")?.split('-').next()?, range.rsplit('/').next()?);
+        let first = range.strip_prefix("bytes ")?.split('-').next()?;
+        let size = range.rsplit('/').next()?;
         Some((first.parse::<u64>().ok()?, size.parse::<u64>().ok()?))
     });
-    let (status, size) = (response.status(), bounds.map(|(_, size)| size));
+    let status = response.status();
+    let size = bounds.map(|(_, size)| size);
     // The status and body for a range behind the end differ by remote.
     if bounds.is_some_and(|(first, size)| first >= size) {
         return Ok((size, Bytes::new()));

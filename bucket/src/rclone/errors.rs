@@ -20,7 +20,8 @@ const MISCONFIGURED: [&str; 2] = ["didn't find section in config file", "didn't 
 
 /// Throttling gets the kind `Request`, as in a bucket. A server's error page may precede the cause.
 pub(super) fn classify(text: &str) -> HttpError {
-    let (lower, line) = (text.to_lowercase(), text.lines().next().unwrap_or_default());
+    let lower = text.to_lowercase();
+    let line = text.lines().next().unwrap_or_default();
     let find = |phrases: &[&'static str]| phrases.iter().copied().find(|phrase| lower.contains(phrase));
     match (find(&FULL), find(&THROTTLED), find(&MISCONFIGURED)) {
         (Some(why), ..) => permanent(io::Error::new(ErrorKind::StorageFull, format!("it is full ({why})"))),

@@ -191,14 +191,16 @@ impl ObjectStore for Rclone {
     fn delete_stream(&self, names: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let api = self.0.clone();
         let delete = move |name: Path| {
-            let (api, arguments) = (api.clone(), json!({"fs": STORE, "remote": name.as_ref()}));
+            let api = api.clone();
+            let arguments = json!({"fs": STORE, "remote": name.as_ref()});
             async move { api.call("deletefile", arguments).await.map(|IgnoredAny| name) }
         };
         names.and_then(delete).boxed()
     }
 
     fn list(&self, dir: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (this, dir) = (self.clone(), dir.cloned().unwrap_or_default());
+        let this = self.clone();
+        let dir = dir.cloned().unwrap_or_default();
         let listed = stream::once(async move { this.entries(dir, true).await });
         listed.map_ok(|found| stream::iter(found.objects).map(Ok)).try_flatten().boxed()
     }

@@ -58,7 +58,8 @@ impl Process {
     /// Starts rclone for `remote`, and waits until it answers.
     pub async fn start(remote: &str, env: &Environment) -> io::Result<Self> {
         farshore_proto::tls::share_cryptography();
-        let (dir, password) = (private_dir()?, HEX.encode(&random::<16>(&OsEntropy)));
+        let dir = private_dir()?;
+        let password = HEX.encode(&random::<16>(&OsEntropy));
         let client =
             Client::builder().unix_socket(dir.path().join("socket")).tls_certs_only([]).no_proxy().build();
         let mut command = Command::new("/bin/sh");

@@ -64,7 +64,8 @@ async fn as_partial(
     asked: Range<u64>,
     response: HttpResponse,
 ) -> Result<HttpResponse, HttpError> {
-    let (stated, len) = (content_range(&response), length(&response));
+    let stated = content_range(&response);
+    let len = length(&response);
     let is_partial = response.status() == StatusCode::PARTIAL_CONTENT;
     let size = match (&stated, len) {
         (Some((_, size)), _) => *size,
@@ -100,7 +101,8 @@ async fn as_partial(
 
 /// Reads `len` bytes after the first `skipped`, and no further.
 async fn slice(body: HttpResponseBody, mut skipped: u64, len: usize) -> Result<Vec<u8>, HttpError> {
-    let (mut body, mut bytes) = (body.bytes_stream(), Vec::new());
+    let mut body = body.bytes_stream();
+    let mut bytes = Vec::new();
     while bytes.len() < len {
         let more = body.try_next().await.map_err(transient)?;
         let more = more.ok_or_else(|| transient("the server sent only a part of it"))?;

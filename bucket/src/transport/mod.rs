@@ -161,7 +161,8 @@ impl HttpService for Layer {
 impl Layer {
     /// Requests for credentials and listings pass through here too.
     fn names_object(&self, request: &HttpRequest) -> bool {
-        let (uri, bucket) = (request.uri(), &self.server.bucket);
+        let uri = request.uri();
+        let bucket = &self.server.bucket;
         let path = percent_decode_str(uri.path()).decode_utf8_lossy();
         let is_in_host = uri.host().is_some_and(|host| host.starts_with(&format!("{bucket}.")));
         let subresources = ["comp", "uploads", "versions", "versioning", "retention", "object-lock"];
@@ -252,7 +253,8 @@ impl Layer {
                 sigv4::sign(&mut request, &credential, &region, slashes)?;
             }
         }
-        let (is_for_s3, began) = (sigv4::is_signed(&request), Instant::now());
+        let is_for_s3 = sigv4::is_signed(&request);
+        let began = Instant::now();
         let response = self.below.execute(request).await.map_err(|error| self.unreachable(error, began))?;
         if is_for_s3 {
             self.server.note_date(response.headers());
@@ -284,7 +286,8 @@ impl Layer {
 
 async fn with_answer(response: HttpResponse) -> HttpResponse {
     let (mut head, body) = response.into_parts();
-    let (mut body, mut bytes) = (body.bytes_stream(), Vec::new());
+    let mut body = body.bytes_stream();
+    let mut bytes = Vec::new();
     while bytes.len() < ERROR_BYTES_MAX
         && let Some(Ok(more)) = body.next().await
     {
@@ -325,7 +328,8 @@ fn edit_query(
 ) -> Result<(), HttpError> {
     let kept =
         parameters(request).filter(|(name, _)| keeps(name)).map(|(name, value)| format!("{name}={value}"));
-    let (query, uri) = (kept.chain(added).collect::<Vec<_>>().join("&"), request.uri().to_string());
+    let query = kept.chain(added).collect::<Vec<_>>().join("&");
+    let uri = request.uri().to_string();
     let uri = format!("{}?{query}", uri.split('?').next().unwrap_or_default());
     *request.uri_mut() = uri.trim_end_matches('?').parse().map_err(permanent)?;
     Ok(())

@@ -33,7 +33,8 @@ pub(crate) async fn add_md5(request: &mut HttpRequest) -> Result<(), HttpError> 
     if request.headers().keys().any(|name| name.as_str().starts_with("x-amz-checksum-")) {
         return Ok(());
     }
-    let (mut body, mut md5) = (request.body().clone(), Md5::new());
+    let mut body = request.body().clone();
+    let mut md5 = Md5::new();
     while let Some(frame) = body.frame().await {
         frame?.data_ref().into_iter().for_each(|bytes| md5.update(bytes));
     }

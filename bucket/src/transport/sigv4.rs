@@ -96,8 +96,8 @@ pub(super) fn sign(
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
     };
     let secret = format!("AWS4{}", credential.secret_key).into_bytes();
-    let (id, signature) =
-        (&credential.key_id, HEX.encode(&scope.split('/').chain([&*text]).fold(secret, mac)));
+    let id = &credential.key_id;
+    let signature = HEX.encode(&scope.split('/').chain([&*text]).fold(secret, mac));
     let value = format!("{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
     set(request, "authorization", &value)
 }
@@ -123,7 +123,8 @@ fn canonical_request(request: &HttpRequest, slashes: Slashes) -> (String, Vec<u8
 fn signed_headers(request: &HttpRequest) -> BTreeMap<&str, Vec<u8>> {
     // Proxies rewrite `Accept-Encoding`.
     let unsigned = [AUTHORIZATION, CONTENT_LENGTH, USER_AGENT, http::header::ACCEPT_ENCODING];
-    let (uri, headers) = (request.uri(), request.headers());
+    let uri = request.uri();
+    let headers = request.headers();
     let default_port = if uri.scheme_str() == Some("http") { ":80" } else { ":443" };
     let host = uri.authority().map_or("", |host| host.as_str()).trim_end_matches(default_port).to_lowercase();
     let values =

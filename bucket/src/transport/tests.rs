@@ -74,7 +74,8 @@ async fn a_range_is_read_however_it_is_answered() {
             let send = if sized { reply } else { unsized_reply };
             let range = head.lines().find_map(|line| line.strip_prefix("range: bytes=")?.split_once('-'));
             let Some((from, to)) = range.filter(|_| cuts) else { return send(200, &[], DIGITS) };
-            let (from, to) = (from.parse().unwrap(), to.parse::<usize>().unwrap().min(9));
+            let from = from.parse().unwrap();
+            let to = to.parse::<usize>().unwrap().min(9);
             send(
                 status,
                 &[&*format!("content-range: bytes {from}-{to}/10")][..names.into()],

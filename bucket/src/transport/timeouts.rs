@@ -53,7 +53,8 @@ struct Link {
 #[async_trait]
 impl HttpService for Link {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (bytes, began) = (request.body().content_length() as u64, Instant::now());
+        let bytes = request.body().content_length() as u64;
+        let began = Instant::now();
         let idle = Duration::from_millis(if completes_upload(&request) {
             BUCKET_COMPLETE_MS
         } else {
@@ -80,7 +81,8 @@ impl HttpService for Link {
 
 /// A small body stays whole, so that it can follow a redirect.
 async fn metered(request: HttpRequest, progress: watch::Sender<Sent>) -> Result<reqwest::Request, HttpError> {
-    let ((mut head, body), meter) = (request.into_parts(), Meter::current());
+    let (mut head, body) = request.into_parts();
+    let meter = Meter::current();
     let len = body.content_length();
     let body = if len <= PIECE_BYTES {
         if len > 0 {
@@ -107,7 +109,9 @@ fn send(body: Vec<Bytes>, meter: Meter, progress: watch::Sender<Sent>) -> impl S
         })
     };
     stream::iter(body.into_iter().flat_map(split)).then(move |piece| {
-        let (meter, progress, len) = (meter.clone(), progress.clone(), piece.len() as u64);
+        let meter = meter.clone();
+        let progress = progress.clone();
+        let len = piece.len() as u64;
         async move {
             let before = progress.send_replace(None).unwrap_or_default();
             meter.advance(Direction::Up, len).await;
@@ -164,7 +168,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_limited_download_shows_steady_progress() {
-        let (scheduler, tracker) = (Arc::<Scheduler>::default(), Tracker::new(true));
+        let scheduler = Arc::<Scheduler>::default();
+        let tracker = Tracker::new(true);
         scheduler.set_limit(Direction::Down, Box::new(|| Some(100_000)));
         let slot = tracker.follow(scheduler.queue("", 2).admit(Request::Listing)).await;
         let download = async { receive(vec![0; 400_000].into(), Duration::from_secs(20)).count().await };
@@ -191,7 +196,8 @@ mod tests {
     async fn an_upload_times_out_only_once_it_stands_still() {
         // The speed of the last upload, and the seconds from the last piece to the timeout.
         for (bytes_per_ms, expected) in [(100_000, 20), (0, 20 + 131)] {
-            let ((progress, sent), began) = (watch::channel(Some(0)), Instant::now());
+            let (progress, sent) = watch::channel(Some(0));
+            let began = Instant::now();
             let pieces = send(vec![vec![0; 32 * PIECE_BYTES].into()], Meter::current(), progress.clone());
             let trickle = pieces.for_each(|_| tokio::time::sleep(Duration::from_secs(15)));
             tokio::join!(trickle, stalled(sent, Duration::from_secs(20), bytes_per_ms));

@@ -60,7 +60,8 @@ pub struct VersionListing<'a> {
 impl VersionedBucket {
     /// Lists the names that start with `prefix`.
     pub fn list(&self, prefix: &str) -> VersionListing<'_> {
-        let (prefix, next) = (self.key(prefix), Some(Marker::default()));
+        let prefix = self.key(prefix);
+        let next = Some(Marker::default());
         VersionListing { bucket: self, prefix, next, unfinished: Vec::new() }
     }
 }

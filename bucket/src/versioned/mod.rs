@@ -89,7 +89,8 @@ impl VersionedBucket {
 
     /// Either clock alone can be wrong without making a lock longer.
     fn checked_now_ms(&self) -> io::Result<u64> {
-        let (now_ms, local) = (self.now_ms()?, Timestamp::now());
+        let now_ms = self.now_ms()?;
+        let local = Timestamp::now();
         if now_ms.saturating_sub(CLOCK_LEAD_MS_MAX) as i64 <= local.as_millisecond() {
             return Ok(now_ms);
         }
@@ -222,7 +223,8 @@ impl VersionedBucket {
 
     /// Retries while the server is unavailable. A refusal's status becomes the kind of the error.
     async fn send(&self, request: HttpRequest) -> io::Result<Bytes> {
-        let (began, mut pause) = (Instant::now(), Duration::from_millis(100));
+        let began = Instant::now();
+        let mut pause = Duration::from_millis(100);
         loop {
             match self.exchange(request.clone()).await {
                 Ok(answer) => {
@@ -243,7 +245,8 @@ impl VersionedBucket {
         // The transport signs it again for the bucket's region.
         AwsAuthorizer::new(&credential, "s3", "any").try_authorize(&mut request, None).map_err(permanent)?;
         let response = self.http.execute(request).await?;
-        let (status, body) = (response.status(), response.into_body().bytes().await.map_err(transient)?);
+        let status = response.status();
+        let body = response.into_body().bytes().await.map_err(transient)?;
         Ok(if status.is_success() {
             Ok(body)
         } else {

@@ -21,7 +21,8 @@ impl VersionedBucket {
     pub async fn prove_locks(&self) -> io::Result<Vec<String>> {
         let name = format!("{PROBE_PREFIX}{:016x}", u64::from_le_bytes(random(&OsEntropy)));
         self.versions_of(&name).await?;
-        let (mut result, mut is_removed) = (Ok(()), true);
+        let mut result = Ok(());
+        let mut is_removed = true;
         for seconds in LOCKS_S {
             let until_ms = (self.checked_now_ms()? / 1_000 + seconds) * 1_000;
             result = self.test_lock(&name, until_ms).await;
@@ -57,7 +58,8 @@ impl VersionedBucket {
             |holds: bool, fault: &str| if holds { Ok(()) } else { Err(self.error(&io::Error::other(fault))) };
         self.put_with(name, "probe".into(), retain_until(until_ms)?).await?;
         let written = self.versions_of(name).await?.pop().unwrap_or_default();
-        let (id, extended_ms) = (&written.id, until_ms + 1_000);
+        let id = &written.id;
+        let extended_ms = until_ms + 1_000;
         require(written.size.is_some() && !written.is_null(), "it is not versioned")?;
         require(self.retention(name, id).await? >= until_ms, "it ignores the lock of an upload")?;
         // Many servers give times in seconds.

@@ -87,8 +87,8 @@ pub(crate) mod scan {
         /// Walks the given absolute paths. Fails only if `stat` fails for all of them.
         pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
             let Scan { source, chunks, base, trust, rules, image, report, out } = self;
-            let ((pages, list), (items_in, mut items)) =
-                (Pages::borrowing(source, rules, paths), mpsc::channel(1));
+            let (pages, list) = Pages::borrowing(source, rules, paths);
+            let (items_in, mut items) = mpsc::channel(1);
             let compare =
                 Comparison { source, chunks, base, trust, image, report }.run(paths, pages, items_in);
             let forward = async {

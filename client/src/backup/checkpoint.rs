@@ -74,7 +74,9 @@ impl<'a> Checkpoints<'a> {
     pub async fn run(&self, tracker: &ChunkTracker, report: &Report) {
         let pause_ms = self.options.checkpoint_ms.unwrap_or(CHECKPOINT_MS);
         let poll_ms = pause_ms.min(POLL_MS);
-        let (mut checkpointed, mut since_ms, mut warned) = (0, 0, false);
+        let mut checkpointed = 0;
+        let mut since_ms = 0;
+        let mut warned = false;
         loop {
             tokio::time::sleep(Duration::from_millis(poll_ms)).await;
             since_ms += poll_ms;
@@ -101,7 +103,8 @@ impl<'a> Checkpoints<'a> {
 
     /// Commits one checkpoint.
     pub(super) async fn make(&self, tracker: &ChunkTracker) -> Result<()> {
-        let (ctx, _in_flight) = (self.ctx, self.in_flight.lock().await);
+        let ctx = self.ctx;
+        let _in_flight = self.in_flight.lock().await;
         let live = tracker.live_so_far().encode_for(ctx.catalogue.feature_level())?;
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
@@ -148,7 +151,8 @@ impl<'a> Checkpoints<'a> {
         if snapshots.is_empty() || self.ctx.own_list.is_some() {
             return;
         }
-        let (api, repo) = (&self.ctx.catalogue, self.ctx.repo.id);
+        let api = &self.ctx.catalogue;
+        let repo = self.ctx.repo.id;
         let forget = RepoChange::Forget { snapshots: snapshots.clone(), bypass: false };
         let purge = RepoChange::Purge { snapshots, early: true };
         for change in [forget, purge] {

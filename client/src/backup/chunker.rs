@@ -166,7 +166,8 @@ impl Chunker {
         mask: u64,
         candidates: Option<&[Candidate]>,
     ) -> Option<usize> {
-        let (scanned, to) = (range.start + WINDOW_BYTES, range.end.min(bytes.len()));
+        let scanned = range.start + WINDOW_BYTES;
+        let to = range.end.min(bytes.len());
         let Some(candidates) = candidates.filter(|_| scanned < to) else {
             return self.scan(bytes, range.start, to, mask);
         };
@@ -182,7 +183,8 @@ impl Chunker {
     /// much as a byte.
     fn scan(&mut self, bytes: &[u8], from: usize, to: usize, mask: u64) -> Option<usize> {
         let window = bytes.get(from..bytes.len().min(to))?;
-        let (table, mut hash) = (&*self.table, self.hash);
+        let table = &*self.table;
+        let mut hash = self.hash;
         let mut ends_chunk = |byte: &u8| {
             hash = roll(table, hash, *byte);
             hash & mask == 0
@@ -215,7 +217,8 @@ fn skip_groups<const N: usize>(
     mask: u64,
 ) -> usize {
     let groups = lanes[0].len() / GROUP_BYTES;
-    let (lanes, mut passed) = (lanes.map(|lane| &lane.as_chunks::<GROUP_BYTES>().0[..groups]), *hashes);
+    let lanes = lanes.map(|lane| &lane.as_chunks::<GROUP_BYTES>().0[..groups]);
+    let mut passed = *hashes;
     let matching = (0..groups).position(|group| {
         let mut rolled = passed;
         let matches = (0..GROUP_BYTES).any(|at| {
@@ -257,7 +260,9 @@ mod tests {
     /// Returns the cut points of a stream that arrives in pieces, cycling through the given
     /// lengths.
     fn cuts(mut chunker: Chunker, bytes: &[u8], pieces: &[usize]) -> Vec<usize> {
-        let (mut cuts, mut start, mut end) = (Vec::new(), 0, 0);
+        let mut cuts = Vec::new();
+        let mut start = 0;
+        let mut end = 0;
         for piece in pieces.iter().cycle() {
             end = bytes.len().min(end + piece.max(&1));
             while let Some(len) = chunker.cut(&bytes[start..end]) {
@@ -280,7 +285,8 @@ mod tests {
         fn cuts_do_not_depend_on_how_bytes_arrive_and_keep_their_bounds(
             seed: u64, len in 0usize..60_000, pieces in proptest::collection::vec(1usize..5_000, 1..10),
         ) {
-            let (chunker, bytes) = (chunker(), noise(len, seed));
+            let chunker = chunker();
+            let bytes = noise(len, seed);
             let whole = cuts(chunker.clone(), &bytes, &[usize::MAX / 2]);
             prop_assert_eq!(&whole, &cuts(chunker, &bytes, &pieces));
             let mut start = 0;
@@ -294,8 +300,11 @@ mod tests {
         /// Stored data is deduplicated only while cut points stay those of the definition.
         #[test]
         fn cuts_are_those_of_the_definition(seed: u64) {
-            let (chunker, bytes) = (chunker(), noise(30_000, seed));
-            let (mut expected, mut len, mut hash) = (Vec::new(), 0, 0u64);
+            let chunker = chunker();
+            let bytes = noise(30_000, seed);
+            let mut expected = Vec::new();
+            let mut len = 0;
+            let mut hash = 0u64;
             for (at, byte) in bytes.iter().enumerate() {
                 len += 1;
                 if len > SIZES.min {
@@ -311,7 +320,8 @@ mod tests {
         }
         #[test]
         fn an_insertion_moves_cuts_only_near_itself(seed: u64, at in 0usize..100_000) {
-            let (chunker, bytes) = (chunker(), noise(100_000, seed));
+            let chunker = chunker();
+            let bytes = noise(100_000, seed);
             let mut longer = bytes.clone();
             longer.splice(at..at, *b"inserted");
             let before: BTreeSet<usize> = cuts(chunker.clone(), &bytes, &[usize::MAX / 2]).into_iter().collect();

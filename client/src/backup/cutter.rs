@@ -134,7 +134,8 @@ mod tests {
         let mut cutter = Cutter::new(chunker(keys));
         let mut cuts = Vec::from_iter(blocks.into_iter().flat_map(|block| cutter.cut(block, None, false)));
         cuts.extend(cutter.cut(Block::Data(Bytes::new()), None, true));
-        let (cuts, mut zeros) = (hash(keys, cuts), None);
+        let cuts = hash(keys, cuts);
+        let mut zeros = None;
         let ids = cuts.iter().flat_map(|cut| match cut {
             Cut::Chunk((id, _)) => vec![*id],
             Cut::Zeros((id, _)) => vec![*zeros.insert(*id)],
@@ -151,7 +152,8 @@ mod tests {
             let chunker = Chunker::new(table.into(), ChunkSizes { min: 64, mean: 256, max: 1024 });
             let file = Bytes::from_iter((0..30_000).map(|at| (splitmix(!seed, at) % values) as u8));
             let lengths = |is_searched: bool| {
-                let (mut cutter, mut lengths) = (Cutter::new(chunker.clone()), Vec::new());
+                let mut cutter = Cutter::new(chunker.clone());
+                let mut lengths = Vec::new();
                 for block in file.chunks(block_len) {
                     let candidates = is_searched.then(|| chunker.candidates(block).unwrap());
                     for cut in cutter.cut(Block::Data(file.slice_ref(block)), candidates.as_deref(), false) {

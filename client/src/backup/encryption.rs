@@ -81,7 +81,8 @@ fn is_scrambled(start: &[u8]) -> bool {
 /// first part decides.
 fn looks_random(bytes: &[u8]) -> bool {
     let pairs = |count: u32| count * count.saturating_sub(1);
-    let (mut counts, limit) = ([0u32; 256], COINCIDENCE_MAX * f64::from(pairs(bytes.len() as u32)) / 256.0);
+    let mut counts = [0u32; 256];
+    let limit = COINCIDENCE_MAX * f64::from(pairs(bytes.len() as u32)) / 256.0;
     bytes.chunks(512).all(|part| {
         part.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
         f64::from(counts.into_iter().map(pairs).sum::<u32>()) < limit
@@ -156,7 +157,8 @@ async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Option<Re
     if ctx.own_list.is_some() {
         return None;
     }
-    let (mut amount, mut samples) = ([0.0; 2], [Sample::new(), Sample::new()]);
+    let mut amount = [0.0; 2];
+    let mut samples = [Sample::new(), Sample::new()];
     let compared = compare_trees(ctx.chunks.clone(), (old, new), false, &mut |difference, was| {
         let Some(Node::File { size, content }) = was.map(|was| &was.node) else { return };
         add(&mut amount, *size);
@@ -179,7 +181,8 @@ async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Option<Re
 async fn scrambled_share(ctx: &Context, sample: &Sample) -> Option<f64> {
     let Context { host, catalogue, shards, keys, health, .. } = ctx.clone();
     let reader = Arc::new(ChunkReader::new(host, catalogue, shards, keys, health));
-    let (mut scrambled, mut all) = (0.0, 0.0);
+    let mut scrambled = 0.0;
+    let mut all = 0.0;
     for (weight, content) in sample.values() {
         all += weight;
         let Some(first) = ContentIter::new(ctx.chunks.clone(), content).next().await.ok()? else { continue };

@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn an_entry_is_evicted_after_its_last_link() {
-        let (mut links, file) = (HardLinks::default(), stat(1, 3, 10));
+        let mut links = HardLinks::default();
+        let file = stat(1, 3, 10);
         assert!(!links.expect(&file.meta) && links.expect(&file.meta));
         assert_eq!(links.chunks_of(&file), None, "it is not read yet");
         read(&mut links, &file, 2);

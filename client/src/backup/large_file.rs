@@ -62,7 +62,8 @@ fn read_ahead(reader: Blocks) -> BoxStream<'static, io::Result<Part<Block>>> {
 
 async fn search(opener: &Opener, chunker: &Chunker, block: Block) -> Searched {
     let Block::Data(bytes) = &block else { return (block, None) };
-    let (chunker, bytes) = (chunker.clone(), bytes.clone());
+    let chunker = chunker.clone();
+    let bytes = bytes.clone();
     (block, compute(&*opener.compute, move || chunker.candidates(&bytes)).await)
 }
 

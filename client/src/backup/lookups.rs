@@ -33,7 +33,9 @@ impl Batching {
         look_up: impl Fn(Vec<T>) -> F,
         out: &Sender<T>,
     ) -> Result<()> {
-        let (mut lookups, mut batch, mut open) = (FuturesOrdered::new(), Vec::new(), true);
+        let mut lookups = FuturesOrdered::new();
+        let mut batch = Vec::new();
+        let mut open = true;
         let mut next_at = Instant::now();
         loop {
             let is_idle = lookups.is_empty() && Instant::now() >= next_at;
@@ -69,7 +71,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn round_trips_overlap_and_order_is_kept() {
-        let ((into, input), (out, mut done)) = (mpsc::channel(3), mpsc::channel(100));
+        let (into, input) = mpsc::channel(3);
+        let (out, mut done) = mpsc::channel(100);
         let produce = async move {
             for item in 0..100 {
                 into.send(item).await.unwrap();
@@ -79,7 +82,8 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
             Ok(batch)
         };
-        let (batching, began) = (Batching { items_max: 10, in_flight: 4 }, Instant::now());
+        let batching = Batching { items_max: 10, in_flight: 4 };
+        let began = Instant::now();
         tokio::join!(produce, batching.run(input, |_| false, look_up, &out)).1.unwrap();
         assert_eq!(began.elapsed(), Duration::from_secs(3), "eleven batches, four at a time");
         let mut items = Vec::new();

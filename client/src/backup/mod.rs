@@ -255,7 +255,8 @@ async fn run_attempts(
     let options = summarized.as_ref().unwrap_or(asked);
     check(ctx, options)?;
     let _outages = ctx.catalogue.outlast_outages();
-    let (mut attempts, mut resumptions) = (1..ATTEMPTS, 0..BACKUP_RESUMPTIONS);
+    let mut attempts = 1..ATTEMPTS;
+    let mut resumptions = 0..BACKUP_RESUMPTIONS;
     loop {
         let began_ms = ctx.host.clock.now_ms();
         let Started { pages, topology } = std::mem::take(&mut started);
@@ -518,8 +519,10 @@ impl<'a> Run<'a> {
         out: mpsc::Sender<Step>,
     ) -> Result<()> {
         let Run { ctx, options, report, session, .. } = self;
-        let ((scanned_in, scanned), (sifted_in, sifted)) = (mpsc::channel(1), mpsc::channel(1));
-        let (source, chunks) = (&*ctx.source, ctx.chunks.clone());
+        let (scanned_in, scanned) = mpsc::channel(1);
+        let (sifted_in, sifted) = mpsc::channel(1);
+        let source = &*ctx.source;
+        let chunks = ctx.chunks.clone();
         let scan = Comparison { source, chunks, base, trust: options.trust, image: options.image, report };
         tokio::try_join!(
             scan.run(self.targets, pages, scanned_in),
@@ -538,7 +541,9 @@ impl<'a> Run<'a> {
         list: Option<&mut TreeCacheWriter>,
     ) -> Result<ChunkId> {
         let Run { ctx, report, session, .. } = self;
-        let (repo, keys, catalogue) = (ctx.repo.id, &ctx.keys, &*ctx.catalogue);
+        let repo = ctx.repo.id;
+        let keys = &ctx.keys;
+        let catalogue = &*ctx.catalogue;
         let room_bytes = data_budget(ctx);
         let room = Arc::new(Semaphore::new(room_bytes));
         let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
@@ -568,12 +573,15 @@ impl<'a> Run<'a> {
         room: Arc<Semaphore>,
         out: mpsc::Sender<Piece>,
     ) -> Result<()> {
-        let (Context { host, source, keys, config, .. }, report) = (self.ctx, self.report.clone());
-        let (source, compute, min) = (source.clone(), host.compute.clone(), config.chunks.min as usize);
+        let Context { host, source, keys, config, .. } = self.ctx;
+        let report = self.report.clone();
+        let source = source.clone();
+        let compute = host.compute.clone();
+        let min = config.chunks.min as usize;
         let opener = Opener { source, compute, keys: keys.clone(), min };
         let chunker = if self.options.image { Chunker::even } else { Chunker::new };
-        let (chunker, twins) =
-            (chunker(keys.gear_table().into(), config.chunks), HardLinks::above(config.bundle_bytes));
+        let chunker = chunker(keys.gear_table().into(), config.chunks);
+        let twins = HardLinks::above(config.bundle_bytes);
         // The tree stage must not see its input end before this stage's error is known.
         let _open = out.clone();
         spawned(async move {
@@ -665,7 +673,8 @@ impl<'a> Run<'a> {
         replaces: Option<SnapshotId>,
         revision: Option<Revision>,
     ) -> Result<SnapshotCommitted> {
-        let (catalogue, id) = (&self.ctx.catalogue, record.id);
+        let catalogue = &self.ctx.catalogue;
+        let id = record.id;
         let record =
             &SnapshotRecord { live: tracker.take_live().encode_for(catalogue.feature_level())?, ..record };
         let commit = |through: Arc<dyn CatalogueApi>| async move {

@@ -191,7 +191,8 @@ mod tests {
     /// Memory is bounded by the slots: with one, no pack is filled while another is in flight.
     #[tokio::test(start_paused = true)]
     async fn the_next_pack_starts_only_when_a_slot_is_free() {
-        let ((into, sealed), (out, mut full)) = (mpsc::channel(1), mpsc::channel(10));
+        let (into, sealed) = mpsc::channel(1);
+        let (out, mut full) = mpsc::channel(10);
         let memory = Arc::new(Pool::default());
         memory.give(Vec::new());
         let slots = Arc::new(Semaphore::new(1));

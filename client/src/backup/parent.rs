@@ -76,7 +76,8 @@ pub(super) async fn choose_as_of(
     };
     let mut checkpoints = Vec::new();
     let mut scope = Scope::default();
-    let (mut newest, mut broken) = (None::<(Rank, ParentSnapshot)>, None::<(Rank, Error)>);
+    let mut newest = None::<(Rank, ParentSnapshot)>;
+    let mut broken = None::<(Rank, Error)>;
     let list = |after| {
         if options.parent == Parent::Newest(GroupBy::default()) {
             ctx.catalogue.list_group(ctx.repo.id, after, group)
@@ -93,7 +94,8 @@ pub(super) async fn choose_as_of(
                 checkpoints.push(snapshot.id);
             }
             let own_ms = dates.of(snapshot.id, snapshot.committed_ms);
-            let (id, at) = (snapshot.id, (own_ms <= date_ms, own_ms, snapshot.committed_ms));
+            let id = snapshot.id;
+            let at = (own_ms <= date_ms, own_ms, snapshot.committed_ms);
             if !fits(&snapshot) || newest.as_ref().is_some_and(|(best, _)| *best >= at) {
                 continue;
             }

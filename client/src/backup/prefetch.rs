@@ -105,11 +105,13 @@ impl Opener {
         size: u64,
         chunker: Chunker,
     ) -> (Prefetch<io::Result<FileHead>>, Cuts) {
-        let (opener, (send, cuts)) = (self.clone(), oneshot::channel());
+        let opener = self.clone();
+        let (send, cuts) = oneshot::channel();
         let first = Prefetch::start(async move {
             let opened = opener.source.open(&path, size as usize + 1).await?;
             if opened.rest.is_none() {
-                let (whole, keys) = (Block::Data(opened.head.clone()), opener.keys);
+                let whole = Block::Data(opened.head.clone());
+                let keys = opener.keys;
                 let cut = move || cutter::hash(&keys, Cutter::new(chunker).cut(whole, None, true));
                 // The receiver is gone if the backup was cancelled.
                 let _ = send.send(compute(&*opener.compute, cut).await);
@@ -166,7 +168,8 @@ impl PrefetchQueue {
     /// Creates an empty queue.
     pub fn new(opener: Opener) -> Self {
         let budget = Budget::of(&*opener.compute);
-        let (steps_max, bytes_max) = (budget.jobs() * STEPS_PER_JOB, budget.plaintext_bytes() as u64);
+        let steps_max = budget.jobs() * STEPS_PER_JOB;
+        let bytes_max = budget.plaintext_bytes() as u64;
         let waiting = VecDeque::with_capacity(steps_max);
         PrefetchQueue { opener, chunker: None, waiting, steps_max, bytes: 0, bytes_max, batch: None }
     }

@@ -133,7 +133,8 @@ impl Read<'_> {
             let step = if queue.is_empty() { steps.recv().await } else { steps.try_recv().ok() };
             match step {
                 Some(Step::Read { path, reread }) => {
-                    let (source, meta) = (&*self.opener.source, &reread.stat.meta);
+                    let source = &*self.opener.source;
+                    let meta = &reread.stat.meta;
                     if !self.twins.is_bundled(&reread.stat)
                         && self.twins.is_hard_link(source, &path, meta).await
                         && self.twins.expect(meta)
@@ -191,7 +192,8 @@ impl Read<'_> {
         mut cuts: Option<Vec<Cut>>,
     ) -> Result<()> {
         self.report.event(Event::Reading { path: &path });
-        let (mut first, is_stream) = (Some(first), self.opener.source.is_stream());
+        let mut first = Some(first);
+        let is_stream = self.opener.source.is_stream();
         let is_object = self.opener.source.holds_objects();
         if let Some(Ok(FileHead { opened: Opened { rest: Some(rest), .. }, .. })) = &mut first
             && !is_stream
@@ -204,7 +206,8 @@ impl Read<'_> {
                 first = None;
             }
         }
-        let (began, mut growth) = (Instant::now(), Growth::default());
+        let began = Instant::now();
+        let mut growth = Growth::default();
         for attempt in 1..=ATTEMPTS {
             let first = match first.take() {
                 Some(first) => first,
@@ -325,7 +328,9 @@ impl Read<'_> {
     ) -> io::Result<Fingerprint> {
         let stated = (len > 0 && !self.opener.source.is_stream()).then_some(len);
         let reader = Blocks::new(rest, head.len() as u64, stated)?;
-        let (opener, chunker, mut zeros) = (self.opener.clone(), self.chunker.clone(), None);
+        let opener = self.opener.clone();
+        let chunker = self.chunker.clone();
+        let mut zeros = None;
         let mut chunks = large_file::chunks(&opener, &chunker, head, reader);
         while let Some((cuts, end)) = chunks.try_next().await? {
             self.send_cuts(cuts, &mut zeros, growth).await;
@@ -365,7 +370,8 @@ impl Read<'_> {
 
     async fn chunk(&mut self, id: ChunkId, plain: Bytes, growth: &mut Growth) -> ContentChunk {
         growth.chunk(&self.opener.keys, id, &plain);
-        let (chunk, bytes) = (ContentChunk { id, len: plain.len() as u32 }, plain.len() as u64);
+        let chunk = ContentChunk { id, len: plain.len() as u32 };
+        let bytes = plain.len() as u64;
         self.chunks = self.chunks.take().filter(|chunks| chunks.len() < CHUNKS_MAX);
         self.chunks.iter_mut().for_each(|chunks| chunks.push(chunk));
         self.report.count(|stats| stats.bytes_read += bytes);

@@ -52,8 +52,10 @@ impl<'a> Replay<'a> {
 
     /// Stores data chunks. Returns whether a pack is degraded.
     pub async fn store(&self, mut chunks: BoxStream<'_, Result<NewChunk>>) -> Result<bool> {
-        let (room_bytes, tracker) = (data_budget(self.run.ctx), ChunkTracker::default());
-        let (room, (out, budgeted)) = (&Arc::new(Semaphore::new(room_bytes)), mpsc::channel(CHUNKS_WAITING));
+        let room_bytes = data_budget(self.run.ctx);
+        let tracker = ChunkTracker::default();
+        let room = &Arc::new(Semaphore::new(room_bytes));
+        let (out, budgeted) = mpsc::channel(CHUNKS_WAITING);
         let feed = async move {
             while let Some(chunk) = chunks.try_next().await? {
                 // A closed channel means that a later stage failed. Its error ends this stage too.
@@ -85,7 +87,8 @@ impl<'a> Replay<'a> {
     }
 
     async fn flow(&self, root: ChunkId, edit: Edit<'_>) -> Result<(ChunkId, ChunkTracker)> {
-        let (parent, tracker) = (ParentFiles::new(self.run.ctx, None), ChunkTracker::default());
+        let parent = ParentFiles::new(self.run.ctx, None);
+        let tracker = ChunkTracker::default();
         let (out, steps) = mpsc::channel(STEPS_WAITING);
         let save = Box::pin(self.run.save(steps, &parent, &tracker, None));
         Ok((tokio::try_join!(self.walk(root, edit, out), save)?.1, tracker))

@@ -99,7 +99,8 @@ impl Rules {
         {
             return true;
         }
-        let (path, is_dir) = (&os::from_bytes(path), stat.kind == FileKind::Dir);
+        let path = &os::from_bytes(path);
+        let is_dir = stat.kind == FileKind::Dir;
         // The innermost file with a matching rule wins.
         let verdicts = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
         verdicts.into_iter().find(|verdict| !verdict.is_none()).is_some_and(|verdict| verdict.is_ignore())

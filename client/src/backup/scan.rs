@@ -166,7 +166,9 @@ impl Comparison<'_> {
     /// Walks the pages of the given absolute paths. Fails only if `stat` fails for all of them.
     pub async fn run(self, paths: &[Vec<u8>], mut pages: Pages, out: Sender<Vec<Item>>) -> Result<()> {
         self.require_any(paths).await?;
-        let (mut own, mut items, mut steps) = (Sightings::default(), Vec::new(), 0);
+        let mut own = Sightings::default();
+        let mut items = Vec::new();
+        let mut steps = 0;
         let above_root =
             OpenDir { page: Vec::new().into_iter(), is_last_page: false, parent: None, is_identical: false };
         let mut open = vec![above_root];
@@ -311,7 +313,8 @@ impl Comparison<'_> {
 
 /// Ends the innermost directory. What lies above the root has no step.
 async fn leave(open: &mut Vec<OpenDir>) -> Option<Item> {
-    let (dir, outer) = (open.pop()?, open.last_mut()?);
+    let dir = open.pop()?;
+    let outer = open.last_mut()?;
     let nodes = match dir.parent.filter(|_| dir.is_identical) {
         Some(parent) => parent.nodes_if_exhausted().await,
         None => None,

@@ -80,7 +80,9 @@ impl Seal<'_> {
         // Generate the salts here, in order, to keep simulated runs deterministic.
         let mut salts = vec![[0; 16]; job.len()];
         self.host.entropy.fill(salts.as_flattened_mut());
-        let (keys, compression, padded) = (self.keys.clone(), self.compression, self.padded);
+        let keys = self.keys.clone();
+        let compression = self.compression;
+        let padded = self.padded;
         let (send, receive) = tokio::sync::oneshot::channel();
         self.host.compute.submit(Box::new(move || {
             let make = || Sealer::new(compression).padding(padded);
@@ -111,7 +113,8 @@ fn seal_all(
     salts: Vec<[u8; 16]>,
 ) -> Vec<SealedChunk> {
     let seal = |(held, salt): (BudgetedChunk, [u8; 16])| {
-        let (id, kind) = (held.chunk.id, held.chunk.kind);
+        let id = held.chunk.id;
+        let kind = held.chunk.kind;
         SealedChunk { id, kind, sealed: sealer.seal(keys, kind, &id, &held.chunk.plain, salt) }
     };
     job.into_iter().zip(salts).map(seal).collect()

@@ -30,7 +30,9 @@ impl Run<'_> {
         room_bytes: usize,
     ) -> Result<()> {
         let Run { ctx, report, session, .. } = self;
-        let (repo, keys, catalogue) = (ctx.repo.id, &ctx.keys, &*ctx.catalogue);
+        let repo = ctx.repo.id;
+        let keys = &ctx.keys;
+        let catalogue = &*ctx.catalogue;
         let slots = Arc::new(Semaphore::new(PACKS_IN_FLIGHT));
         let (new_in, new) = mpsc::channel(CHUNKS_WAITING);
         let (sealed_in, sealed) = mpsc::channel(SEALED_WAITING);
@@ -56,12 +58,15 @@ impl Run<'_> {
             // Waiting for the buffer of an uploaded pack would leave processors or the link idle.
             memory.give(Vec::new());
         }
-        let (target, entropy, buffers) =
-            (ctx.config.pack_bytes as usize, ctx.host.entropy.clone(), memory.clone());
+        let target = ctx.config.pack_bytes as usize;
+        let entropy = ctx.host.entropy.clone();
+        let buffers = memory.clone();
         let fill = async move {
             Fill { target, entropy: &*entropy, slots, memory: buffers, out: full_in }.run(offered).await
         };
-        let (owned, topology, coding) = ((*ctx).clone(), self.topology.clone(), self.coding.clone());
+        let owned = (*ctx).clone();
+        let topology = self.topology.clone();
+        let coding = self.coding.clone();
         let upload = async move {
             Upload { ctx: &owned, topology: &topology, coding: &coding, memory, out: uploaded_in }
                 .run(full)

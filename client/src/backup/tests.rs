@@ -181,7 +181,8 @@ impl Source for MemoryTree {
             }
             node.stat = stat.clone();
         }
-        let (mut bytes, seen) = (held.bytes, stat.fingerprint().unwrap());
+        let mut bytes = held.bytes;
+        let seen = stat.fingerprint().unwrap();
         let head = bytes.split_to(want.min(bytes.len()));
         let whole = bytes.is_empty() && head.len() < want;
         let rest = (!whole).then(|| {
@@ -238,7 +239,9 @@ fn bench() -> Bench {
 
 /// A cluster of three regions with `per_region` nodes each.
 fn bench_of(per_region: usize) -> Bench {
-    let (cluster, tree, host) = (MemoryCluster::new(3, per_region), MemoryTree::new(), host());
+    let cluster = MemoryCluster::new(3, per_region);
+    let tree = MemoryTree::new();
+    let host = host();
     let id = RepoId([7; 16]);
     let keys = MasterKey::new(&*host.entropy).keys(id);
     let policy = Policy { regions: 1, nodes: 0, providers: 0, floor_nodes: 1 };
@@ -679,11 +682,13 @@ async fn a_run_that_dies_leaves_one_checkpoint_and_the_next_run_removes_it() {
     bench.tree.file("/src/a", noise(5_000, 1));
     let done = bench.backup().await;
     let options = bench.options(SnapshotKind::Incremental, &["/src"]);
-    let (ctx, group) = (&bench.ctx, bench.ctx.keys.group("here", &options.paths));
+    let ctx = &bench.ctx;
+    let group = bench.ctx.keys.group("here", &options.paths);
     let left = || async { parent::choose(ctx, &options, group).await.unwrap() };
     let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
-    let (tracker, checkpoints) = (ChunkTracker::default(), Checkpoints::new(ctx, session, group, &options));
+    let tracker = ChunkTracker::default();
+    let checkpoints = Checkpoints::new(ctx, session, group, &options);
     tracker.claim(ChunkId([1; 32]));
     tracker.present(ChunkId([1; 32]), Ordinal(0));
     checkpoints.make(&tracker).await.unwrap();
@@ -716,13 +721,15 @@ async fn a_long_run_makes_checkpoints_and_its_snapshot_replaces_the_last() {
 #[tokio::test(start_paused = true)]
 async fn no_checkpoint_is_in_flight_when_the_snapshot_is_committed() {
     let bench = bench();
-    let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
+    let ctx = &bench.ctx;
+    let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (tracker, report) = (ChunkTracker::default(), Report::new(ctx.progress.clone(), &options));
+    let tracker = ChunkTracker::default();
+    let report = Report::new(ctx.progress.clone(), &options);
     report.stored(1, 1, false);
-    let (checkpoints, gate) =
-        (Checkpoints::new(ctx, session, [0; 16], &options), bench.cluster.commit_gate.lock().await);
+    let checkpoints = Checkpoints::new(ctx, session, [0; 16], &options);
+    let gate = bench.cluster.commit_gate.lock().await;
     let work = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(gate);
@@ -735,10 +742,12 @@ async fn no_checkpoint_is_in_flight_when_the_snapshot_is_committed() {
 #[tokio::test]
 async fn a_checkpoint_whose_successor_failed_is_removed() {
     let bench = bench();
-    let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
+    let ctx = &bench.ctx;
+    let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (good, refused) = (ChunkTracker::default(), ChunkTracker::default());
+    let good = ChunkTracker::default();
+    let refused = ChunkTracker::default();
     refused.present(ChunkId([1; 32]), Ordinal(7));
     let checkpoints = Checkpoints::new(ctx, session, [0; 16], &options);
     checkpoints.make(&good).await.unwrap();
@@ -751,10 +760,12 @@ async fn a_checkpoint_whose_successor_failed_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_checkpoint_is_not_made_again_at_once() {
     let bench = bench();
-    let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
+    let ctx = &bench.ctx;
+    let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (tracker, report) = (ChunkTracker::default(), Report::new(ctx.progress.clone(), &options));
+    let tracker = ChunkTracker::default();
+    let report = Report::new(ctx.progress.clone(), &options);
     // The catalogue has no such chunk, so it rejects the checkpoint.
     tracker.present(ChunkId([1; 32]), Ordinal(7));
     report.stored(1, 1, false);
@@ -767,10 +778,12 @@ async fn a_refused_checkpoint_is_not_made_again_at_once() {
 /// The warning must come early, not after everything was read and uploaded.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
-    let (mut bench, notices) = (bench(), Arc::new(Notices::default()));
+    let mut bench = bench();
+    let notices = Arc::new(Notices::default());
     bench.ctx.progress = notices.clone();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (tracker, report) = (ChunkTracker::default(), Report::new(notices.clone(), &options));
+    let tracker = ChunkTracker::default();
+    let report = Report::new(notices.clone(), &options);
     (0..430_000).for_each(|no| tracker.present(ChunkId([1; 32]), Ordinal(no << 16)));
     report.stored(1, 1, false);
     let checkpoints = Checkpoints::new(&bench.ctx, SessionId([9; 16]), [0; 16], &options);

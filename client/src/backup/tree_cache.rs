@@ -178,7 +178,9 @@ struct ChunkFile {
 impl ChunkSource for ChunkFile {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         let (offset, len) = *self.places.get(id).ok_or_else(|| absent(id))?;
-        let (id, file, keys) = (*id, self.file.clone(), self.keys.clone());
+        let id = *id;
+        let file = self.file.clone();
+        let keys = self.keys.clone();
         let open = move || {
             let sealed = file
                 .read_at(offset, len as usize)
@@ -204,7 +206,8 @@ pub fn read_tail(file: &dyn ReadAt, len: u64) -> io::Result<Option<Tail>> {
     let trailer = file.read_at(end, TRAILER_BYTES)?;
     let number = |at: usize| trailer.get(at..)?.first_chunk().copied().map(u32::from_le_bytes);
     let Some((rows, info)) = number(0).zip(number(4)) else { return Ok(None) };
-    let (rows, info) = (rows as usize, info as usize);
+    let rows = rows as usize;
+    let info = info as usize;
     if rows > ROWS_MAX || info > SNAPSHOT_SEALED_BYTES_MAX {
         return Ok(None);
     }
@@ -224,7 +227,8 @@ fn parse_tail(head: &[u8], bytes: &[u8], trailer: &[u8], rows: usize, chunks_end
     for row in table.chunks_exact(ROW_BYTES) {
         let (id, row) = row.split_first_chunk()?;
         let (offset, len) = row.split_first_chunk()?;
-        let (offset, len) = (u64::from_le_bytes(*offset), u32::from_le_bytes(len.try_into().ok()?));
+        let offset = u64::from_le_bytes(*offset);
+        let len = u32::from_le_bytes(len.try_into().ok()?);
         let fits = len as usize <= CHUNK_BYTES_MAX && offset.checked_add(len.into())? <= chunks_end;
         places.insert(ChunkId(*id), fits.then_some((offset, len))?);
     }
@@ -285,7 +289,8 @@ impl TreeCacheWriter {
     }
 
     async fn write_waiting(&mut self) {
-        let (waiting, keys) = (std::mem::take(&mut self.waiting), self.keys.clone());
+        let waiting = std::mem::take(&mut self.waiting);
+        let keys = self.keys.clone();
         self.waiting_bytes = 0;
         let salts: Vec<[u8; 16]> = waiting.iter().map(|_| random(&*self.host.entropy)).collect();
         let seal = move || {
@@ -314,7 +319,8 @@ impl TreeCacheWriter {
     /// Returns a reader for the trees written so far. Drop it before [`Self::finish`].
     pub async fn trees(&mut self) -> Option<Arc<dyn ChunkSource>> {
         self.write_waiting().await;
-        let (host, keys) = (self.host.clone(), self.keys.clone());
+        let host = self.host.clone();
+        let keys = self.keys.clone();
         let file = self.file.written().filter(|_| self.failed.is_none())?;
         Some(Arc::new(ChunkFile { host, keys, places: self.places.clone(), file }))
     }

@@ -83,7 +83,9 @@ impl Upload<'_> {
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let verifier = Verifier::default();
         let mut in_flight = FuturesUnordered::new();
-        let (mut open, mut extra_slots, mut is_fast) = (true, 0, false);
+        let mut open = true;
+        let mut extra_slots = 0;
+        let mut is_fast = false;
         while open || !in_flight.is_empty() {
             tokio::select! {
                 biased;
@@ -183,8 +185,8 @@ impl Upload<'_> {
         let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
         let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         verifier.verify(self.ctx, &stripe.pack).await?;
-        let (sending, mut progress) =
-            (Instant::now(), PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64));
+        let sending = Instant::now();
+        let mut progress = PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64);
         let scattered = loop {
             let outages = self.outages();
             let scattered =
@@ -201,7 +203,8 @@ impl Upload<'_> {
                 None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
             }
             stripe.puts.clear();
-            let (id, bytes) = (stripe.pack.id, stripe.pack.bytes.clone());
+            let id = stripe.pack.id;
+            let bytes = stripe.pack.bytes.clone();
             let puts = compute(&*self.ctx.host.compute, move || shards_of(coding, id, bytes)).await;
             stripe.puts = puts.map_err(|e| Error::corrupt("stripe", e))?;
         };

@@ -22,8 +22,8 @@ impl<'a> PackProgress<'a> {
 
     /// Runs the `upload` of these shards.
     pub async fn follow<T>(&mut self, shards: &[ShardPut], upload: impl Future<Output = T>) -> T {
-        let (tracker, total) =
-            (Tracker::new(true), shards.iter().map(|shard| shard.header.payload_len).sum());
+        let tracker = Tracker::new(true);
+        let total = shards.iter().map(|shard| shard.header.payload_len).sum();
         let mut upload = pin!(tracker.follow(upload));
         loop {
             let result = tokio::time::timeout(Duration::from_millis(TRANSFER_POLL_MS), &mut upload).await;
@@ -35,10 +35,8 @@ impl<'a> PackProgress<'a> {
     }
 
     fn report(&mut self, so_far: u64, total: u64) {
-        let (bytes, sent) = (
-            (self.pack_bytes * so_far / total.max(1)).saturating_sub(self.bytes),
-            so_far.saturating_sub(self.sent),
-        );
+        let bytes = (self.pack_bytes * so_far / total.max(1)).saturating_sub(self.bytes);
+        let sent = so_far.saturating_sub(self.sent);
         (self.bytes, self.sent) = (self.bytes + bytes, self.sent + sent);
         if sent > 0 {
             self.progress.event(Event::Uploading { bytes, sent });

@@ -16,9 +16,12 @@ pub(super) struct Verifier(Arc<Pool<Opener>>);
 
 impl Verifier {
     pub async fn verify(&self, ctx: &Context, pack: &Pack) -> Result<()> {
-        let (jobs, pack) = (Budget::of(&*ctx.host.compute).jobs(), Arc::new(pack.clone()));
+        let jobs = Budget::of(&*ctx.host.compute).jobs();
+        let pack = Arc::new(pack.clone());
         let job = |first: usize| {
-            let (openers, keys, pack) = (self.0.clone(), ctx.keys.clone(), pack.clone());
+            let openers = self.0.clone();
+            let keys = ctx.keys.clone();
+            let pack = pack.clone();
             compute(&*ctx.host.compute, move || {
                 let mut chunks = pack.sealed_chunks().skip(first).step_by(jobs);
                 openers.lend(Opener::new, |opener| {

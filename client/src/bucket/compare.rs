@@ -29,7 +29,8 @@ pub(super) async fn difference(
         if object.size != *size {
             return Ok(Some(format!("it has {} bytes, not {size}", object.size)));
         }
-        let ((wanted, _), mut found) = (bucket.storable(headers_of(&entry.meta)), object.headers.clone());
+        let (wanted, _) = bucket.storable(headers_of(&entry.meta));
+        let mut found = object.headers.clone();
         // A file has no headers to go back to. Only an encoding changes what its bytes mean.
         found.retain(|name, _| {
             is_object(&entry.meta) || wanted.contains_key(name) || name == "content-encoding"
@@ -58,7 +59,8 @@ async fn first_wrong_byte<F: Future<Output = io::Result<Bytes>>>(
         if buffer.len() < len {
             buffer = read(chunk.offset..chunk.offset + RANGE_BYTES.max(len as u64)).await?;
         }
-        let (bytes, keys) = (buffer.split_to(len.min(buffer.len())), context.reader.keys().clone());
+        let bytes = buffer.split_to(len.min(buffer.len()));
+        let keys = context.reader.keys().clone();
         if compute(context.reader.processors(), move || keys.chunk_id(PackKind::Data, &bytes)).await
             != chunk.id
         {

@@ -55,7 +55,8 @@ impl Index {
             modified: object.modified,
             inode: inode_of(&object.tag),
         };
-        let (prefix, mut token) = (url.key_prefix(), None);
+        let prefix = url.key_prefix();
+        let mut token = None;
         loop {
             let page = bucket.list(&prefix, token.clone(), None).await?;
             for object in page.objects.iter().filter(|object| object.key.starts_with(&prefix)) {
@@ -211,7 +212,9 @@ impl Sorter {
                 .map(|at| cursor.get(&self.spool, at).map(|record| Reverse((record.clone(), number))))
                 .transpose()
         };
-        let (mut heads, mut sorted, mut last) = (BinaryHeap::new(), Spool::new(), String::new());
+        let mut heads = BinaryHeap::new();
+        let mut sorted = Spool::new();
+        let mut last = String::new();
         for number in 0..count {
             heads.extend(next(number)?);
         }

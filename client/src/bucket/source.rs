@@ -94,7 +94,8 @@ impl BucketSource {
     async fn start(&self, path: &[u8], want: usize, is_small: bool) -> io::Result<(Opened, Vec<Xattr>)> {
         let (root, path) = self.root_of(path)?;
         let below = path.get(root.url.bucket_path().len() + 1..).ok_or(ErrorKind::NotFound)?;
-        let (key, bucket) = (key_of(below).ok_or(ErrorKind::NotFound)?, &root.bucket);
+        let key = key_of(below).ok_or(ErrorKind::NotFound)?;
+        let bucket = &root.bucket;
         let _permit = self.opens.acquire().await.map_err(io::Error::other)?;
         let first = FIRST_BYTES.max(want as u64);
         let (Object { size, etag, headers }, bytes) = read_listed(bucket, &key, first, is_small).await?;
@@ -102,7 +103,8 @@ impl BucketSource {
             *self.unsaved.lock().expect("lock poisoned").entry(what.into()).or_default() += 1;
         }
         let mut file = ObjectFile::new(bucket.clone(), key, etag, size, bytes);
-        let (head, seen) = (file.read(want).await?, file.fingerprint().await?);
+        let head = file.read(want).await?;
+        let seen = file.fingerprint().await?;
         let rest = (head.len() >= want).then(|| Box::new(file) as Box<dyn SourceFile>);
         Ok((Opened { head, seen, rest }, xattrs_of(headers)))
     }
@@ -154,9 +156,10 @@ fn is_within(path: &str, dir: &str) -> bool {
 
 /// Objects have no owner, so they get the user who backs them up.
 fn stat(kind: FileKind, modified: i64, ino: u64) -> Stat {
-    let (uid, gid) = (os::user_id(), os::group_id());
-    let (mode, time) =
-        (if kind == FileKind::Dir { 0o755 } else { 0o644 }, FileTime { secs: modified, nanos: 0 });
+    let uid = os::user_id();
+    let gid = os::group_id();
+    let mode = if kind == FileKind::Dir { 0o755 } else { 0o644 };
+    let time = FileTime { secs: modified, nanos: 0 };
     Stat { kind, meta: Meta { mode, uid, gid, mtime: time, ctime: time, ino, nlink: 1, ..Meta::default() } }
 }
 
@@ -183,7 +186,8 @@ impl Source for BucketSource {
             return if is_above { Ok(stat(FileKind::Dir, 0, 0)) } else { Err(ErrorKind::NotFound.into()) };
         };
         let index = root.index().await?;
-        let (mut reader, own) = (index.reader(), path.strip_suffix(&format!("/{SELF}")));
+        let mut reader = index.reader();
+        let own = path.strip_suffix(&format!("/{SELF}"));
         // A directory has the time of its first object.
         if let Some(first) = reader.below(path, 0..index.len())?.next() {
             return Ok(stat(FileKind::Dir, reader.get(first)?.modified, 0));
@@ -232,7 +236,8 @@ struct Directory {
 #[async_trait]
 impl Listing for Directory {
     async fn next(&mut self) -> io::Result<Vec<Listed>> {
-        let (mut reader, mut page) = (self.index.reader(), Vec::new());
+        let mut reader = self.index.reader();
+        let mut page = Vec::new();
         let own = |stat: Stat| Listed { name: SELF.into(), stat: Ok(stat) };
         while page.len() + 1 < PAGE_ROWS_MAX && !self.left.is_empty() {
             let record = reader.get(self.left.start)?.clone();
@@ -287,7 +292,9 @@ impl ObjectFile {
         while self.fetching.len() < RANGES_IN_FLIGHT && self.asked < self.size {
             let range = self.asked..self.size.min(self.asked + RANGE_BYTES);
             self.asked = range.end;
-            let (bucket, key, etag) = (self.bucket.clone(), self.key.clone(), self.etag.clone());
+            let bucket = self.bucket.clone();
+            let key = self.key.clone();
+            let etag = self.etag.clone();
             let (send, receive) = oneshot::channel();
             let task = task::Owned::spawn(async move {
                 // The receiver is gone if the backup was cancelled.

@@ -168,7 +168,8 @@ impl<'a> Run<'a> {
         options: &'a Options,
         progress: &'a dyn Progress,
     ) -> Self {
-        let (selector, state) = (options.select.compile(), Mutex::default());
+        let selector = options.select.compile();
+        let state = Mutex::default();
         Run { target, context, snapshot, options, selector, progress, state }
     }
 
@@ -265,11 +266,13 @@ impl<'a> Run<'a> {
 
     /// Fetches and uploads the files, window by window.
     async fn write(&self, files: BoxStream<'_, Step>) -> Result<()> {
-        let (reader, plain) = (&self.context.reader, Capabilities { links: false, specials: false });
+        let reader = &self.context.reader;
+        let plain = Capabilities { links: false, specials: false };
         let mut planner =
             Planner::new(self.context.trees.clone(), files, RelPath::root(), plain, WindowLimits::default());
         let mut uploader = Uploader::new(&self.target.bucket, &self.target.unfinished);
-        let (mut packs, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
+        let mut packs = BTreeSet::new();
+        let mut unreadable = BTreeSet::new();
         let mut next = planner.next().await?;
         while let Some(window) = next {
             let chunks = window.chunks();
@@ -342,8 +345,10 @@ impl<'a> Run<'a> {
             self.notice("nothing is removed: some paths were unreadable or could not be restored");
             return Ok(());
         }
-        let (known, saved) = (std::mem::take(&mut self.state().known), saved_paths(self.snapshot));
-        let (url, root) = (&self.target.url, RelPath::from_path(self.root()).unwrap_or_default());
+        let known = std::mem::take(&mut self.state().known);
+        let saved = saved_paths(self.snapshot);
+        let url = &self.target.url;
+        let root = RelPath::from_path(self.root()).unwrap_or_default();
         let extra = |record: &Record| {
             let whole = record.path();
             let path =
@@ -353,7 +358,8 @@ impl<'a> Run<'a> {
                 self.selector.admits(&path) && saved.matches(&in_snapshot.parts().collect::<Vec<_>>());
             Some((path, key_of(&whole[url.bucket_path().len() + 1..])?)).filter(|_| is_extra)
         };
-        let (mut reader, mut batch) = (index.reader(), Vec::new());
+        let mut reader = index.reader();
+        let mut batch = Vec::new();
         for at in (0..index.len()).filter(|at| !known.contains(*at as u64)) {
             batch.extend(extra(reader.get(at)?).map(|(path, key)| self.delete(path, key)));
             if batch.len() == OBJECTS_IN_FLIGHT {

@@ -57,7 +57,8 @@ impl<'a> Uploader<'a> {
             let mut unfinished = self.unfinished.lock().await;
             result = self.bucket.start_upload(&key, &headers).await.map(|upload| *unfinished = Some(upload));
         }
-        let (buffer, parts) = (Vec::new(), JoinSet::new());
+        let buffer = Vec::new();
+        let parts = JoinSet::new();
         self.current = Some(Current { path, key, size, headers, buffer, buffered: 0, parts, result });
     }
 
@@ -86,7 +87,8 @@ impl<'a> Uploader<'a> {
         if current.size > PART_BYTES {
             current.complete(self.unfinished, &self.budget).await;
         }
-        let (permit, bucket) = (reserve(&self.budget, current.buffered).await, self.bucket.clone());
+        let permit = reserve(&self.budget, current.buffered).await;
+        let bucket = self.bucket.clone();
         self.sending.spawn(async move {
             let Current { path, key, size, headers, buffer, mut result, .. } = current;
             if size <= PART_BYTES && result.is_ok() {

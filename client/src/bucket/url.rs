@@ -27,7 +27,8 @@ impl ObjectUrl {
     /// Whether the text is meant as an address, and so is no path. It may still be an invalid one.
     /// Text without `://` is a path if its first name exists here.
     pub fn is_url(text: impl AsRef<OsStr>) -> bool {
-        let (path, text) = (Path::new(text.as_ref()), text.as_ref().to_string_lossy());
+        let path = Path::new(text.as_ref());
+        let text = text.as_ref().to_string_lossy();
         let exists = || path.iter().next().is_some_and(|first| Path::new(first).symlink_metadata().is_ok());
         !matches!(Address::parse(&text), Ok(Address::Path(path)) if path == text)
             && (text.contains("://") || !exists())

@@ -342,7 +342,8 @@ impl Backup {
 
     /// Like [`Backup::run`], and also returns what was found out about the sources.
     pub async fn run_with_report(self) -> Result<BackupReport> {
-        let (cache, progress) = (self.client.cache().map(Cache::dir), self.progress.clone());
+        let cache = self.client.cache().map(Cache::dir);
+        let progress = self.progress.clone();
         let incomplete = Arc::new(IncompletePaths::accepting(&self.accepted));
         let extras = Extras {
             force: self.force,
@@ -464,7 +465,8 @@ impl Backup {
 
     /// The options with the distinct absolute paths, and with the parsed patterns.
     fn resolve(&self, urls: &[ObjectUrl]) -> Result<Options> {
-        let (mut options, mut known) = (self.options.clone(), BTreeSet::new());
+        let mut options = self.options.clone();
+        let mut known = BTreeSet::new();
         options.paths.extend(BTreeSet::from_iter(urls.iter().map(|url| url.path().into_bytes())));
         for path in self.paths.iter().filter(|_| urls.is_empty()) {
             if path.as_os_str().is_empty() {

@@ -300,7 +300,8 @@ impl Restore {
     }
 
     async fn open_dir(&self, root: &[u8], warnings: &Warnings) -> Result<RealTarget> {
-        let (mut host, dir) = (self.repository.host().clone(), self.dir.clone());
+        let mut host = self.repository.host().clone();
+        let dir = self.dir.clone();
         if !self.shares_threads {
             host.compute = Arc::new(real::Processors::new());
         }

@@ -22,7 +22,8 @@ pub fn evict(dir: &Path, max_bytes: u64, now_ms: u64) -> io::Result<u64> {
         Ok(())
     })?;
     let unused_before = now_ms.saturating_sub(LOCAL_CACHE_UNUSED_DAYS * DAY_MS);
-    let (mut kept, kept_max) = (0, max_bytes / 100 * KEPT_PERCENT / BLOCK_BYTES);
+    let mut kept = 0;
+    let kept_max = max_bytes / 100 * KEPT_PERCENT / BLOCK_BYTES;
     for (newest_evicted, blocks) in blocks_by_use.into_iter().rev() {
         let is_unused = newest_evicted < unused_before;
         if is_unused || kept + blocks > kept_max {

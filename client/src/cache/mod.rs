@@ -72,7 +72,8 @@ impl Cache {
 
     /// The disk space that a repository's cache takes, in bytes.
     pub fn size_of(&self, repo: RepoId) -> io::Result<u64> {
-        let (mut bytes, mut dirs) = (0, Vec::from(self.dirs_of(repo)));
+        let mut bytes = 0;
+        let mut dirs = Vec::from(self.dirs_of(repo));
         while let Some(dir) = dirs.pop() {
             for (entry, stat) in entries(&dir)? {
                 bytes += stat.blocks() * 512;

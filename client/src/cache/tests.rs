@@ -33,7 +33,8 @@ fn put(local: &LocalChunks, numbers: std::ops::Range<u32>) {
 fn two_writers_stay_within_the_limit_and_keep_what_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let cache = Cache::new(dir.path()).with_max_bytes(100 * 4_096);
-    let (one, other) = (chunks(&cache, 0), chunks(&cache, 0));
+    let one = chunks(&cache, 0);
+    let other = chunks(&cache, 0);
     put(&one, 0..1);
     assert_eq!(chunks(&cache, DAY_MS).get(&id(0), |sealed| Some(sealed.len())), Some(4_096));
     for start in (1..500).step_by(20) {
@@ -48,7 +49,8 @@ fn two_writers_stay_within_the_limit_and_keep_what_is_in_use() {
 #[test]
 fn eviction_keeps_its_share_of_chunks_with_one_mtime() {
     let dir = tempfile::tempdir().unwrap();
-    let (chunks, first) = (dir.path().join("00"), dir.path().join("00/0"));
+    let chunks = dir.path().join("00");
+    let first = dir.path().join("00/0");
     fs::create_dir(&chunks).unwrap();
     fs::write(&first, [7; 4_096]).unwrap();
     (1..200).for_each(|n| fs::hard_link(&first, chunks.join(n.to_string())).unwrap());
@@ -69,7 +71,8 @@ fn chunks_that_are_not_used_expire() {
 
 #[test]
 fn an_unusable_directory_causes_one_notice() {
-    let (file, notices) = (tempfile::NamedTempFile::new().unwrap(), Arc::new(Notices::default()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let notices = Arc::new(Notices::default());
     let local = Cache::new(file.path()).chunks(REPO, Arc::new(SystemClock), notices.clone());
     put(&local, 0..3);
     assert_eq!(local.get(&id(0), |_| Some(())), None);

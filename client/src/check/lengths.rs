@@ -33,7 +33,8 @@ impl Lengths {
 
     /// `None` if no chunk was read there.
     pub fn get(&self, pack: PackNo, offset: u32) -> io::Result<Option<u32>> {
-        let (mut left, mut cursor) = (self.packs.get(&pack).cloned().unwrap_or_default(), Cursor::new());
+        let mut left = self.packs.get(&pack).cloned().unwrap_or_default();
+        let mut cursor = Cursor::new();
         while !left.is_empty() {
             let middle = left.start.midpoint(left.end);
             let (found, len) = *cursor.get(&self.chunks, middle)?;

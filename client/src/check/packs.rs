@@ -61,7 +61,8 @@ pub(super) async fn check(
     progress: &dyn Progress,
 ) -> Result<PackFacts> {
     let salt = random::<16>(context.host.entropy.as_ref());
-    let (mut facts, mut lowest) = (PackFacts::default(), u64::MAX);
+    let mut facts = PackFacts::default();
+    let mut lowest = u64::MAX;
     let listings = Listings::take(context, progress).await?;
     let mut incomplete = BTreeMap::new();
     let mut from = Some(PackNo(0));
@@ -223,7 +224,8 @@ async fn check_pack(
     topology: &Topology,
     pack: &PackRecord,
 ) -> Result<PackResult> {
-    let (mut data, mut bad) = (Vec::new(), Vec::new());
+    let mut data = Vec::new();
+    let mut bad = Vec::new();
     let io = context.shards.as_ref();
     let reads = (0..pack.stripe.shards.len() as u8).map(|index| check_shard(io, health, pack, index));
     for (index, read) in futures_util::future::join_all(reads).await.into_iter().enumerate() {
@@ -238,7 +240,9 @@ async fn check_pack(
         reconstruct(context, health, pack).await.map(|whole| vec![whole])
     };
     drop(data);
-    let (mut chunks, mut problems, mut lengths) = (0, Vec::new(), Vec::new());
+    let mut chunks = 0;
+    let mut problems = Vec::new();
+    let mut lengths = Vec::new();
     match whole {
         Ok(bytes) => {
             let mut opened = open_on_pool(context, pack, bytes.clone()).await;
@@ -353,7 +357,8 @@ struct Opened {
 }
 
 async fn open_on_pool(context: &Context, pack: &PackRecord, parts: Vec<Bytes>) -> Opened {
-    let (keys, record) = (context.ring.keys().clone(), pack.clone());
+    let keys = context.ring.keys().clone();
+    let record = pack.clone();
     compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &parts)).await
 }
 
@@ -374,7 +379,9 @@ fn open_pack(keys: &RepoKeys, pack: &PackRecord, parts: &[Bytes]) -> Opened {
     if table.kind != pack.kind || table.chunks.len() != pack.chunks as usize {
         problems.push("its chunk table is not the one in the catalogue".into());
     }
-    let (mut opener, mut later, mut lengths) = (Opener::new(), None, Vec::with_capacity(table.chunks.len()));
+    let mut opener = Opener::new();
+    let mut later = None;
+    let mut lengths = Vec::with_capacity(table.chunks.len());
     for span in &table.chunks {
         let sealed = slice(parts, span.offset as usize..span.offset as usize + span.len as usize);
         let opened = opener.measure(keys, table.kind, &span.id, &sealed);

@@ -25,7 +25,8 @@ pub(super) async fn check(
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<()> {
-    let (mut intact, mut reported) = (BTreeSet::new(), BTreeSet::new());
+    let mut intact = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
     for Unreadable { id, why, .. } in listing.unreadable {
         report.snapshots += 1;

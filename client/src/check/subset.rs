@@ -43,7 +43,8 @@ impl std::str::FromStr for Subset {
         let bad = || BadSubset(text.into());
         if let Some((part, parts)) = text.split_once('/') {
             let number = |text: &str| text.trim().parse::<u64>().map_err(|_| bad());
-            let (part, parts) = (number(part)?, number(parts)?);
+            let part = number(part)?;
+            let parts = number(parts)?;
             return if (1..=parts).contains(&part) { Ok(Subset::Part(part, parts)) } else { Err(bad()) };
         }
         if let Some(percent) = text.strip_suffix('%') {

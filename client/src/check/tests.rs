@@ -93,7 +93,8 @@ async fn every_file_with_a_lost_chunk_is_named_once() {
 /// A slow node must not be treated as unreachable, which would report its shards as damaged.
 #[tokio::test]
 async fn a_slow_node_is_asked_for_its_shards() {
-    let (p, health) = (planted().await, NodeHealth::new());
+    let p = planted().await;
+    let health = NodeHealth::new();
     health.set_reported_slow(p.cluster.node_ids());
     let pack = p.cluster.state().packs.values().next().unwrap().clone();
     for index in 0..pack.stripe.shards.len() as u8 {

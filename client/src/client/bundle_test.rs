@@ -44,7 +44,8 @@ async fn hard_links_in_different_bundles_are_restored_as_one_file() {
     let mut links = vec![hello(&mut p, b"a", "<", ">").await, hello(&mut p, b"b", "", "!").await];
     links.iter_mut().for_each(|link| link.meta.nlink = 2);
     let (repository, snapshot) = saved(&mut p, 1, links).await;
-    let (dir, options) = (tempfile::tempdir().unwrap(), restore::Options::default());
+    let dir = tempfile::tempdir().unwrap();
+    let options = restore::Options::default();
     let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
     let restore = async || repository.restore(&snapshot, &options, &target, &Silent).await.unwrap();
     assert_eq!(restore().await.problems, 0);
@@ -61,7 +62,8 @@ async fn a_slice_is_dumped_mounted_checked_and_copied() {
     let file = hello(&mut p, b"a", "<<", ">").await;
     let (repository, snapshot) = saved(&mut p, 1, vec![file]).await;
     assert_eq!(dumped(&repository, &snapshot, b"/a").await.unwrap(), b"hello");
-    let (view, mut ino) = (repository.view(vfs::Options::default()), vfs::ROOT);
+    let view = repository.view(vfs::Options::default());
+    let mut ino = vfs::ROOT;
     for name in ["ids", &snapshot.id.short(), "a"] {
         ino = view.lookup(ino, name.as_bytes()).await.unwrap().expect(name).ino;
     }
@@ -76,7 +78,8 @@ async fn a_slice_is_dumped_mounted_checked_and_copied() {
 
 #[tokio::test]
 async fn equal_files_are_equal_whichever_chunk_holds_them() {
-    let (mut p, mut snapshots) = (Planter::new(1 << 16).await, Vec::new());
+    let mut p = Planter::new(1 << 16).await;
+    let mut snapshots = Vec::new();
     for (number, before) in [(1, ""), (2, "<"), (3, "<<")] {
         let file = hello(&mut p, b"a", before, "").await;
         snapshots.push(saved(&mut p, number, vec![file]).await.1);
@@ -109,7 +112,8 @@ async fn a_slice_outside_its_bundle_is_damage() {
 #[tokio::test]
 async fn bundles_are_turned_on_once_and_never_for_old_programs() {
     let first = Planter::new(1 << 16).await.repository().await;
-    let (client, policy) = (first.client(), first.policy());
+    let client = first.client();
+    let policy = first.policy();
     let note = SlotNote { user: "u".into(), host: "h".into(), created_ms: 1 };
     let key = NewKey { secret: Secret::passphrase("x"), kdf: KdfParams::CHEAPEST, note };
     let old = client.create_repository_with("old", policy, &key, RepoConfig::default(), true).await.unwrap();

@@ -60,7 +60,8 @@ impl ConnectOptions {
 
     /// Connects and [finds a repository](Client::find_repository) in one round trip.
     pub async fn find(self, name: &str) -> Result<(Client, SealedRepository)> {
-        let (client, name) = (self.unconnected()?, parse_name(name)?);
+        let client = self.unconnected()?;
+        let name = parse_name(name)?;
         let connected = async { client.adopt(&self.profile, client.topology().await?) };
         let found = async { Ok(client.0.api.get_repository(&name).await) };
         let record = match tokio::try_join!(connected, found)?.1 {

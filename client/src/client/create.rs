@@ -148,7 +148,8 @@ impl Client {
         }
         self.scheme_for(&policy).await?;
         let entropy = self.0.host.entropy.clone();
-        let (id, master) = (RepoId(random(entropy.as_ref())), MasterKey::new(entropy.as_ref()));
+        let id = RepoId(random(entropy.as_ref()));
+        let master = MasterKey::new(entropy.as_ref());
         let keys = master.keys(id);
         let (slot, unlocked) = match key.secret.kind() {
             SlotKind::Passphrase if for_old => self.old_slot(id, &master, key).await?,

@@ -47,7 +47,8 @@ impl Client {
         let ask = |mut node: HistoryClient<Channel>| async move {
             node.get_history(GetHistoryRequest::default()).await
         };
-        let (mut found, mut others) = (Histories::default(), BTreeMap::new());
+        let mut found = Histories::default();
+        let mut others = BTreeMap::new();
         for (name, reply) in ask_nodes(self.peers()?, &self.topology().await?.nodes, ask).await? {
             let reply = reply.unwrap_or_default();
             found.undecided.extend((!reply.current && reply.others.is_empty()).then_some(name));

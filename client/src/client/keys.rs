@@ -127,7 +127,8 @@ impl Client {
         record: &RepoRecord,
         secret: Secret,
     ) -> Result<Unlocked<K>> {
-        let (repo, slots) = (record.id, record.key_slots.clone());
+        let repo = record.id;
+        let slots = record.key_slots.clone();
         let opened = move || open_slots_of(repo, &slots, &secret);
         let opened = compute(self.0.host.compute.as_ref(), opened).await;
         opened.map_err(|WrongSecret| Error::WrongPassword(record.name.to_string()))
@@ -141,8 +142,10 @@ impl Client {
         held: &K,
         new: &NewKey,
     ) -> Result<(Vec<u8>, Unlocked<K>)> {
-        let (root, held, new, entropy) =
-            (root.clone(), held.clone(), new.clone(), self.0.host.entropy.clone());
+        let root = root.clone();
+        let held = held.clone();
+        let new = new.clone();
+        let entropy = self.0.host.entropy.clone();
         let made = move || {
             let slot = wrap(repo, &root, &held, &new.secret, new.kdf, &new.note, entropy.as_ref());
             test_open(repo, slot, &held, &new.secret)
@@ -157,7 +160,9 @@ impl Client {
         root: &MasterKey,
         new: &NewKey,
     ) -> Result<(Vec<u8>, Unlocked)> {
-        let (root, new, entropy) = (root.clone(), new.clone(), self.0.host.entropy.clone());
+        let root = root.clone();
+        let new = new.clone();
+        let entropy = self.0.host.entropy.clone();
         let made = move || {
             let slot = wrap_1(&root, &new.secret, new.kdf, entropy.as_ref());
             test_open(repo, slot, &root, &new.secret)
@@ -279,8 +284,10 @@ impl Repository {
     /// before.
     pub async fn rotate_keys(&self, note: &SlotNote) -> Result<(u16, Vec<SlotInfo>)> {
         let (record, unlocked) = self.0.ring.reload().await?;
-        let (repo, entropy) = (record.id, self.host().entropy.as_ref());
-        let (root, secret) = (MasterKey::new(entropy), MasterKey::new(entropy));
+        let repo = record.id;
+        let entropy = self.host().entropy.as_ref();
+        let root = MasterKey::new(entropy);
+        let secret = MasterKey::new(entropy);
         let epochs = epochs_of(&record, &unlocked)?.and_another(secret);
         let epochs = epochs.ok_or_else(|| {
             Error::Invalid("this repository has reached the maximum number of key rotations".into())

@@ -201,7 +201,8 @@ impl Client {
     pub fn limited(&self, up: Option<Limits>, down: Option<Limits>) -> Client {
         let limiter =
             |limits| Arc::new(RateLimiter::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
-        let (inner, down) = (self.0.shards.clone(), down.map(limiter));
+        let inner = self.0.shards.clone();
+        let down = down.map(limiter);
         let shards: Arc<dyn ShardIo> = match up.map(limiter) {
             Some(limiter) => Arc::new(RateLimitedUploads { inner, line: limiter }),
             None => inner,
@@ -240,7 +241,9 @@ impl Client {
         shards: Arc<dyn ShardIo>,
         direct: Option<Direct>,
     ) -> Client {
-        let (health, costs, notices) = (Arc::new(NodeHealth::new()), Arc::default(), Arc::new(Silent));
+        let health = Arc::new(NodeHealth::new());
+        let costs = Arc::default();
+        let notices = Arc::new(Silent);
         Client(Arc::new(Parts {
             host,
             api,

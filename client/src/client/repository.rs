@@ -462,7 +462,8 @@ impl Repository {
         let parts = &self.0.client.0;
         let options = backup::without_cache(options, parts.cache.as_ref().filter(|_| !source.is_snapshot()));
         self.0.ring.learn_from(&record)?;
-        let (context, confirmed) = (self.context_with(record, source, progress)?, SetOnce::new());
+        let context = self.context_with(record, source, progress)?;
+        let confirmed = SetOnce::new();
         let confirm = async {
             // Hashing a passphrase may have delayed the first measurement of the round trip.
             let measure = backup::timed_topology(&*parts.api, &parts.health);
@@ -608,7 +609,8 @@ impl Repository {
 
     /// Prepares a dump of `path`, which is relative to `root`.
     pub async fn dump(&self, snapshot: &Snapshot, root: Option<&[u8]>, path: &[u8]) -> Result<Dump> {
-        let (reader, trees) = (self.0.reader.clone(), self.0.trees.clone());
+        let reader = self.0.reader.clone();
+        let trees = self.0.trees.clone();
         let context = dump::Context { reader, trees, compute: self.host().compute.clone() };
         Dump::open(context, snapshot, root, path).await
     }
@@ -616,7 +618,8 @@ impl Repository {
     /// Returns a virtual file system over all snapshots.
     #[doc(hidden)]
     pub fn view(&self, options: vfs::Options) -> View {
-        let (api, ring) = (self.0.client.0.api.clone(), self.0.ring.clone());
+        let api = self.0.client.0.api.clone();
+        let ring = self.0.ring.clone();
         View::new(api, ring, self.0.reader.clone(), self.0.trees.clone(), options)
     }
 

@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn what_is_sealed_says_in_which_epoch_and_older_ones_open_for_ever() {
-        let (repo, new) = (RepoId([1; 16]), || MasterKey::new(&OsEntropy));
+        let repo = RepoId([1; 16]);
+        let new = || MasterKey::new(&OsEntropy);
         let first = Epochs::first(new());
         let second = first.and_another(new()).unwrap();
         let third = second.and_another(new()).unwrap();
@@ -263,11 +264,13 @@ mod tests {
         assert_eq!([old.epoch(), middle.epoch(), newest.epoch()], [0, 1, 2]);
         let open = |keys: &RepoKeys, sealed: &[u8]| opened(keys, &id, PackKind::Data, sealed);
         for (epoch, by) in [(0, &old), (1, &middle), (2, &newest)] {
-            let (chunk, blob) = (sealed(by, &id, b"abc"), seal_blob(by, &OsEntropy, b"what", b"abc"));
+            let chunk = sealed(by, &id, b"abc");
+            let blob = seal_blob(by, &OsEntropy, b"what", b"abc");
             assert_eq!(chunk.len(), 3 + SEAL_BYTES);
             assert_eq!(epoch_of(&salt_of(&chunk).unwrap(), EPOCH_MARK).unwrap_or(0), epoch);
             for (at, reader) in [(0, &old), (1, &middle), (2, &newest)] {
-                let (got, blob) = (open(reader, &chunk), open_blob(reader, b"what", &blob));
+                let got = open(reader, &chunk);
+                let blob = open_blob(reader, b"what", &blob);
                 if at >= epoch {
                     assert_eq!((got.unwrap(), blob.unwrap()), (b"abc".to_vec(), b"abc".to_vec()));
                 } else {
@@ -328,14 +331,16 @@ mod tests {
 
     #[test]
     fn a_put_only_key_opens_nothing_but_what_its_run_has_sealed() {
-        let (repo, root) = (RepoId([1; 16]), MasterKey::new(&OsEntropy));
+        let repo = RepoId([1; 16]);
+        let root = MasterKey::new(&OsEntropy);
         let epochs = Epochs::first(root).and_another(MasterKey::new(&OsEntropy)).unwrap();
-        let (before, now) =
-            (RepoKeys::of(repo, &Epochs::first(epochs.secrets()[0].clone())), RepoKeys::of(repo, &epochs));
+        let before = RepoKeys::of(repo, &Epochs::first(epochs.secrets()[0].clone()));
+        let now = RepoKeys::of(repo, &epochs);
         let put = PutKeys::of(&now, vec![]);
         let [yesterday, today] = [(); 2].map(|()| put.run(repo, &OsEntropy).unwrap());
         let id = now.chunk_id(PackKind::Tree, b"abc");
-        let (old, owners) = (sealed(&yesterday, &id, b"abc"), sealed(&now, &id, b"abc"));
+        let old = sealed(&yesterday, &id, b"abc");
+        let owners = sealed(&now, &id, b"abc");
         let text = seal_blob(&yesterday, &OsEntropy, b"what", b"abc");
         for keys in [&today, &put.local(repo)] {
             for sealed in [&old, &owners] {

@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn groups_ignore_the_order_of_paths_and_nothing_else() {
         let keys = MasterKey([1; 32]).keys(RepoId([9; 16]));
-        let (a, b) = (b"/a".to_vec(), b"/b".to_vec());
+        let a = b"/a".to_vec();
+        let b = b"/b".to_vec();
         assert_eq!(keys.group("h", &[a.clone(), b.clone()]), keys.group("h", &[b.clone(), a.clone()]));
         assert_ne!(keys.group("h", &[a.clone(), b]), keys.group("h", &[b"/a/b".to_vec()]));
         assert_ne!(keys.group("h", std::slice::from_ref(&a)), keys.group("i", std::slice::from_ref(&a)));

@@ -80,7 +80,8 @@ pub(super) fn decode(typed: &str) -> Result<[u8; 32], BadRecoveryKey> {
             all.chunks(GROUP_LEN).map(<[char]>::to_vec).collect()
         }
     };
-    let (mut symbols, mut wrong) = (Vec::with_capacity(GROUPS * 4), Vec::new());
+    let mut symbols = Vec::with_capacity(GROUPS * 4);
+    let mut wrong = Vec::new();
     for (number, group) in groups.iter().enumerate() {
         if group.len() != GROUP_LEN {
             return Err(BadRecoveryKey::GroupLength { group: number + 1, len: group.len() });

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn epochs_open_again_and_every_flipped_bit_is_refused() {
-        let (root, first) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy));
+        let root = MasterKey::new(&OsEntropy);
+        let first = MasterKey::new(&OsEntropy);
         let mut epochs = Epochs::first(first.clone());
         assert!(Epochs::open(REPO, &first, &[vec![1, 1]]).unwrap() == epochs);
         while let Some(more) = epochs.and_another(MasterKey::new(&OsEntropy)) {

@@ -412,7 +412,8 @@ pub fn reopen<K: SlotContent>(
 
 /// Parses a slot; `None` if it is malformed or its costs are out of bounds.
 pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
-    let (version, kind) = (*bytes.first()?, *bytes.get(1)?);
+    let version = *bytes.first()?;
+    let kind = *bytes.get(1)?;
     let put_only = version == VERSION && kind > PUT_ONLY;
     let kind = SlotKind::of(if put_only { kind - PUT_ONLY } else { kind })?;
     let number = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u32::from_le_bytes);
@@ -426,7 +427,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
     if version == VERSION_1 && kind == SlotKind::Passphrase {
         let (head, sealed) = bytes.split_at_checked(HEAD_1_BYTES)?;
         let whole = sealed.len() == WRAPPED_BYTES;
-        let (wrapped, note) = (Wrapped::Own(sealed), (head, &[][..]));
+        let wrapped = Wrapped::Own(sealed);
+        let note = (head, &[][..]);
         return whole.then_some(Slot {
             version,
             kind,

@@ -16,8 +16,9 @@ async fn file(p: &mut Planter, name: &[u8], bytes: &[u8]) -> Entry {
 /// Two snapshots, the second with every kind of difference.
 async fn planted() -> Planter {
     let mut p = Planter::new(100_000).await;
-    let (same, a, b) =
-        (file(&mut p, b"same", b"1").await, file(&mut p, b"a", b"old").await, file(&mut p, b"b", b"2").await);
+    let same = file(&mut p, b"same", b"1").await;
+    let a = file(&mut p, b"a", b"old").await;
+    let b = file(&mut p, b"b", b"2").await;
     let sum = file(&mut p, b"sum.TXT", b"3").await;
     let below = p.dir(vec![same, sum]).await;
     let mut lost = file(&mut p, b"lost", b"12345").await;

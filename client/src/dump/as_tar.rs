@@ -196,7 +196,8 @@ fn access_list(value: &[u8]) -> Option<String> {
 fn decimal(time: FileTime) -> String {
     let nanos = i128::from(time.secs) * 1_000_000_000 + i128::from(time.nanos);
     let sign = if nanos < 0 { "-" } else { "" };
-    let (secs, nanos) = (nanos.unsigned_abs() / 1_000_000_000, nanos.unsigned_abs() % 1_000_000_000);
+    let secs = nanos.unsigned_abs() / 1_000_000_000;
+    let nanos = nanos.unsigned_abs() % 1_000_000_000;
     match nanos {
         0 => format!("{sign}{secs}"),
         _ => format!("{sign}{secs}.{nanos:09}"),

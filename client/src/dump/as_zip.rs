@@ -126,7 +126,9 @@ fn dos_time(time: FileTime) -> DateTime {
         _ => (year as u16, month as u8, day as u8, second),
     };
     let (year, month, day, second) = date;
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+    let hour = second / 3_600;
+    let minute = second / 60 % 60;
+    let second = second % 60;
     DateTime::from_date_and_time(year, month, day, hour as u8, minute as u8, second as u8).unwrap_or_default()
 }
 

@@ -30,7 +30,8 @@ async fn dump(
 ) -> Dumped {
     let (snapshot, root) = repository.resolve(spec.as_bytes(), &Filter::default()).await.unwrap();
     let dump = repository.dump(&snapshot, root.as_deref(), path).await.unwrap();
-    let (mut bytes, notices) = (Vec::new(), Notices::default());
+    let mut bytes = Vec::new();
+    let notices = Notices::default();
     let result = dump.with_limits(limits).run(archive, &mut bytes, &notices).await;
     Dumped { bytes, result, notices: notices.0.into_inner().unwrap() }
 }
@@ -105,7 +106,8 @@ fn read_pax(mut bytes: &[u8]) -> BTreeMap<String, Vec<u8>> {
 }
 
 fn read_tar(bytes: &[u8]) -> BTreeMap<Vec<u8>, Seen> {
-    let (mut all, mut pax) = (BTreeMap::new(), BTreeMap::new());
+    let mut all = BTreeMap::new();
+    let mut pax = BTreeMap::new();
     for item in tar::Archive::new(bytes).entries().unwrap().raw(true) {
         let mut item = item.unwrap();
         let header = item.header().clone();
@@ -213,7 +215,8 @@ async fn a_zip_holds_files_directories_and_links() {
     let mut seen = BTreeMap::new();
     for at in 0..zip.len() {
         let mut item = zip.by_index(at).unwrap();
-        let (name, mode) = (item.name_raw().to_vec(), item.unix_mode().unwrap());
+        let name = item.name_raw().to_vec();
+        let mode = item.unix_mode().unwrap();
         assert_eq!(item.is_dir(), name.ends_with(b"/"));
         let mut contents = Vec::new();
         item.read_to_end(&mut contents).unwrap();

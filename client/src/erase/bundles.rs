@@ -65,7 +65,8 @@ pub(super) struct DirtyBundles {
 
 impl DirtyBundles {
     pub async fn find(trees: Arc<dyn ChunkSource>, snapshots: &[Snapshot]) -> Result<Self> {
-        let (mut used, mut seen) = (BTreeMap::<ChunkId, Used>::new(), BTreeSet::new());
+        let mut used = BTreeMap::<ChunkId, Used>::new();
+        let mut seen = BTreeSet::new();
         for snapshot in snapshots {
             let mut walk = Walk::new(trees.clone(), snapshot.info.root);
             while let Some(slice) = next_slice(&mut walk, snapshot, |dir| seen.insert(dir)).await? {
@@ -77,7 +78,8 @@ impl DirtyBundles {
     }
 
     pub async fn is_used_by(&mut self, snapshot: &Snapshot) -> Result<bool> {
-        let (mut walk, mut seen) = (Walk::new(self.trees.clone(), snapshot.info.root), BTreeSet::new());
+        let mut walk = Walk::new(self.trees.clone(), snapshot.info.root);
+        let mut seen = BTreeSet::new();
         while !self.used.is_empty()
             && let Some(slice) =
                 next_slice(&mut walk, snapshot, |dir| !self.clean.contains(&dir) && seen.insert(dir)).await?
@@ -121,7 +123,8 @@ mod tests {
 
     #[test]
     fn exactly_the_used_bytes_stay_and_every_slice_finds_its_own() {
-        let (bundle, id) = (Vec::from_iter(0..100u8), ChunkId([0; 32]));
+        let bundle = Vec::from_iter(0..100u8);
+        let id = ChunkId([0; 32]);
         for seed in 0..500 {
             let slice = |n| {
                 let [offset, len] = [splitmix(seed, 2 * n) % 90, 1 + splitmix(seed, 2 * n + 1) % 10];
@@ -130,7 +133,8 @@ mod tests {
                     bundle: InBundle { id, len: 100, offset: offset as u32 },
                 }
             };
-            let (slices, mut used) = (Vec::from_iter((0..seed % 30).map(slice)), Used::default());
+            let slices = Vec::from_iter((0..seed % 30).map(slice));
+            let mut used = Used::default();
             slices.iter().for_each(|slice| used.add(slice));
             let new = Vec::from_iter(used.extract(&bundle).unwrap().into_iter().map(u32::from));
             assert_eq!(new, Vec::from_iter(BTreeSet::from_iter(slices.iter().flat_map(range_of))));

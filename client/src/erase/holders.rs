@@ -45,7 +45,8 @@ pub(super) fn kept_originals(snapshots: &[Snapshot]) -> Vec<Holder> {
         let new = rewrites
             .iter()
             .find(|new| have_same_origin(&new.info, &original.info) && size(new) < size(original))?;
-        let (original, new) = (original.id.short(), new.id.short());
+        let original = original.id.short();
+        let new = new.id.short();
         Some(Holder::new(format!("snapshot {original}, the original of {new}, until you forget it"), None))
     };
     snapshots.iter().filter_map(holder).collect()
@@ -81,7 +82,8 @@ pub(super) async fn inspect(
             holders.push(Holder::new(what, None));
         }
     }
-    let (mut nodes, peers) = (repository.client().topology().await?.nodes, repository.client().peers()?);
+    let mut nodes = repository.client().topology().await?.nodes;
+    let peers = repository.client().peers()?;
     nodes.retain(|node| !node.is_witness() && node.state != NodeState::Retired);
     holders.extend(
         join_all(nodes.into_iter().map(|node| in_store(peers, node, repository.id()))).await.concat(),
@@ -134,7 +136,8 @@ async fn wait_for_sweep(peers: &Peers, node: &NodeRecord, repo: RepoId) -> Resul
     if !node.state.answers() {
         return Err(format!("it is {}", node.state.as_str()));
     }
-    let (mut fewest, mut since) = (u64::MAX, Instant::now());
+    let mut fewest = u64::MAX;
+    let mut since = Instant::now();
     loop {
         let found = find_remnants(peers, node.id, repo).await?;
         if found.unswept < fewest {

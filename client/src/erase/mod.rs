@@ -90,7 +90,8 @@ impl Repository {
         dirty: &mut DirtyBundles,
         done: &mut Erasure,
     ) -> Result<Vec<Snapshot>> {
-        let ((settings, now_ms), mut users) = (self.expiry_settings().await?, Vec::new());
+        let (settings, now_ms) = self.expiry_settings().await?;
+        let mut users = Vec::new();
         for snapshot in snapshots {
             let lock_ms = locked_until_ms(snapshot, &settings, false).filter(|ms| *ms > now_ms);
             done.locked_until_ms = done.locked_until_ms.max(lock_ms);
@@ -109,7 +110,8 @@ impl Repository {
 
     /// The checkpoints that can be removed. Locked ones become holders.
     async fn unlocked_checkpoints(&self, done: &mut Erasure) -> Result<Vec<SnapshotId>> {
-        let ((_, now_ms), mut unlocked) = (self.expiry_settings().await?, Vec::new());
+        let (_, now_ms) = self.expiry_settings().await?;
+        let mut unlocked = Vec::new();
         let listed = records(self.catalogue(), self.id(), false).await?;
         for (record, marks) in listed.iter().filter(|(record, _)| record.label.partial) {
             match marks.lock.filter(|lock| lock.holds(now_ms)) {
@@ -125,7 +127,8 @@ impl Repository {
 
     /// Returns the number of deleted packs.
     async fn compact_all(&self) -> Result<u64> {
-        let (mut deleted, mut idle_calls) = (0u64, 0);
+        let mut deleted = 0u64;
+        let mut idle_calls = 0;
         while idle_calls < IDLE_CALLS_MAX {
             let report = self.client().operator()?.compact_all(self.id()).await?;
             deleted = deleted.saturating_add(report.dropped);

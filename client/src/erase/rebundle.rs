@@ -55,13 +55,14 @@ struct Rebundle<'a> {
 impl Rebundle<'_> {
     async fn run(&self, session: &Replay<'_>, snapshots: &[Snapshot]) -> Result<u64> {
         let Some(moved) = self.store_bundles(session).await? else { return Ok(0) };
-        let (listed, mut changed) = (records(&*self.ctx.catalogue, self.ctx.repo.id, false).await?, 0);
+        let listed = records(&*self.ctx.catalogue, self.ctx.repo.id, false).await?;
+        let mut changed = 0;
         for snapshot in snapshots {
             let at = listed.binary_search_by_key(&snapshot.id, |(record, _)| record.id);
             let (record, _) = &listed[at.map_err(|_| Error::SnapshotMissing(snapshot.id.to_string()))?];
             let (source, failures) = SnapshotSource::new(self.repository, snapshot);
-            let (ctx, options) =
-                (Context { source: Arc::new(source), ..self.ctx.clone() }, Options::default());
+            let ctx = Context { source: Arc::new(source), ..self.ctx.clone() };
+            let options = Options::default();
             let replay = Replay::open(&ctx, &options).await?;
             let is_changed = failures.watch(self.replace(&replay, record, &moved)).await;
             replay.close().await;

@@ -30,7 +30,8 @@ fn add_fetch(
     cost: impl Fn(NodeId) -> Option<u64>,
     sum: &mut BTreeMap<NodeId, u64>,
 ) -> bool {
-    let (k, shard_len) = (pack.stripe.scheme.k(), pack.stripe.shard_len.max(1));
+    let k = pack.stripe.scheme.k();
+    let shard_len = pack.stripe.shard_len.max(1);
     let shards = pack.stripe.shards.iter().enumerate();
     let mut offers: Vec<(u64, usize, NodeId)> = shards
         .filter_map(|(index, shard)| {
@@ -48,7 +49,8 @@ fn add_fetch(
     // The wanted byte ranges of each data shard. Those of shards not chosen must be decoded.
     let mut wanted = vec![Vec::new(); k];
     for range in &fetch.ranges {
-        let (mut at, end) = (range.offset, range.offset + range.len);
+        let mut at = range.offset;
+        let end = range.offset + range.len;
         while at < end {
             let index = (at / shard_len) as usize;
             let until = end.min((at / shard_len + 1) * shard_len);
@@ -70,7 +72,8 @@ fn add_fetch(
 /// Length of a union of intervals.
 fn union(mut intervals: Vec<(u64, u64)>) -> u64 {
     intervals.sort_unstable();
-    let (mut sum, mut end) = (0, 0);
+    let mut sum = 0;
+    let mut end = 0;
     for (from, to) in intervals {
         sum += to.saturating_sub(from.max(end));
         end = end.max(to);

@@ -19,12 +19,14 @@ impl ChunkReader {
     pub async fn plan(&self, ids: &[ChunkId]) -> Result<FetchPlan> {
         let mut seen = BTreeSet::new();
         let distinct: Vec<ChunkId> = ids.iter().copied().filter(|id| seen.insert(*id)).collect();
-        let (mut rest, mut located) = (distinct.as_slice(), Located::default());
+        let mut rest = distinct.as_slice();
+        let mut located = Located::default();
         while !rest.is_empty() {
             let is_fast = self.locates_fast.load(Ordering::Relaxed);
             let most = if is_fast { LOOKUP_CHUNKS_MAX * LOCATES_IN_FLIGHT } else { LOCATE_BATCH_FIRST };
             let (now, later) = rest.split_at(most.min(rest.len()));
-            let (asked, repo) = (Instant::now(), self.keys.repo());
+            let asked = Instant::now();
+            let repo = self.keys.repo();
             let pages =
                 try_join_all(now.chunks(LOOKUP_CHUNKS_MAX).map(|ids| self.api.locate(repo, ids))).await?;
             self.health.link().record_round_trip(asked.elapsed());

@@ -32,7 +32,8 @@ impl ChunkReader {
         let ranges = fetch.ranges.iter().zip(bytes);
         let sealed =
             Arc::new(Queue::new(ranges.flat_map(|(range, bytes)| cut(range, &bytes, &short)).collect()));
-        let (mut jobs, jobs_max) = (FuturesUnordered::new(), Budget::of(self.processors()).jobs());
+        let mut jobs = FuturesUnordered::new();
+        let jobs_max = Budget::of(self.processors()).jobs();
         loop {
             let left = lock(&sealed).len();
             jobs.extend((jobs.len()..jobs_max.min(left)).map(|_| self.open_some(kind, sealed.clone())));
@@ -51,9 +52,12 @@ impl ChunkReader {
 
     /// Takes chunks from the queue and opens them. Returns them as they were, and as plaintext.
     async fn open_some(&self, kind: PackKind, sealed: Arc<Queue>) -> (Vec<Fetched>, Vec<Fetched>) {
-        let (keys, openers) = (self.keys.clone(), self.openers.clone());
+        let keys = self.keys.clone();
+        let openers = self.openers.clone();
         let open = move |opener: &mut Opener| {
-            let (mut tried, mut opened, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut tried = Vec::new();
+            let mut opened = Vec::new();
+            let mut bytes = 0;
             while bytes < FETCH_OPEN_BYTES {
                 let Some((id, chunk)) = lock(&sealed).pop_front() else { break };
                 let plain =

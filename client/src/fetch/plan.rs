@@ -168,7 +168,8 @@ impl Rows {
         ranges.sort_by_key(|range| (self.place(range.offset).1, range.offset));
         let all_fit = ranges.iter().map(|range| range.len).sum::<u64>() <= FETCH_BATCH_BYTES;
         let mut groups = Vec::<Vec<FetchRange>>::new();
-        let (mut bytes, mut window) = (0, 0);
+        let mut bytes = 0;
+        let mut window = 0;
         for range in ranges {
             let now = self.place(range.offset).1;
             let goes_on = all_fit || (now == window && bytes + range.len <= FETCH_BATCH_BYTES);

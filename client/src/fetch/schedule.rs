@@ -57,8 +57,10 @@ impl ChunkReader {
     /// Like [`Self::start`], but shares the budget with an earlier fetch, which goes first. The link
     /// then stays busy while that one ends.
     pub(crate) fn start_after(self: &Arc<Self>, kind: PackKind, plan: FetchPlan, earlier: Turn) -> Reading {
-        let ((send, receive), (held, turn)) = (mpsc::channel(OPENED_WAITING), watch::channel(None));
-        let (reader, turn) = (self.clone(), Turn(turn, earlier.1.clone()));
+        let (send, receive) = mpsc::channel(OPENED_WAITING);
+        let (held, turn) = watch::channel(None);
+        let reader = self.clone();
+        let turn = Turn(turn, earlier.1.clone());
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
         Reading { receive, turn, _task: task }
     }
@@ -73,9 +75,11 @@ impl ChunkReader {
     ) {
         let FetchPlan { packs, fetches, .. } = plan;
         let recent = earlier.1.clone();
-        let (mut running, mut bytes) = (FuturesUnordered::new(), 0);
+        let mut running = FuturesUnordered::new();
+        let mut bytes = 0;
         for fetch in fetches {
-            let (pack, len) = (packs.get(&fetch.pack), fetch.bytes());
+            let pack = packs.get(&fetch.pack);
+            let len = fetch.bytes();
             while !earlier.held().is_some_and(|before| self.may_start(len, running.len(), before + bytes)) {
                 tokio::select! {
                     biased;

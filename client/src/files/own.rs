@@ -154,7 +154,8 @@ fn holds_nodes(dir: &Path) -> io::Result<bool> {
 }
 
 fn has(dir: &Path, (name, start): Marker) -> io::Result<bool> {
-    let (path, mut head) = (dir.join(name), Vec::new());
+    let path = dir.join(name);
+    let mut head = Vec::new();
     // Opening a device or a pipe could have side effects.
     if if_visible(path.metadata())?.is_some_and(|file| file.is_file())
         && let Some(file) = if_visible(open_marker(&path))?

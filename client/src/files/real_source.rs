@@ -121,7 +121,8 @@ impl RealSource {
         path: &[u8],
         call: impl FnOnce(&[u8]) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (path, requested) = (path.to_vec(), self.requested.clone());
+        let path = path.to_vec();
+        let requested = self.requested.clone();
         compute(&*self.compute, move || call(&requested.resolve(&path)?)).await
     }
 
@@ -129,7 +130,9 @@ impl RealSource {
     /// the server has until `deadline` to release it.
     async fn open_by(&self, path: &[u8], want: usize, deadline: Instant) -> io::Result<Opened> {
         loop {
-            let (path, on, requested) = (path.to_vec(), self.compute.clone(), self.requested.clone());
+            let path = path.to_vec();
+            let on = self.compute.clone();
+            let requested = self.requested.clone();
             let opened = compute(&*self.compute, move || open_file(&path, want, on, &requested)).await;
             if !is_leased(&opened) || Instant::now() >= deadline {
                 return opened;
@@ -184,7 +187,8 @@ impl Requested {
     }
 
     fn follow(&self) -> Links {
-        let (mut links, mut known) = (Links::new(), BTreeSet::new());
+        let mut links = Links::new();
+        let mut known = BTreeSet::new();
         for path in &self.paths {
             let above = Path::new(OsStr::from_bytes(path)).ancestors().skip(usize::from(!self.images));
             // Stop at the first known ancestor: a list may name a million files of one tree.
@@ -203,7 +207,8 @@ const LINKS_MAX: usize = 40;
 /// Resolves a path, following only links owned by root or the current user. Otherwise another user
 /// could make a backup by root read files that they may not read.
 fn without_links(path: &Path) -> io::Result<PathBuf> {
-    let (mut whole, mut links) = (PathBuf::from("/"), 0);
+    let mut whole = PathBuf::from("/");
+    let mut links = 0;
     let mut left: Vec<OsString> = path.iter().rev().map(OsStr::to_owned).collect();
     while let Some(name) = left.pop() {
         if name == ".." {
@@ -285,8 +290,9 @@ impl Source for RealSource {
     }
 
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
-        let (names, is_image, device_mtime) =
-            (self.names.clone(), self.requested.is_image(path), self.requested.device_mtime);
+        let names = self.names.clone();
+        let is_image = self.requested.is_image(path);
+        let device_mtime = self.requested.device_mtime;
         let requested = self.requested.clone();
         let describe = move |path: &[u8]| {
             let (described, lost) = stat_path(&requested.view().to_stat(path.into()), &names)?;
@@ -327,7 +333,9 @@ impl Source for RealSource {
     }
 
     async fn open_all(&self, paths: &[Vec<u8>], want: usize) -> Vec<io::Result<Opened>> {
-        let (batch, on, requested) = (paths.to_vec(), self.compute.clone(), self.requested.clone());
+        let batch = paths.to_vec();
+        let on = self.compute.clone();
+        let requested = self.requested.clone();
         let open = move |path: &Vec<u8>| open_file(path, want, on.clone(), &requested);
         let mut all: Vec<_> = compute(&*self.compute, move || batch.iter().map(open).collect()).await;
         let deadline = lease_deadline();

@@ -92,7 +92,8 @@ impl RealTarget {
         how: WriteMode,
         options: TargetOptions,
     ) -> io::Result<Self> {
-        let (path, run) = (path.to_path_buf(), run_name(host.entropy.as_ref()));
+        let path = path.to_path_buf();
+        let run = run_name(host.entropy.as_ref());
         let root = compute(host.compute.as_ref(), move || {
             std::fs::create_dir_all(&path)?;
             let fd = open_dir(|flags| fs::open(&path, flags, Mode::empty()))?;
@@ -183,7 +184,8 @@ impl Target for RealTarget {
         self.run(move |root| Ok(Arc::new(OpenForReading(root.open_file(&path)?)) as Arc<dyn ReadAt>)).await
     }
     async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
-        let (path, meta) = (path.clone(), meta.clone());
+        let path = path.clone();
+        let meta = meta.clone();
         self.run(move |root| {
             root.claim(&path)?;
             let file = match root.open_file(&path) {
@@ -201,7 +203,8 @@ impl Target for RealTarget {
         .await
     }
     async fn may_set_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<bool> {
-        let (path, meta) = (path.clone(), meta.clone());
+        let path = path.clone();
+        let meta = meta.clone();
         self.run(move |root| root.may_set_meta(&root.open_file(&path)?, &meta)).await
     }
     async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>> {
@@ -233,7 +236,9 @@ impl Target for RealTarget {
         .await
     }
     async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
-        let (path, to, meta) = (path.clone(), to.to_vec(), meta.clone());
+        let path = path.clone();
+        let to = to.to_vec();
+        let meta = meta.clone();
         self.run(move |root| {
             root.replace(&path, |dir, temp| {
                 fs::symlinkat(OsStr::from_bytes(&to), dir, temp)?;
@@ -243,7 +248,9 @@ impl Target for RealTarget {
         .await
     }
     async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
-        let (first, path, meta) = (first.clone(), path.clone(), meta.clone());
+        let first = first.clone();
+        let path = path.clone();
+        let meta = meta.clone();
         self.run(move |root| {
             let (from, name) = root.place(&first)?;
             let linked = root.replace(&path, |dir, temp| {
@@ -267,7 +274,8 @@ impl Target for RealTarget {
                 return Err(io::Error::other("not a special file"));
             }
         };
-        let (path, meta) = (path.clone(), meta.clone());
+        let path = path.clone();
+        let meta = meta.clone();
         self.run(move |root| {
             root.replace(&path, |dir, temp| {
                 fs::mknodat(dir, temp, file_type, Mode::from_raw_mode(0o600), rdev)?;
@@ -277,7 +285,8 @@ impl Target for RealTarget {
         .await
     }
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
-        let (path, meta) = (path.clone(), meta.clone());
+        let path = path.clone();
+        let meta = meta.clone();
         self.run(move |root| root.set_dir_meta(&path, meta)).await
     }
     async fn set_dirs_meta(&self, dirs: Vec<(RelPath, Meta)>) -> Vec<io::Result<MetaOutcome>> {
@@ -411,7 +420,8 @@ impl Root {
             Ok(text) => text.to_lowercase().into_bytes(),
             Err(_) => path.to_ascii_lowercase(),
         };
-        let (own, low) = (sum_parts(&[path]), sum_parts(&[&low]));
+        let own = sum_parts(&[path]);
+        let low = sum_parts(&[&low]);
         let first = *claimed.lock().expect("lock poisoned").entry(low).or_insert(own);
         if first == own {
             Ok(())
@@ -427,7 +437,8 @@ impl Root {
         dir: &OwnedFd,
         ask: impl FnOnce(&OwnedFd, &str) -> rustix::io::Result<T>,
     ) -> Option<T> {
-        let (temp, was) = (self.temp_name(), fs::fstat(dir).ok()?);
+        let temp = self.temp_name();
+        let was = fs::fstat(dir).ok()?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let made = fs::openat(dir, temp.as_str(), flags, Mode::from_raw_mode(0o600)).ok()?;
         let answer = ask(&made, &temp).ok();
@@ -520,7 +531,8 @@ impl Root {
     /// can link a file that they want to own. A file with several links therefore qualifies only if
     /// the snapshot has it hard-linked too, and its owner and mode already match.
     fn may_set_meta(&self, file: &OwnedFd, meta: &Meta) -> io::Result<bool> {
-        let (stat, owner) = (fs::fstat(file)?, self.numbers(meta));
+        let stat = fs::fstat(file)?;
+        let owner = self.numbers(meta);
         let mode = MetaOutcome::default().mode(owner, meta.mode, || Ok(stat));
         let same = Mode::from_raw_mode(stat.st_mode) == mode
             && (!self.privileged || (stat.st_uid, stat.st_gid) == owner);

@@ -194,7 +194,8 @@ impl ContentIter {
             Content::List { root } => (Some(*root), Vec::new(), None),
             Content::Slice(slice) => (None, vec![slice.chunk], Some(slice.bundle)),
         };
-        let (leaf, visited) = (leaf.into_iter(), Vec::new());
+        let leaf = leaf.into_iter();
+        let visited = Vec::new();
         ContentIter { source, root, links: Vec::new(), leaf, bundle, offset: 0, visited }
     }
     /// Starts at the chunk that contains `offset`, reading one list node per level. At the end of

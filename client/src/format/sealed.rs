@@ -62,7 +62,8 @@ impl Sealer {
             _ => 3,
         };
         let compressor = |level| Compressor::new(level).expect("every level from 1 to 19 exists");
-        let (full, sample) = (compressor(level), compressor(SAMPLE_LEVEL));
+        let full = compressor(level);
+        let sample = compressor(SAMPLE_LEVEL);
         Sealer { mode, padded: false, full, sample, scratch: Vec::new() }
     }
 
@@ -174,7 +175,8 @@ impl Opener {
         let plain = match decrypt(&mut self.scratch, keys, kind, id, sealed)? {
             Body::Raw(plain) if plain.len() < HAND_OVER_BYTES => Bytes::copy_from_slice(plain),
             Body::Raw(plain) => {
-                let (start, len) = (plain.as_ptr().addr(), plain.len());
+                let start = plain.as_ptr().addr();
+                let len = plain.len();
                 let from = start - self.scratch.as_ptr().addr();
                 self.scratch.shrink_to_fit();
                 Bytes::from(std::mem::take(&mut self.scratch)).slice(from..from + len)
@@ -301,7 +303,8 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(48))]
         #[test]
         fn opens_again_in_every_mode(seed: Vec<u8>, times in 1usize..300) {
-            let (keys, plain) = (keys(), seed.repeat(times));
+            let keys = keys();
+            let plain = seed.repeat(times);
             for mode in [Compression::Auto, Compression::Off, Compression::Level(1)] {
                 prop_assert!(round_trip(&keys, mode, &plain) <= plain.len() + 33);
             }
@@ -321,7 +324,8 @@ mod tests {
 
     #[test]
     fn a_chunk_under_a_false_name_is_refused() {
-        let (keys, wrong) = (keys(), ChunkId([5; 32]));
+        let keys = keys();
+        let wrong = ChunkId([5; 32]);
         let sealed = Sealer::new(Compression::Off).seal(&keys, PackKind::Data, &wrong, b"abc", [3; 16]);
         assert!(unseal(&keys, PackKind::Data, &wrong, &sealed).is_err(), "the seal is good, the name is not");
         assert!(Opener::new().check(&keys, PackKind::Data, &wrong, &sealed).is_err());
@@ -329,7 +333,8 @@ mod tests {
 
     #[test]
     fn a_frame_longer_than_it_says_is_refused() {
-        let (keys, plain) = (keys(), [7u8; 100_000]);
+        let keys = keys();
+        let plain = [7u8; 100_000];
         let id = keys.chunk_id(PackKind::Data, &plain);
         let frame = zstd::bulk::compress(&plain, 1).unwrap();
         let mut opener = Opener::new();

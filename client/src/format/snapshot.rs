@@ -342,7 +342,8 @@ mod tests {
     #[test]
     fn opens_again_for_its_own_snapshot_only_and_refuses_every_flipped_byte() {
         let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
-        let (id, other) = (SnapshotId([3; 32]), SnapshotId([4; 32]));
+        let id = SnapshotId([3; 32]);
+        let other = SnapshotId([4; 32]);
         let sealed = info().seal(&keys, &id, &OsEntropy).unwrap();
         assert_eq!(SnapshotInfo::open(&keys, &id, &sealed).unwrap(), info());
         assert!(SnapshotInfo::open(&keys, &other, &sealed).is_err());
@@ -367,7 +368,8 @@ mod tests {
 
     #[test]
     fn an_attachment_outlives_a_change_of_tags_and_never_fails_a_backup() {
-        let (keys, id) = (MasterKey::new(&OsEntropy).keys(RepoId([1; 16])), SnapshotId([3; 32]));
+        let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
+        let id = SnapshotId([3; 32]);
         let seal =
             |bytes: &[u8]| info().seal_with(Some(bytes), &Scope::default(), &keys, &id, &OsEntropy).unwrap();
         let attached = |sealed: &[u8]| SnapshotInfo::open_with_attachment(&keys, &id, sealed).unwrap().1;
@@ -394,7 +396,8 @@ mod tests {
 
     #[test]
     fn a_million_unreadable_paths_still_fit_a_record() {
-        let (mut info, mut room) = (info(), 0);
+        let mut info = info();
+        let mut room = 0;
         for n in 0..100_000 {
             let path = format!("/a/fairly/long/path/{n}");
             let why = "x".repeat(1_000);

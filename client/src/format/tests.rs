@@ -142,7 +142,8 @@ fn both(fixtures: &mut Fixtures, name: &str, today: &[u8]) -> [Vec<u8>; 2] {
 
 #[test]
 fn objects_of_version_1_are_read_and_written_as_ever() {
-    let (keys, mut fixtures) = (keys(), Fixtures::of("objects-v1"));
+    let keys = keys();
+    let mut fixtures = Fixtures::of("objects-v1");
 
     let slot = fixtures.kept(
         "key slot",
@@ -163,7 +164,8 @@ fn objects_of_version_1_are_read_and_written_as_ever() {
         assert_eq!(SnapshotInfo::open(&keys, &PARENT, &sealed).unwrap(), info());
     }
 
-    let (mut dir, mut chunks) = (DirBuilder::new(keys.clone()), Vec::new());
+    let mut dir = DirBuilder::new(keys.clone());
+    let mut chunks = Vec::new();
     nodes().iter().for_each(|entry| dir.push(entry, &mut chunks).unwrap());
     let root = dir.finish(&mut chunks);
     let leaf = fixtures.kept("leaf of a directory", &chunks[0].plain);
@@ -183,7 +185,8 @@ fn objects_of_version_1_are_read_and_written_as_ever() {
 
 #[test]
 fn bundles_are_read_and_written_as_ever() {
-    let (keys, mut fixtures) = (keys(), Fixtures::of("bundles-v1"));
+    let keys = keys();
+    let mut fixtures = Fixtures::of("bundles-v1");
     let config = RepoConfig { bundle_bytes: 65_536, ..unpadded() };
     let sealed = fixtures.kept("configuration with bundles", &config.seal(&keys, &Counting));
     assert_eq!(RepoConfig::open(&keys, &sealed).unwrap(), config);
@@ -191,7 +194,8 @@ fn bundles_are_read_and_written_as_ever() {
     let bundle = InBundle { id: ChunkId([0x44; 32]), len: 70_000, offset: 129 };
     let content = Content::Slice(Slice { chunk: ContentChunk { id: ROOT, len: 300 }, bundle });
     let entry = Entry { node: Node::File { size: 300, content }, ..nodes().remove(0) };
-    let (mut dir, mut chunks) = (DirBuilder::new(keys.clone()), Vec::new());
+    let mut dir = DirBuilder::new(keys.clone());
+    let mut chunks = Vec::new();
     dir.push(&entry, &mut chunks).unwrap();
     dir.finish(&mut chunks);
     let leaf = fixtures.kept("leaf of a directory with a slice", &chunks[0].plain);
@@ -222,7 +226,8 @@ fn key_slots_of_version_2_are_read_and_written_as_ever() {
 
 #[test]
 fn packs_and_seals_of_version_1_are_read_as_ever() {
-    let (keys, mut fixtures) = (keys(), Fixtures::of("packs-v1"));
+    let keys = keys();
+    let mut fixtures = Fixtures::of("packs-v1");
     let mut pack = PackBuilder::new(PackKind::Data, 1 << 16);
     let plains = [noise(40), vec![7; 3_000]];
     for (plain, mode) in plains.iter().zip([Compression::Off, Compression::Level(3)]) {
@@ -230,7 +235,8 @@ fn packs_and_seals_of_version_1_are_read_as_ever() {
         let sealed = Sealer::new(mode).seal(&keys, PackKind::Data, &id, plain, [9; 16]);
         pack.add(id, &sealed);
     }
-    let (plain, id) = (&plains[0], keys.chunk_id(PackKind::Data, &plains[0]));
+    let plain = &plains[0];
+    let id = keys.chunk_id(PackKind::Data, &plains[0]);
     let mut padding = Sealer::new(Compression::Off).padding(true);
     let padded = fixtures.kept("padded chunk", &padding.seal(&keys, PackKind::Data, &id, plain, [9; 16]));
     assert_eq!(unseal(&keys, PackKind::Data, &id, &padded).unwrap(), plain);
@@ -251,7 +257,8 @@ fn packs_and_seals_of_version_1_are_read_as_ever() {
 /// Covers the key ring entry and data sealed after a rotation.
 #[test]
 fn seals_of_later_epochs_are_read_and_written_as_ever() {
-    let (root, mut fixtures) = (MasterKey::new(&Counting), Fixtures::of("epochs-v1"));
+    let root = MasterKey::new(&Counting);
+    let mut fixtures = Fixtures::of("epochs-v1");
     let epochs =
         Epochs::first(master()).and_another(secret(5)).and_then(|e| e.and_another(secret(6))).unwrap();
     let ring = fixtures.kept("key ring", &epochs.seal(REPO, &root, &Counting));
@@ -260,11 +267,13 @@ fn seals_of_later_epochs_are_read_and_written_as_ever() {
     for sealed in both(&mut fixtures, "snapshot", &info().seal(&keys, &PARENT, &Counting).unwrap()) {
         assert_eq!(SnapshotInfo::open(&keys, &PARENT, &sealed).unwrap(), info());
     }
-    let (plain, id) = (noise(40), keys.chunk_id(PackKind::Data, &noise(40)));
+    let plain = noise(40);
+    let id = keys.chunk_id(PackKind::Data, &noise(40));
     let today = Sealer::new(Compression::Off).seal(&keys, PackKind::Data, &id, &plain, [9; 16]);
     let sealed = fixtures.kept("chunk", &today);
     assert_eq!(unseal(&keys, PackKind::Data, &id, &sealed).unwrap(), plain);
-    let (owner, file) = (Secret::passphrase("owner"), Secret::key_file(&[4; 32]).unwrap());
+    let owner = Secret::passphrase("owner");
+    let file = Secret::key_file(&[4; 32]).unwrap();
     let note = SlotNote { user: "me".into(), host: "here".into(), created_ms: 1_700_000_000_000 };
     let slots = [&owner, &file].map(|secret| {
         wrap(REPO, &master(), &master(), secret, KdfParams::CHEAPEST, &note, &Counting).unwrap()
@@ -283,9 +292,11 @@ fn seals_of_later_epochs_are_read_and_written_as_ever() {
 /// Covers put-only slots and the data sealed with them.
 #[test]
 fn put_only_forms_are_read_and_written_as_ever() {
-    let (keys, mut fixtures) = (keys(), Fixtures::of("put-only-v1"));
+    let keys = keys();
+    let mut fixtures = Fixtures::of("put-only-v1");
     let note = SlotNote { user: "me".into(), host: "here".into(), created_ms: 1_700_000_000_000 };
-    let (put, file) = (PutKeys::of(&keys, unpadded().plain()), Secret::key_file(&[4; 32]).unwrap());
+    let put = PutKeys::of(&keys, unpadded().plain());
+    let file = Secret::key_file(&[4; 32]).unwrap();
     let slot = wrap(REPO, &master(), &put, &file, KdfParams::CHEAPEST, &note, &Counting).unwrap();
     let slot = fixtures.kept("slot", &slot);
     let put = open_slots_of::<PutKeys>(REPO, &[slot], &file).unwrap().root;
@@ -294,7 +305,8 @@ fn put_only_forms_are_read_and_written_as_ever() {
     for sealed in both(&mut fixtures, "snapshot", &info().seal(&run, &PARENT, &Counting).unwrap()) {
         assert_eq!(SnapshotInfo::open(&keys, &PARENT, &sealed).unwrap(), info());
     }
-    let (plain, id) = (noise(40), run.chunk_id(PackKind::Data, &noise(40)));
+    let plain = noise(40);
+    let id = run.chunk_id(PackKind::Data, &noise(40));
     let today = Sealer::new(Compression::Off).seal(&run, PackKind::Data, &id, &plain, [9; 16]);
     let sealed = fixtures.kept("chunk", &today);
     assert_eq!(unseal(&keys, PackKind::Data, &id, &sealed).unwrap(), plain);
@@ -303,14 +315,17 @@ fn put_only_forms_are_read_and_written_as_ever() {
 
 #[test]
 fn names_and_cuts_never_change() {
-    let (keys, mut fixtures) = (keys(), Fixtures::of("names-v1"));
+    let keys = keys();
+    let mut fixtures = Fixtures::of("names-v1");
     fixtures.kept("data chunk", keys.chunk_id(PackKind::Data, b"plain").as_bytes());
     fixtures.kept("tree chunk", keys.chunk_id(PackKind::Tree, b"plain").as_bytes());
     fixtures.kept("tag", &keys.tag("tag"));
     fixtures.kept("group", &keys.group("host", &[b"/b".to_vec(), b"/a".to_vec()]));
     fixtures.kept("cut of a tree", &keys.cut_hash(1, b"name").to_be_bytes());
 
-    let (mut bytes, mut at, mut cuts) = (noise(1 << 20), 0, Vec::new());
+    let mut bytes = noise(1 << 20);
+    let mut at = 0;
+    let mut cuts = Vec::new();
     bytes.extend_from_slice(&[0; 200_000]);
     let sizes = config::ChunkSizes { min: 16 << 10, mean: 64 << 10, max: 128 << 10 };
     let mut chunker = Chunker::new(keys.gear_table().into(), sizes);

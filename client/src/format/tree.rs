@@ -153,7 +153,8 @@ impl DirIter {
     /// entries in the directory.
     pub async fn at(source: Arc<dyn ChunkSource>, root: ChunkId, mut skip: u64) -> Result<(Self, u64)> {
         let mut iter = DirIter::new(source, root);
-        let (mut below, mut total) = (iter.root.take().map(|root| (root, None)), None);
+        let mut below = iter.root.take().map(|root| (root, None));
+        let mut total = None;
         while let Some((id, level)) = below.take() {
             match read_node(&*iter.source, &id, level).await? {
                 (_, Nodes::Leaf(mut entries)) => {
@@ -210,7 +211,8 @@ impl DirIter {
 
 /// Finds one entry of a directory by name, reading one node a level.
 pub async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Result<Option<Entry>> {
-    let (mut id, mut expected) = (root, None);
+    let mut id = root;
+    let mut expected = None;
     loop {
         match read_node(source, &id, expected).await? {
             (_, Nodes::Leaf(mut entries)) => {
@@ -234,7 +236,8 @@ pub(crate) async fn are_equal(
     (one_source, one): (&Arc<dyn ChunkSource>, Entry),
     (other_source, other): (&Arc<dyn ChunkSource>, Entry),
 ) -> Result<bool> {
-    let (mut pair, mut open) = ((Some(one), Some(other)), Vec::new());
+    let mut pair = (Some(one), Some(other));
+    let mut open = Vec::new();
     loop {
         match pair {
             (None, None) => drop(open.pop()),

@@ -56,12 +56,14 @@ impl Repository {
     ) -> Result<Image> {
         let Some(Node::File { size, content }) = self.entry(snapshot, path).await?.map(|entry| entry.node)
         else {
-            let (path, id) = (String::from_utf8_lossy(path), snapshot.id.short());
+            let path = String::from_utf8_lossy(path);
+            let id = snapshot.id.short();
             return Err(Error::Invalid(format!(
                 "{path} is not a regular file; name an image as {id}:PATH, which `farshore ls {id}` shows"
             )));
         };
-        let (reader, cache) = (self.reader(), Arc::new(ChunkCache::new(self.reader(), self.trees())));
+        let reader = self.reader();
+        let cache = Arc::new(ChunkCache::new(self.reader(), self.trees()));
         let zeros = reader.keys().chunk_id(PackKind::Data, &vec![0; self.config().chunks.max as usize]);
         Ok(Image { size, content, reader, cache, zeros, runs: Mutex::default(), progress })
     }

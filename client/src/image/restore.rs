@@ -37,7 +37,9 @@ impl Image {
     /// [`BlockTarget::ignore_format`]. After an error the disk is partly old.
     pub async fn restore(&self, target: &mut BlockTarget, dry_run: bool) -> Result<Written> {
         if target.size < self.size {
-            let (name, has, needs) = (&target.name, target.size, self.size);
+            let name = &target.name;
+            let has = target.size;
+            let needs = self.size;
             return Err(Error::Invalid(format!(
                 "{name} is smaller than the image, and was not changed: it has {has} of {needs} bytes"
             )));
@@ -45,8 +47,8 @@ impl Image {
         if target.checks_format && self.size > 0 {
             self.check_format(target).await?;
         }
-        let (mut chunks, mut done) =
-            (ContentIter::new(self.cache.clone(), &self.content), Written::default());
+        let mut chunks = ContentIter::new(self.cache.clone(), &self.content);
+        let mut done = Written::default();
         let mut batch = self.compare(&mut chunks, target).await?;
         while !batch.is_empty() {
             done.bytes_differing += batch.iter().map(|(chunk, _)| u64::from(chunk.len)).sum::<u64>();
@@ -79,7 +81,8 @@ impl Image {
 
     /// Returns an empty batch at the end of the image.
     async fn compare(&self, chunks: &mut ContentIter, target: &mut BlockTarget) -> Result<Batch> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some(chunk) = chunks.next_within(self.size).await?
         {
@@ -90,7 +93,8 @@ impl Image {
             if chunk.id == self.zeros && target.is_zero(chunk.offset, chunk.len) {
                 continue;
             }
-            let (keys, old) = (self.reader.keys().clone(), target.read(chunk.offset, chunk.len).await?);
+            let keys = self.reader.keys().clone();
+            let old = target.read(chunk.offset, chunk.len).await?;
             let (id, old) =
                 compute(self.reader.processors(), move || (keys.chunk_id(PackKind::Data, &old), old)).await;
             if id != chunk.id {
@@ -118,7 +122,8 @@ impl Image {
 async fn write_differences(target: &mut BlockTarget, offset: u64, old: &[u8], new: &Bytes) -> Result<u64> {
     let differs =
         Vec::from_iter(old.chunks(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES)).map(|(old, new)| old != new));
-    let (mut start, mut written) = (0, 0);
+    let mut start = 0;
+    let mut written = 0;
     for run in Vec::from_iter(differs.chunk_by(PartialEq::eq)) {
         let end = new.len().min(start + run.len() * BLOCK_BYTES);
         if run[0] {

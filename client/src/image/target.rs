@@ -92,7 +92,8 @@ impl BlockTarget {
         let read = match &mut self.disk {
             Disk::Export(nbd, _) => nbd.read(offset, len).await,
             Disk::Device(file, host) => {
-                let (file, mut bytes) = (file.clone(), vec![0; len as usize]);
+                let file = file.clone();
+                let mut bytes = vec![0; len as usize];
                 waiting(&*host.compute, move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into()))
                     .await
             }

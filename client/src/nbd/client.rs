@@ -106,7 +106,8 @@ impl NbdClient {
 
     /// Returns the replies of the `wanted` kind. The inner error is the server's refusal.
     async fn option(&mut self, option: u32, data: &[u8], wanted: u32) -> io::Result<io::Result<Vec<Bytes>>> {
-        let (mut request, mut replies) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut replies = Vec::new();
         request.put_u64(OPTION_MAGIC);
         request.put_u32(option);
         put_sized(&mut request, data);
@@ -117,7 +118,8 @@ impl NbdClient {
             match (self.stream.read_u32().await?, read_sized(&mut self.stream, OPTION_BYTES_MAX).await?) {
                 (REP_ACK, _) => return Ok(Ok(replies)),
                 (kind @ REP_ERROR.., why) => {
-                    let (code, why) = (kind - REP_ERROR, String::from_utf8_lossy(&why));
+                    let code = kind - REP_ERROR;
+                    let why = String::from_utf8_lossy(&why);
                     return Ok(Err(io::Error::other(format!("the server refuses with error {code}: {why}"))));
                 }
                 (kind, data) => replies.extend((kind == wanted).then_some(data)),
@@ -175,7 +177,9 @@ impl NbdClient {
         block_bytes: u32,
         counts: fn(u32) -> bool,
     ) -> io::Result<RoaringBitmap> {
-        let (mut blocks, mut offset, block_bytes) = (RoaringBitmap::new(), 0, u64::from(block_bytes));
+        let mut blocks = RoaringBitmap::new();
+        let mut offset = 0;
+        let block_bytes = u64::from(block_bytes);
         while offset < self.size {
             let replies = self
                 .request(CMD_BLOCK_STATUS, offset, STATUS_BYTES.min(self.size - offset) as u32, &[])
@@ -220,7 +224,8 @@ impl NbdClient {
         data: &[u8],
     ) -> io::Result<Vec<Chunks>> {
         let exchange = async {
-            let (first_cookie, mut replies) = (self.cookie + 1, Vec::new());
+            let first_cookie = self.cookie + 1;
+            let mut replies = Vec::new();
             for (offset, len) in ranges {
                 self.send(command, *offset, *len).await?;
                 self.stream.write_all(data).await?;
@@ -255,7 +260,8 @@ impl NbdClient {
     async fn receive(&mut self, first_cookie: u64, replies: &mut [Reply]) -> io::Result<()> {
         let magic = self.stream.read_u32().await?;
         ensure(matches!(magic, SIMPLE_REPLY_MAGIC | STRUCTURED_REPLY_MAGIC), "a reply has an unknown form")?;
-        let (head, cookie) = (self.stream.read_u32().await?, self.stream.read_u64().await?);
+        let head = self.stream.read_u32().await?;
+        let cookie = self.stream.read_u64().await?;
         let reply =
             usize::try_from(cookie.wrapping_sub(first_cookie)).ok().and_then(|at| replies.get_mut(at));
         let reply = reply

@@ -32,7 +32,8 @@ pub async fn serve(export: &dyn Export, mut stream: Box<dyn ByteStream>) -> io::
     if !session.negotiate(&mut stream).await? {
         return Ok(());
     }
-    let ((reader, mut writer), session) = (tokio::io::split(stream), &session);
+    let (reader, mut writer) = tokio::io::split(stream);
+    let session = &session;
     let requests = stream::try_unfold(BufReader::new(reader), |mut reader| async move {
         io::Result::Ok(read_request(&mut reader).await?.map(|request| (request, reader)))
     });
@@ -59,9 +60,11 @@ async fn read_request(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Optio
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         magic => ensure(magic? == REQUEST_MAGIC, "a request has an unknown form")?,
     }
-    let (_flags, command, cookie) =
-        (reader.read_u16().await?, reader.read_u16().await?, reader.read_u64().await?);
-    let (offset, len) = (reader.read_u64().await?, reader.read_u32().await?);
+    let _flags = reader.read_u16().await?;
+    let command = reader.read_u16().await?;
+    let cookie = reader.read_u64().await?;
+    let offset = reader.read_u64().await?;
+    let len = reader.read_u32().await?;
     if command == CMD_WRITE {
         tokio::io::copy(&mut reader.take(len.into()), &mut tokio::io::sink()).await?;
     }
@@ -83,7 +86,8 @@ impl Session<'_> {
         let padding = if stream.read_u32().await? & u32::from(NO_ZEROES) == 0 { 124 } else { 0 };
         loop {
             ensure(stream.read_u64().await? == OPTION_MAGIC, "an option has an unknown form")?;
-            let (option, data) = (stream.read_u32().await?, read_sized(stream, OPTION_BYTES_MAX).await?);
+            let option = stream.read_u32().await?;
+            let data = read_sized(stream, OPTION_BYTES_MAX).await?;
             if option == OPT_EXPORT_NAME {
                 return stream
                     .write_all(&[self.size_and_flags(), vec![0; padding]].concat())
@@ -133,7 +137,8 @@ impl Session<'_> {
 
     /// The header and the data of a reply.
     async fn reply(&self, request: Request) -> Vec<Bytes> {
-        let (result, mut head) = (self.execute(&request).await, Vec::new());
+        let result = self.execute(&request).await;
+        let mut head = Vec::new();
         let code = result.as_ref().err().copied().unwrap_or(0);
         let error = (REPLY_ERROR_BIT | 1, [&code.to_be_bytes()[..], &[0; 2]].concat(), Vec::new());
         let (kind, fields, data) = result.unwrap_or(error);

@@ -23,7 +23,8 @@ enum Token {
 
 impl Glob {
     pub(super) fn parse(name: &[u8]) -> Result<Glob, &'static str> {
-        let (mut tokens, mut rest) = (Vec::with_capacity(name.len()), name);
+        let mut tokens = Vec::with_capacity(name.len());
+        let mut rest = name;
         while let Some(byte) = rest.split_off_first() {
             tokens.push(match byte {
                 b'*' => Token::Star,
@@ -43,7 +44,9 @@ impl Glob {
 
     /// Backtracks only to the last star, so many stars cost no more than one.
     pub(super) fn matches(&self, name: &[u8]) -> bool {
-        let (mut tokens, mut rest, mut star) = (&self.0[..], name, None);
+        let mut tokens = &self.0[..];
+        let mut rest = name;
+        let mut star = None;
         while !rest.is_empty() {
             match tokens.split_off_first() {
                 Some(Token::Star) => star = Some((tokens, rest)),

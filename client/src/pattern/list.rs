@@ -20,7 +20,8 @@ impl PatternList {
     /// Compiles patterns, in their order.
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Self {
         let mut tries = [Case::Kept, Case::Ignored].map(|case| Trie { case, nodes: vec![Node::default()] });
-        let (mut used, mut has_negation) = ([false; 2], false);
+        let mut used = [false; 2];
+        let mut has_negation = false;
         for (pattern, position) in patterns.into_iter().zip(1..) {
             let which = usize::from(pattern.case == Case::Ignored);
             tries[which].insert(pattern, position);
@@ -135,7 +136,8 @@ impl Trie {
 
     /// Finds or adds the child of a node.
     fn child(&mut self, parent: usize, name: &[u8]) -> usize {
-        let (new, repeats) = (self.nodes.len(), name == b"**");
+        let new = self.nodes.len();
+        let repeats = name == b"**";
         let glob = Glob::parse(name).expect("a pattern's names were validated when it was parsed");
         let parent = &mut self.nodes[parent];
         let child = *match glob.literal() {

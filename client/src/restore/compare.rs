@@ -50,7 +50,9 @@ pub async fn run(
 ) -> Result<Compared> {
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let root = options.root.as_deref().unwrap_or_default();
-    let (trees, select, guard) = (&context.trees, &*planner.selector(), &Guard::new(target));
+    let trees = &context.trees;
+    let select = &*planner.selector();
+    let guard = &Guard::new(target);
     let deleter =
         Deleter { target, guard, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
     let mut compared = Compared::default();

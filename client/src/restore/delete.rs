@@ -214,7 +214,8 @@ impl Deleter<'_> {
         let existing = existing.map_err(|e| Error::local(format!("list {dir} in the target"), e))?;
         let mut entries = DirIter::new(self.trees.clone(), node);
         let mut saved = entries.next().await?;
-        let (mut extra, mut unknown) = (Vec::new(), 0);
+        let mut extra = Vec::new();
+        let mut unknown = 0;
         // Both lists are sorted by name.
         for name in &existing {
             while saved.as_ref().is_some_and(|entry| entry.name < *name) {
@@ -245,7 +246,8 @@ impl Deleter<'_> {
     /// "photos".
     async fn renamed(&self, dir: &RelPath, node: ChunkId, existing: &[Vec<u8>]) -> Result<usize> {
         let mut entries = DirIter::new(self.trees.clone(), node);
-        let (mut unlisted, mut renamed) = (Vec::new(), 0);
+        let mut unlisted = Vec::new();
+        let mut renamed = 0;
         while let Some(entry) = entries.next().await? {
             if existing.binary_search(&entry.name).is_err() {
                 unlisted.extend(dir.join(&entry.name));

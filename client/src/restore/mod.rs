@@ -155,12 +155,15 @@ async fn restore(
     let guard = &Guard::new(target);
     guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;
-    let (mut writer, budget) = (Writer::new(target, progress), Budget::of(context.reader.processors()));
-    let (mut packs, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
+    let mut writer = Writer::new(target, progress);
+    let budget = Budget::of(context.reader.processors());
+    let mut packs = BTreeSet::new();
+    let mut unreadable = BTreeSet::new();
     let Options { overwrite, dry_run, .. } = *options;
     let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
     let root = options.root.as_deref().unwrap_or_default();
-    let (select, saved) = (&*planner.selector(), saved_paths(snapshot));
+    let select = &*planner.selector();
+    let saved = saved_paths(snapshot);
     let deleter = Deleter { target, guard, trees: &context.trees, select, saved, snapshot, root, dry_run };
     if options.delete && snapshot.info.paths.iter().any(|path| summary_root(path).is_some()) {
         writer.notice("nothing is removed: the snapshot's list of paths was too long to record");

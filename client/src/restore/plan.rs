@@ -152,7 +152,8 @@ struct Filled {
 impl Planner {
     /// Creates a planner for the entries of `walk` that `select` admits.
     pub fn new(source: Arc<dyn ChunkSource>, walk: Walk, select: Select, limits: WindowLimits) -> Self {
-        let (open, links) = (Vec::new(), HardLinks::default());
+        let open = Vec::new();
+        let links = HardLinks::default();
         Planner {
             source,
             walk,

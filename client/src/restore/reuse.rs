@@ -181,7 +181,8 @@ impl Reuse<'_> {
     /// Copies the matching chunks into the new file, verifying each again as it is read.
     async fn copy(&self, ready: &mut Prepared, old: &Arc<dyn ReadAt>, right: &[Option<Bytes>]) {
         if !self.dry_run && ready.open.is_none() {
-            let (path, size) = (&ready.file.path, ready.file.size);
+            let path = &ready.file.path;
+            let size = ready.file.size;
             ready.open = match self.target.begun_file(path, size).await {
                 Ok(Some(begun)) => Some(begun),
                 _ => self.target.begin_file(path, size).await.ok(),
@@ -238,7 +239,8 @@ pub async fn match_chunks(
     uses: &[Placed],
     kept: bool,
 ) -> Vec<Option<Bytes>> {
-    let (file, uses) = (old.clone(), uses.to_vec());
+    let file = old.clone();
+    let uses = uses.to_vec();
     let runs = if uses.windows(2).any(|pair| pair[0].id == pair[1].id) {
         compute(reader.processors(), move || runs(&*file, &uses)).await
     } else {
@@ -257,7 +259,8 @@ pub async fn match_chunks(
         }
     }
     let compare = |job: Vec<Run>| {
-        let (keys, old) = (reader.keys().clone(), old.clone());
+        let keys = reader.keys().clone();
+        let old = old.clone();
         let compare = move |used: &Placed| {
             let bytes = old.read_at(used.offset, used.len as usize).ok()?;
             let right = check_chunk_len(used.len, bytes.len()).is_ok()

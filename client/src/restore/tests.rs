@@ -61,7 +61,8 @@ pub async fn plant(pack_bytes: usize) -> (Planter, BTreeMap<Vec<u8>, Vec<u8>>) {
     let mut files = BTreeMap::new();
     let mut deep = Vec::new();
     for n in 0..300u64 {
-        let (name, bytes) = (format!("f{n:03}"), noise(n, (n as usize * 37) % 5_000));
+        let name = format!("f{n:03}");
+        let bytes = noise(n, (n as usize * 37) % 5_000);
         let content = p.content(&bytes, 4_096).await;
         deep.push(entry(name.as_bytes(), Node::File { size: bytes.len() as u64, content }));
         files.insert(format!("home/x/deep/{name}").into_bytes(), bytes);
@@ -160,7 +161,8 @@ async fn any_m_nodes_may_be_down_or_corrupt() {
     }
     p.cluster.set_down([nodes[4]]);
     p.cluster.rot(nodes[1]);
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(restore(&repo, b"latest", Options::default(), dir.path()).await.problems, 0);
     assert_files(dir.path(), &files);
     let met = repo.read_stats();
@@ -182,7 +184,8 @@ async fn of_a_pack_that_is_lost_what_is_there_comes_back() {
     for pack in p.cluster.state().packs.values_mut().filter(|pack| pack.kind == PackKind::Data) {
         [0, 4, 5].into_iter().for_each(|index: usize| pack.stripe.shards[index].node = None);
     }
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     let restored = restore(&repo, b"latest", Options::default(), dir.path()).await;
     assert!(restored.problems > 0 && restored.files > 150, "{restored:?}");
 }
@@ -205,7 +208,8 @@ async fn a_subtree_a_single_file_and_a_selection() {
 
     let dir = tempfile::tempdir().unwrap();
     let pattern = |text: &[u8]| Pattern::parse(text, Case::Kept).unwrap();
-    let (include, exclude) = (vec![pattern(b"/home/x/deep")], vec![pattern(b"f00?")]);
+    let include = vec![pattern(b"/home/x/deep")];
+    let exclude = vec![pattern(b"f00?")];
     let select = Select { include, exclude, sample: None };
     restore(&repo, b"latest", Options { select, ..Options::default() }, dir.path()).await;
     let wanted = |k: &[u8]| k.starts_with(b"home/x/deep/") && !k.starts_with(b"home/x/deep/f00");
@@ -344,7 +348,8 @@ fn named(name: &[u8], ino: u64, content: &Content) -> Entry {
 #[tokio::test]
 async fn names_of_one_inode_with_other_contents_are_other_files() {
     let mut p = Planter::new(200_000).await;
-    let (old, new) = (p.content(b"old!", 100).await, p.content(b"new!", 100).await);
+    let old = p.content(b"old!", 100).await;
+    let new = p.content(b"new!", 100).await;
     let root = p.dir(vec![named(b"a", 7, &old), named(b"b", 7, &new), named(b"c", 7, &new)]).await;
     p.snapshot(1, "h", root).await;
     let dir = tempfile::tempdir().unwrap();
@@ -384,7 +389,8 @@ async fn a_backup_of_a_real_tree_restores_the_same() {
     use crate::files::{RealSource, real_source::absolute};
     use farshore_core::catalogue::SnapshotKind;
 
-    let (dir, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let out = tempfile::tempdir().unwrap();
     let at = |name: &[u8]| dir.path().join(std::ffi::OsStr::from_bytes(name));
     std::fs::create_dir_all(at(b"a/b/empty")).unwrap();
     let write = |name: &[u8], bytes: &[u8], mode: u32| {

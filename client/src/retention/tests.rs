@@ -28,7 +28,8 @@ fn snapshot(n: u8, host: &str, tags: &[&str]) -> Snapshot {
         stats: SnapshotStats { total_bytes: 1 << 30, ..SnapshotStats::default() },
         unreadable: vec![],
     };
-    let (id, marks) = (SnapshotId([n; 32]), SnapshotMarks::default());
+    let id = SnapshotId([n; 32]);
+    let marks = SnapshotMarks::default();
     Snapshot { id, committed_ms, group: [0; 16], marks, info }
 }
 
@@ -81,7 +82,8 @@ fn a_series_keeps_the_last_snapshot_of_a_dropped_path_and_leaves_other_groups_al
     let all = (0..).zip(paths.into_iter().zip([0, 0, 1, 2, 2, 2, 3, 3])).map(made);
     let history =
         History::new(all.map(|one| Saved::new(one, Default::default(), &Dates::default())).collect());
-    let (keys, keep) = (MasterKey::new(&OsEntropy).keys(RepoId([1; 16])), keep("last=2", "host,paths", &[]));
+    let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
+    let keep = keep("last=2", "host,paths", &[]);
     let series = Selection { groups: vec![[1; 16], [2; 16], [3; 16]], ..Selection::default() };
     let plan = plan_history(&keys, &keep, &history, &series, &RepoSettings::default(), 1_100 * DAY).unwrap();
     assert_eq!(plan.removed(), [SnapshotId([3; 32]), SnapshotId([2; 32])]);
@@ -93,7 +95,9 @@ fn a_series_keeps_the_last_snapshot_of_a_dropped_path_and_leaves_other_groups_al
 #[test]
 fn what_stays_is_what_restic_keeps() {
     let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
-    let (mut all, mut policies, mut oldest) = (Vec::new(), 0, 0);
+    let mut all = Vec::new();
+    let mut policies = 0;
+    let mut oldest = 0;
     // Some snapshots are dated in the future.
     let now_ms = 1_800_000_000_000;
     let ms = |seconds: &str| seconds.parse::<u64>().unwrap() * 1_000;

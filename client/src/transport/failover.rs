@@ -144,7 +144,9 @@ impl FailoverConnection {
             if endpoints.is_empty() {
                 return None;
             }
-            let (net, tls, entropy) = (self.net.clone(), self.tls.clone(), self.entropy.clone());
+            let net = self.net.clone();
+            let tls = self.tls.clone();
+            let entropy = self.entropy.clone();
             let others = Self::begin(net, tls, entropy, Expect::AnyNodeBut(answering), endpoints);
             *kept = Some((answering, Arc::new(others)));
         }
@@ -232,12 +234,14 @@ impl FailoverConnection {
             Timeout::Rows | Timeout::HedgedRows => ROWS_CALL_MS,
             Timeout::Scan => SCAN_CALL_MS,
         };
-        let (began, mut budget) = (Instant::now(), Budget::new(self.retry_budget()));
+        let began = Instant::now();
+        let mut budget = Budget::new(self.retry_budget());
         // A busy node may be waiting for a throttled store.
         let mut while_busy = Budget::new(Duration::from_millis(RETRY_BUDGET_MS));
         let mut tried = Vec::<String>::new();
         let mut distrusted = Vec::<String>::new();
-        let (mut failed_in_round, mut leaderless) = (0, None);
+        let mut failed_in_round = 0;
+        let mut leaderless = None;
         let reached = AtomicBool::new(false);
         let note_failure = |status: &Status| {
             // An error from a node ends an outage too.
@@ -246,7 +250,9 @@ impl FailoverConnection {
                 self.outages.note_answer();
             }
         };
-        let (mut asked, mut another, mut latest) = (FuturesUnordered::new(), true, 0);
+        let mut asked = FuturesUnordered::new();
+        let mut another = true;
+        let mut latest = 0;
         loop {
             if another {
                 let (at, addr, channel) = self.current();
@@ -338,7 +344,9 @@ impl FailoverConnection {
         let at = ring.current;
         let endpoint = &mut ring.endpoints[at];
         let fresh = || {
-            let (net, tls, answering) = (self.net.clone(), self.tls.clone(), endpoint.answering.clone());
+            let net = self.net.clone();
+            let tls = self.tls.clone();
+            let answering = endpoint.answering.clone();
             connect_tracked(net, tls, endpoint.addr.clone(), self.expect, answering)
         };
         (at, endpoint.addr.clone(), endpoint.channel.get_or_insert_with(fresh).clone())
@@ -522,7 +530,8 @@ mod tests {
 
     #[tokio::test]
     async fn moves_on_from_dead_nodes_and_stays_with_a_good_one() {
-        let (c, calls) = (connection(&["a:1", "b:1", "c:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1", "c:1"]);
+        let calls = AtomicUsize::new(0);
         let only_c = |addr: &str| if addr == "c:1" { Ok(7) } else { Err(Status::unavailable("dead")) };
         assert_eq!(ask(&c, &calls, only_c).await.unwrap(), 7);
         assert_eq!(calls.swap(0, Ordering::Relaxed), 3, "no pause, one attempt each");
@@ -561,7 +570,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn first_contact_tries_endpoints_in_parallel() {
         let c = connection(&["a:1", "b:1", "c:1"]);
-        let (began, silent) = (tokio::time::Instant::now(), AtomicUsize::new(0));
+        let began = tokio::time::Instant::now();
+        let silent = AtomicUsize::new(0);
         // The first two never answer.
         let first_to_answer = || async {
             c.call(|_| {
@@ -607,7 +617,8 @@ mod tests {
     /// Endpoints marked as gone must not trigger a duplicate attempt on the only remaining one.
     #[tokio::test(start_paused = true)]
     async fn the_only_address_that_is_left_is_waited_for() {
-        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1"]);
+        let calls = AtomicUsize::new(0);
         c.ring().endpoints[1].gone = true;
         let slow = c.call(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
@@ -621,7 +632,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_quorum_is_reported_instead_of_unreachable() {
-        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1"]);
+        let calls = AtomicUsize::new(0);
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let half = |addr: &str| match addr {
             "a:1" => Err(ApiError::NoQuorum("two of three are missing".into()).into()),
@@ -642,7 +654,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn catalogue_scans_get_a_longer_timeout() {
-        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1"]);
+        let calls = AtomicUsize::new(0);
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let looked = c.call_long(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
@@ -662,7 +675,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hedged_call_does_not_wait_for_a_cut_connection() {
-        let (c, calls) = (connection(&["a:1", "b:1", "c:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1", "c:1"]);
+        let calls = AtomicUsize::new(0);
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let began = Instant::now();
         let found = c.call_hedged(|_| {
@@ -680,7 +694,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_is_final_and_a_busy_node_is_asked_again() {
-        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1"]);
+        let calls = AtomicUsize::new(0);
         let denied = ask(&c, &calls, |_| Err(ApiError::Denied("no grant".into()).into())).await;
         assert!(matches!(denied, Err(Failure::Answer(ApiError::Denied(_)))));
         assert_eq!(calls.swap(0, Ordering::Relaxed), 1);
@@ -694,7 +709,8 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_of_the_topology_outlive_the_profile() {
-        let (c, calls) = (connection(&["a:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1"]);
+        let calls = AtomicUsize::new(0);
         let node = |id: u64, addr: &str, state| NodeRecord {
             id: NodeId(id),
             name: format!("n{id}").parse().unwrap(),
@@ -752,9 +768,11 @@ mod tests {
     /// With one node left, key lookups must not wait long for a second node.
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_second_node_times_out_quickly() {
-        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let c = connection(&["a:1", "b:1"]);
+        let calls = AtomicUsize::new(0);
         *c.ring().endpoints[0].answering.lock().unwrap() = Some(NodeId(1));
-        let (others, began) = (c.elsewhere().unwrap(), Instant::now());
+        let others = c.elsewhere().unwrap();
+        let began = Instant::now();
         ask(&others, &calls, |_| Err(Status::unavailable("dead"))).await.unwrap_err();
         assert!(began.elapsed() < Duration::from_millis(FIRST_CONTACT_MS / 2), "{:?}", began.elapsed());
     }

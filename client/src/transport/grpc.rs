@@ -105,7 +105,8 @@ macro_rules! ask {
         ask!($self, Short, $client.$method, $request)
     };
     ($self:ident, $how:ident, $client:ident . $method:ident, $request:expr) => {{
-        let (request, freshness) = ($request, $self.freshness);
+        let request = $request;
+        let freshness = $self.freshness;
         $self.connection.send(Timeout::$how, move |channel| {
             let request = GrpcCatalogue::ask(request.clone(), freshness);
             async move { $client(channel).$method(request).await }
@@ -189,7 +190,8 @@ impl GrpcCatalogue {
         replaces: Option<SnapshotId>,
         revision: Option<Revision>,
     ) -> Result<SnapshotCommitted> {
-        let (repo, mut parts) = (snapshot.repo, Vec::new());
+        let repo = snapshot.repo;
+        let mut parts = Vec::new();
         if snapshot.live.len() > self.part_sizes.whole_bytes_max && self.feature_level() >= LEVEL_LIVE_PARTS {
             parts = split(&snapshot.live, self.part_sizes.ordinals)?;
             snapshot.live = encode_manifest(parts.iter().map(|part| part_id(part)));
@@ -295,7 +297,8 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn open_session(&self, id: SessionId, repo: RepoId, seen: u64) -> Result<OpenedSession> {
-        let (session, repo) = (bytes(id.as_bytes()), bytes(repo.as_bytes()));
+        let session = bytes(id.as_bytes());
+        let repo = bytes(repo.as_bytes());
         let request = wire::OpenSessionRequest { session, repo, seen };
         let reply = ask!(self, catalogue.open_session, request).await.map_err(in_session(id))?;
         Ok(OpenedSession { id, opened: reply.opened })
@@ -366,7 +369,8 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn dates(&self, repo: RepoId) -> Result<Dates> {
-        let (mut dates, mut request) = (Dates::default(), wire::ListDatesRequest::default());
+        let mut dates = Dates::default();
+        let mut request = wire::ListDatesRequest::default();
         request.repo = bytes(repo.as_bytes());
         let mut more = self.has_level(LEVEL_REWRITE).await?;
         while more {
@@ -473,7 +477,8 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn list_stores(&self, repo: RepoId) -> Result<Vec<(NodeRecord, StoreListing)>> {
-        let (nodes, stale) = (self.topology().await?.nodes, self.freshness == Freshness::AsFound);
+        let nodes = self.topology().await?.nodes;
+        let stale = self.freshness == Freshness::AsFound;
         Ok(super::listing::list_stores(&self.peers, nodes, repo, stale).await)
     }
 
@@ -519,8 +524,9 @@ impl CatalogueApi for GrpcCatalogue {
             return None;
         }
         // It shares the feature level, so that a confirmation splits a live set as the commit did.
-        let (connection, peers, feature_level) =
-            (self.connection.elsewhere()?, self.peers.clone(), self.feature_level.clone());
+        let connection = self.connection.elsewhere()?;
+        let peers = self.peers.clone();
+        let feature_level = self.feature_level.clone();
         Some(Arc::new(GrpcCatalogue { connection, peers, feature_level, ..*self }))
     }
 }

@@ -20,7 +20,8 @@ pub(crate) async fn ask_nodes<T, F>(
 where
     F: Future<Output = std::result::Result<Response<T>, Status>>,
 {
-    let (mut names, mut calls) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut calls = Vec::new();
     for node in nodes.iter().filter(|node| node.state.counts()) {
         let Some(connection) = peers.channel(node.id) else { continue };
         names.push(node.name.to_string());

@@ -38,8 +38,9 @@ pub(super) async fn list_stores(
 
 async fn list_store(peers: &Peers, node: NodeId, repo: RepoId, stale: bool) -> StoreListing {
     let Some(channel) = peers.channel(node) else { return StoreListing::Failed("it has no address".into()) };
-    let (mut client, mut page, mut missing) =
-        (catalogue(channel), ListStoreRequest::default(), BTreeMap::new());
+    let mut client = catalogue(channel);
+    let mut page = ListStoreRequest::default();
+    let mut missing = BTreeMap::new();
     page.repo = Bytes::copy_from_slice(repo.as_bytes());
     loop {
         let request = if stale { stale_request(page.clone()) } else { Request::new(page.clone()) };

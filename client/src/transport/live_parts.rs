@@ -26,7 +26,9 @@ impl Default for PartSizes {
 pub fn split(live: &[u8], ordinals: u64) -> Result<Vec<Bytes>> {
     let invalid = |e| Error::Invalid(format!("the live set is not a bitmap: {e}"));
     let set = RoaringTreemap::deserialize_from(live).map_err(invalid)?;
-    let (mut members, mut parts, ordinals) = (set.iter(), Vec::new(), ordinals.max(1));
+    let mut members = set.iter();
+    let mut parts = Vec::new();
+    let ordinals = ordinals.max(1);
     while let Some(member) = members.next() {
         let first = member - member % ordinals;
         let end = first.saturating_add(ordinals);
@@ -78,9 +80,13 @@ mod tests {
     /// Replaces a random 1 % of 30 million chunks in each run, with sizes and limit divided by
     /// `scale`. Returns the first run whose live set is too large to be recorded whole.
     fn age(scale: u64, runs: u64) -> u64 {
-        let (chunks, limit) = (30_000_000 / scale, SNAPSHOT_BITMAP_BYTES_MAX / scale as usize);
+        let chunks = 30_000_000 / scale;
+        let limit = SNAPSHOT_BITMAP_BYTES_MAX / scale as usize;
         let mut ordinals: Vec<u32> = (0..chunks as u32).collect();
-        let (mut set, mut next, mut random, mut too_large) = (RoaringTreemap::new(), chunks, 1u64, None);
+        let mut set = RoaringTreemap::new();
+        let mut next = chunks;
+        let mut random = 1u64;
+        let mut too_large = None;
         set.insert_range(0..chunks);
         for run in 1..=runs {
             for _ in 0..chunks / 100 {

@@ -25,7 +25,8 @@ pub struct KnownRepository {
 impl Operator {
     /// Lists all repositories, sorted by id.
     pub async fn repositories(&self) -> Result<Vec<KnownRepository>> {
-        let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
+        let mut after = bytes::Bytes::new();
+        let mut all = Vec::new();
         loop {
             let request = wire::ListRepositoriesRequest { after: after.clone() };
             let reply = rpc!(self, Short, catalogue.list_repositories, request);

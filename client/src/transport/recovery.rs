@@ -54,7 +54,8 @@ impl Recovery {
     pub fn new(host: &Host, profile: &Profile) -> Result<Self> {
         let tls = Tls::new(&profile.credentials(), host.clock.clone());
         let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
-        let (cluster, endpoints) = (profile.cluster, profile.endpoints.clone());
+        let cluster = profile.cluster;
+        let endpoints = profile.endpoints.clone();
         Ok(Recovery { net: host.net.clone(), tls, cluster, endpoints, history: None })
     }
 

@@ -64,7 +64,8 @@ pub async fn scrub(peers: &Peers, nodes: &[NodeId]) -> ScrubResult {
 }
 
 fn named_of(node: NodeId, named: &wire::NamedShard) -> Option<NamedShard> {
-    let (stripe, index) = (StripeId::from_slice(&named.stripe).ok()?, u8::try_from(named.index).ok()?);
+    let stripe = StripeId::from_slice(&named.stripe).ok()?;
+    let index = u8::try_from(named.index).ok()?;
     Some(NamedShard { node, shard: ShardId { stripe, index }, missing: named.missing })
 }
 

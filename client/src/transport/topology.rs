@@ -104,7 +104,8 @@ impl Operator {
 
     /// Previews a migration from one region to another, ignoring staged changes.
     pub async fn plan_migration(&self, from: &Region, to: &Region) -> Result<TopologyPlan> {
-        let (migrate_from, migrate_to) = (from.to_string(), to.to_string());
+        let migrate_from = from.to_string();
+        let migrate_to = to.to_string();
         let request =
             wire::PlanTopologyRequest { alone: true, migrate_from, migrate_to, ..Default::default() };
         self.planned(request).await
@@ -147,7 +148,8 @@ impl Operator {
     /// Starts migrating a region into another and returns the new epoch. A `cold` migration blocks
     /// writes while it runs.
     pub async fn migrate(&self, epoch: u64, from: &Region, to: &Region, cold: bool) -> Result<u64> {
-        let (from, to) = (from.to_string(), to.to_string());
+        let from = from.to_string();
+        let to = to.to_string();
         let request = wire::MigrateRequest { request: self.token(), epoch, from, to, cold };
         let reply = rpc!(self, Scan, admin.migrate, request);
         Ok(reply.await?.epoch)
@@ -202,13 +204,15 @@ pub(super) fn link_of(link: wire::LinkBytes) -> std::result::Result<(String, Str
 fn policy_of(policy: wire::PolicyOutlook) -> std::result::Result<PolicyOutlook, ApiError> {
     let code = |code: Option<wire::PolicyCode>| {
         let code = code.unwrap_or_default();
-        let (loss_nodes, loss_regions) = (code.loss_nodes, code.loss_regions);
+        let loss_nodes = code.loss_nodes;
+        let loss_regions = code.loss_regions;
         match code.scheme {
             Some(scheme) => Ok(Ok(PolicyCode { scheme: scheme.try_into()?, loss_nodes, loss_regions })),
             None => Ok::<_, ApiError>(Err(code.impossible)),
         }
     };
-    let (before, after) = (code(policy.before)?, code(policy.after)?);
+    let before = code(policy.before)?;
+    let after = code(policy.after)?;
     Ok(PolicyOutlook { survive: policy.survive, repositories: policy.repositories, before, after })
 }
 

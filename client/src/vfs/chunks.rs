@@ -57,7 +57,8 @@ impl ChunkCache {
     ) -> Result<Vec<Bytes>> {
         let wrong = || Error::corrupt("file", "its chunks do not add up to its length");
         let mut iter = ContentIter::at(self.clone(), content, range.start).await?;
-        let (mut wanted, mut ahead) = (Vec::<Placed>::new(), Vec::new());
+        let mut wanted = Vec::<Placed>::new();
+        let mut ahead = Vec::new();
         while iter.offset() < to {
             let placed = iter.next().await?.ok_or_else(wrong)?;
             let end = placed.offset + u64::from(placed.len);

@@ -64,7 +64,8 @@ impl Inode {
     /// Creates the inode for an entry of this directory. Hard links share one inode.
     pub fn entry(&self, entry: Entry) -> Inode {
         let key = if may_have_links(&entry.meta, &entry.node) {
-            let (dev, ino) = (entry.meta.dev.to_le_bytes(), entry.meta.ino.to_le_bytes());
+            let dev = entry.meta.dev.to_le_bytes();
+            let ino = entry.meta.ino.to_le_bytes();
             // Include the contents, because an inode number can be reused during a backup.
             checksum(&[b"file", &self.top, &dev, &ino, &encode(&entry.node)])
         } else {

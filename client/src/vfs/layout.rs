@@ -41,7 +41,8 @@ impl Layout {
             let id = snapshot.id.short();
             // A time after the year 9999 cannot be formatted.
             let time = template.name(info.time_ms, info.utc_offset_min).unwrap_or_else(|| id.clone());
-            let (host, tags) = (info.host.clone(), info.tags.clone());
+            let host = info.host.clone();
+            let tags = info.tags.clone();
             let snapshot = Arc::new(snapshot);
             layout.put(&["snapshots"], &time, true, &snapshot);
             layout.put(&["ids"], &id, false, &snapshot);

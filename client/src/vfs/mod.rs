@@ -242,7 +242,8 @@ impl View {
         {
             return Ok(layout.clone());
         }
-        let (api, filter) = (self.api.as_ref(), &self.options.filter);
+        let api = self.api.as_ref();
+        let filter = &self.options.filter;
         let listed = list::snapshots(api, &self.ring, filter).await;
         let layout = match (listed, &*kept) {
             (Ok(listing), _) => Arc::new(Layout::new(listing.snapshots, &self.options.template)),
@@ -280,7 +281,8 @@ impl View {
             InodeKind::Snapshot(snapshot) => plain(FileKind::Dir, 0o555, of(snapshot)),
             InodeKind::Entry(entry) => {
                 let Meta { mode, uid, gid, nlink, mtime, ctime, atime, .. } = entry.meta;
-                let (kind, atime) = (entry.node.kind(), atime.unwrap_or(mtime));
+                let kind = entry.node.kind();
+                let atime = atime.unwrap_or(mtime);
                 Attr { ino, kind, mode, uid, gid, nlink, mtime, ctime, atime, settled: true }
             }
         };

@@ -64,7 +64,8 @@ impl TimeTemplate {
         let secs = (unix_ms / 1_000) as i64 + offset * 60;
         let (year, month, day) = civil(secs.div_euclid(86_400));
         let second = secs.rem_euclid(86_400);
-        let (sign, ahead) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+        let sign = if offset < 0 { '-' } else { '+' };
+        let ahead = offset.abs();
         let mut name = String::new();
         let mut rest = self.0.chars();
         while let Some(letter) = rest.next() {

@@ -77,7 +77,8 @@ async fn ranges_of_a_file_read_only_the_chunks_they_lie_in() {
         [(0, 1), (999, 2), (1_000, 1_000), (777_777, 54_321), (size - 1, 10), (size, 5), (size + 7, 1)]
     {
         let read = view.read(file.ino, from, len, false).await.unwrap().concat();
-        let (from, to) = (from.min(size) as usize, (from + len).min(size) as usize);
+        let to = (from + len).min(size) as usize;
+        let from = from.min(size) as usize;
         assert!(read == big[from..to], "{from}..{to}");
     }
     // A fresh view has no chunk cached.
@@ -150,7 +151,8 @@ async fn inode_numbers_are_stable_and_unreferenced_inodes_are_freed() {
     let (p, _) = plant().await;
     let view = p.repository().await.view(Options { owner: (7, 8), ..Options::default() });
     let path: [&[u8]; 3] = [b"snapshots", snapshot_name(), b"big"];
-    let (big, top) = (walk(&view, &path).await, walk(&view, &path[..2]).await);
+    let big = walk(&view, &path).await;
+    let top = walk(&view, &path[..2]).await;
     let second = view.lookup(top.ino, b"second").await.unwrap().unwrap();
     assert_eq!(second.ino, big.ino, "two names of one file");
     assert_eq!(view.xattrs(big.ino).unwrap(), [(b"user.x".to_vec(), b"y".to_vec())]);
@@ -210,7 +212,8 @@ async fn names_above_the_snapshots_do_not_collide() {
 #[tokio::test]
 async fn what_is_saved_after_a_rotation_of_the_keys_appears() {
     let (mut p, _) = plant().await;
-    let (looking, other) = (p.repository().await, p.repository().await);
+    let looking = p.repository().await;
+    let other = p.repository().await;
     let view = looking.view(Options::default());
     let note = SlotNote { user: "u".into(), host: "h".into(), created_ms: 1 };
     other.rotate_keys(&note).await.unwrap();

@@ -64,7 +64,8 @@ impl ExportSource {
         let image = if self.is_trusted { Some(0) } else { only_image(&self.url).await };
         let last = fs::read_to_string(&path).unwrap_or_default();
         let mut last = last.split(' ').map_while(|number| number.parse::<u64>().ok());
-        let (last_id, last_image) = (last.next(), last.next());
+        let last_id = last.next();
+        let last_image = last.next();
         let bitmap = match image {
             None => Err(FullRead::UnknownOwner),
             _ if image != last_image => Err(FullRead::NoBitmap),
@@ -95,7 +96,8 @@ async fn only_image(url: &NbdUrl) -> Option<u64> {
 fn open_images(pid: i32) -> io::Result<BTreeSet<(u64, u64)>> {
     let mut images = BTreeSet::new();
     for entry in fs::read_dir(format!("/proc/{pid}/fd"))? {
-        let (path, mut head) = (entry?.path(), Vec::new());
+        let path = entry?.path();
+        let mut head = Vec::new();
         let file = match path.metadata() {
             // The server has just closed the probe.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -98,7 +98,9 @@ fn node_name(role: &str, number: usize) -> String {
 impl Fleecing<'_> {
     /// Does all that can be done before the guest is frozen.
     pub async fn prepare(&self) -> Result<(Vec<Disk>, Vec<Scratch>)> {
-        let (socket, mut disks, mut files) = (self.start_server().await?, Vec::new(), Vec::new());
+        let socket = self.start_server().await?;
+        let mut disks = Vec::new();
+        let mut files = Vec::new();
         for (number, drive) in self.drives.iter().enumerate() {
             files.push(self.add_overlay(number, drive).await?);
             let url = NbdUrl::unix(socket.clone(), self.object_id(number));
@@ -145,7 +147,8 @@ impl Fleecing<'_> {
         let mut actions = Vec::new();
         let mut add = |kind: &str, data: Value| actions.push(json!({"type": kind, "data": data}));
         for (number, drive) in self.drives.iter().enumerate() {
-            let (node, view) = (&drive.node.node_name, node_name("view", number));
+            let node = &drive.node.node_name;
+            let view = node_name("view", number);
             for name in self.bitmaps(drive).into_values().flatten() {
                 add("block-dirty-bitmap-add", json!({"node": view, "name": name, "disabled": true}));
                 add(
@@ -153,8 +156,9 @@ impl Fleecing<'_> {
                     json!({"node": view, "target": name, "bitmaps": [{"node": node, "name": name}]}),
                 );
             }
-            let (name, job, filter) =
-                (self.bitmap_name(self.id), self.object_id(number), node_name("cbw", number));
+            let name = self.bitmap_name(self.id);
+            let job = self.object_id(number);
+            let filter = node_name("cbw", number);
             add(
                 "block-dirty-bitmap-add",
                 json!({"node": node, "name": name, "persistent": drive.node.stores_bitmaps()}),
@@ -169,7 +173,8 @@ impl Fleecing<'_> {
 
     pub async fn export(&self) -> Result<()> {
         for (number, drive) in self.drives.iter().enumerate() {
-            let (id, view) = (self.object_id(number), node_name("view", number));
+            let id = self.object_id(number);
+            let view = node_name("view", number);
             let bitmaps = Vec::from_iter(self.bitmaps(drive).into_values().flatten());
             let export = json!({"type": "nbd", "id": id, "name": id, "node-name": view, "bitmaps": bitmaps});
             self.qmp.execute("block-export-add", export).await?;
@@ -208,8 +213,9 @@ impl Fleecing<'_> {
     }
 
     async fn add_overlay(&self, number: usize, drive: &Drive) -> Result<Scratch> {
-        let (file, job, dir) =
-            (node_name("file", number), node_name("create", number), &self.machine.scratch_dir);
+        let file = node_name("file", number);
+        let job = node_name("create", number);
+        let dir = &self.machine.scratch_dir;
         let scratch = handover::add_file(&self.qmp, dir, &file).await?;
         let options = json!({"driver": "qcow2", "file": file, "size": drive.node.image.virtual_size});
         self.qmp.execute("blockdev-create", json!({"job-id": job, "options": options})).await?;
@@ -293,7 +299,8 @@ pub(super) async fn clean_up(qmp: &Qmp, machine: &Machine) -> Result<()> {
 
 /// Waits until no job is left, and returns the error of one that has failed.
 async fn end_jobs(qmp: &Qmp) -> Result<Option<String>> {
-    let (mut wait, mut error) = (Wait::start(), None);
+    let mut wait = Wait::start();
+    let mut error = None;
     while let Some(job) = own(qmp, "query-jobs").await?.pop() {
         let mut attempt = Ok(());
         if job.status == "concluded" {

@@ -32,7 +32,8 @@ pub(super) struct Qmp {
 impl Qmp {
     /// `peer` names the other side in errors.
     pub fn new(stream: UnixStream, peer: String) -> io::Result<Self> {
-        let (uid, first_id) = (stream.peer_cred()?.uid(), u64::from(std::process::id()) << 24);
+        let uid = stream.peer_cred()?.uid();
+        let first_id = u64::from(std::process::id()) << 24;
         Ok(Qmp { stream: Mutex::new((BufReader::new(stream), first_id)), peer, uid })
     }
 
@@ -101,7 +102,8 @@ impl Qmp {
 
 /// QEMU keeps the file for the command that follows.
 fn send_file(stream: &UnixStream, file: BorrowedFd<'_>) -> io::Result<usize> {
-    let (files, mut space) = ([file], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let files = [file];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&files));
     Ok(sendmsg(stream, &[io::IoSlice::new(b" ")], &mut control, SendFlags::NOSIGNAL)?)

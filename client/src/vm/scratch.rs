@@ -36,8 +36,10 @@ pub(super) fn reserve(files: &mut [Scratch]) -> io::Result<()> {
     let mut kept_free = MARGIN_BYTES.min(files.iter().map(|file| file.len_max).sum());
     for Scratch { file, len_max, reserved } in files {
         let len = file.metadata()?.len();
-        let (start, end) = (len.max(*reserved), (len + HEADROOM_BYTES).min(*len_max));
-        let (more, space) = (end.saturating_sub(start), fstatvfs(&*file)?);
+        let start = len.max(*reserved);
+        let end = (len + HEADROOM_BYTES).min(*len_max);
+        let more = end.saturating_sub(start);
+        let space = fstatvfs(&*file)?;
         if space.f_bavail.saturating_mul(space.f_frsize) < more + kept_free {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -46,7 +46,9 @@ async fn differences(
     to: &Snapshot,
     query: &Query,
 ) -> Result<Markup> {
-    let (pager, mut rows, mut total) = (Pager::new(query), Vec::new(), 0);
+    let pager = Pager::new(query);
+    let mut rows = Vec::new();
+    let mut total = 0;
     let mut each = |difference: Difference| {
         rows.extend(Some(difference).filter(|_| total >= pager.skip() && rows.len() < PAGE_ROWS));
         total += 1;

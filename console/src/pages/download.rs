@@ -25,7 +25,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'
 
 pub async fn start(console: &Console, query: &Query) -> Result<Response> {
     let at = Location::resolve(console, query).await?;
-    let (path, name) = (at.path(), file_name(at.path()));
+    let path = at.path();
+    let name = file_name(at.path());
     let dump = at.repository.dump(&at.snapshot, Some(&path[..path.len() - name.len()]), name).await?;
     let (archive, extension) =
         if query.text("archive") == "zip" { (Archive::Zip, "zip") } else { (Archive::Tar, "tar") };
@@ -33,7 +34,8 @@ pub async fn start(console: &Console, query: &Query) -> Result<Response> {
     let name = if dump.is_archive() { format!("{name}.{extension}") } else { name };
     let length = at.entry.as_ref().filter(|_| !dump.is_archive()).map(|entry| size(&entry.node));
 
-    let ((reader, mut writer), notices) = (tokio::io::duplex(BUFFER_BYTES), Notices(console.global.clone()));
+    let (reader, mut writer) = tokio::io::duplex(BUFFER_BYTES);
+    let notices = Notices(console.global.clone());
     let running = console.tasks.downloads.clone();
     // If the browser goes away, the reader is dropped and the next write ends the dump.
     let writing =

@@ -22,8 +22,8 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     if snapshots.is_empty() {
         return Ok(Page::new("drills", "Drills", html! { h1 { "Drills" } (no_snapshots()) }));
     }
-    let (chosen, topology) =
-        (console.snapshot(&query.text("snapshot")).await?, console.client().await?.topology().await?);
+    let chosen = console.snapshot(&query.text("snapshot")).await?;
+    let topology = console.client().await?.topology().await?;
     let fields = html! {
         h2 { "Prove that a restore works" }
         p.dim { "A drill downloads, decodes and verifies files as a restore does, but writes nothing. What it treats as lost is not touched." }
@@ -65,11 +65,10 @@ fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Markup {
 }
 
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
-    let (began, repository) = (Instant::now(), console.repository().await?.clone());
-    let (gone, snapshot) = (
-        outage::selection(&Query::parse(form.bytes("lose"))),
-        console.snapshot(&form.text("snapshot")).await?,
-    );
+    let began = Instant::now();
+    let repository = console.repository().await?.clone();
+    let gone = outage::selection(&Query::parse(form.bytes("lose")));
+    let snapshot = console.snapshot(&form.text("snapshot")).await?;
     let loss = Loss::simulate(repository.client(), &gone).await?;
     let without = Some(asked(&gone)).filter(|lost| !lost.is_empty()).map(|lost| format!(" without {lost}"));
     let subject = format!(

@@ -109,7 +109,8 @@ pub fn table<'a>(
 }
 
 fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<usize>) -> Markup {
-    let (path, shown) = (&entry.path, visible(label));
+    let path = &entry.path;
+    let shown = visible(label);
     html! {
         tr {
             td {
@@ -130,7 +131,8 @@ fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<us
 }
 
 fn details(entry: &ListedEntry) -> Markup {
-    let ((letter, type_name), meta) = (kind(&entry.node), &entry.meta);
+    let (letter, type_name) = kind(&entry.node);
+    let meta = &entry.meta;
     let owner = |label: &str, id: u32| if label.is_empty() { id.to_string() } else { visible(label) };
     html! {
         @if entry.inconsistent { p.notice.warn { "This file changed while it was read, so it may mix old and new data." } }

@@ -24,7 +24,8 @@ const START_POLL: Duration = Duration::from_millis(50);
 pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let job = config.job(&query.text("job"))?;
-    let (view, history) = (JobView::new(&config, job, &console.global), config.state_of(job).history());
+    let view = JobView::new(&config, job, &console.global);
+    let history = config.state_of(job).history();
     let runs = Vec::from_iter(history.runs());
     let shown = runs.iter().find(|run| run.number == query.number("run")).or(runs.first());
     let body = html! {
@@ -122,7 +123,8 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
         let view = JobView::new(&file.config, job, &console.global);
         (view.is_requested, view.last_run.map(|run| run.number))
     };
-    let ((_, before), mut command) = (state(), spawn::detached(&spawn::program()?));
+    let (_, before) = state();
+    let mut command = spawn::detached(&spawn::program()?);
     command.args(["schedule", "run", "--quiet", "--config"]).arg(&file.path).args(["--", job.name.as_str()]);
     let mut child = command.spawn().map_err(Failure::invalid)?;
     loop {

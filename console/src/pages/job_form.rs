@@ -104,7 +104,8 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
 }
 
 pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
-    let (mut file, mut args) = (writable(console)?, arguments(form)?);
+    let mut file = writable(console)?;
+    let mut args = arguments(form)?;
     args.name = Some(match form.text("name").trim() {
         _ if form.has("job") => editable(file.config.job(&form.text("job"))?)?.name.to_string(),
         "" => new_name(&file.config, &args.paths)?.into(),

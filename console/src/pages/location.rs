@@ -27,8 +27,8 @@ pub struct Location<'a> {
 impl<'a> Location<'a> {
     /// Resolves `snapshot` and `path`. They default to the latest snapshot and its source directory.
     pub async fn resolve(console: &'a Console, query: &Query) -> Result<Self> {
-        let (repository, snapshot) =
-            (console.repository().await?, console.snapshot(&query.text("snapshot")).await?);
+        let repository = console.repository().await?;
+        let snapshot = console.snapshot(&query.text("snapshot")).await?;
         // Listed sources may have been excluded or unreadable; then the root is shown.
         let source =
             async || repository.entry(&snapshot, &common_prefix(&snapshot.info.paths)).await.ok().flatten();

@@ -40,7 +40,8 @@ pub fn placeholder(report: &Report, query: &Query) -> Markup {
 }
 
 pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
-    let (client, gone) = (console.client().await?, selection(query));
+    let client = console.client().await?;
+    let gone = selection(query);
     let nodes = resolve(&client.topology().await?, &gone)?;
     let prediction =
         Prediction::new(asked(&gone), client.operator()?.what_if(&nodes, |_, _| {}).await?, LINK_RATE);
@@ -70,9 +71,11 @@ pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
 }
 
 fn summary(prediction: &Prediction) -> (&'static str, String) {
-    let (packs, reply) = (&prediction.packs, &prediction.reply);
+    let packs = &prediction.packs;
+    let reply = &prediction.reply;
     if packs.unreadable > 0 {
-        let (bytes, snapshots) = (size(packs.unreadable_bytes), counted(reply.incomplete, "snapshot"));
+        let bytes = size(packs.unreadable_bytes);
+        let snapshots = counted(reply.incomplete, "snapshot");
         ("error", format!("{bytes} could not be read, which leaves {snapshots} incomplete."))
     } else if !prediction.has_quorum() {
         ("warn", "Everything could be restored with --stale, but backups would stop.".into())

@@ -98,7 +98,8 @@ fn repair_card(report: &Report) -> Markup {
     // Shards on a node that is down count until the node is declared lost.
     let is_waiting = !report.whole_packs().1.is_empty()
         || report.members().any(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down));
-    let (queue, (whole, condition)) = (&status.repair, report.whole_packs());
+    let queue = &status.repair;
+    let (whole, condition) = report.whole_packs();
     html! {
         section.card {
             h2 { "Redundancy and repair" }

@@ -43,7 +43,8 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 }
 
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
-    let (at, target) = (Location::resolve(console, form).await?, target(form)?);
+    let at = Location::resolve(console, form).await?;
+    let target = target(form)?;
     let subject = format!("{} to {}", visible(at.path()), visible(target.as_os_str().as_bytes()));
     let restore = restore(&at, &target, form)?;
     let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };

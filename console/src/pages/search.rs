@@ -27,7 +27,8 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let snapshots = if query.has("all") { console.snapshots().await? } else { [at.snapshot.clone()].into() };
     let below = if query.has("all") && at.is_top() { b"/" } else { at.path() };
     let (matches, damage) = search(&at, below, &snapshots, &pattern(&query.text("text"))?).await?;
-    let (pager, skipped) = (Pager::new(query), if below == b"/" { 0 } else { below.len() + 1 });
+    let pager = Pager::new(query);
+    let skipped = if below == b"/" { 0 } else { below.len() + 1 };
     let body = html! {
         (at.header(console, "Search", Link::to("files")))
         section.card {
@@ -68,7 +69,9 @@ async fn search<'a>(
 ) -> Result<(Matches<'a>, Option<Error>)> {
     let select = Select { include: vec![pattern.clone()], ..Select::default() };
     let mut finder = at.repository.finder(Wanted { select, since_ms: None, until_ms: None }).below(below)?;
-    let (mut matches, mut damage, enough) = (Matches::new(), None, Notify::new());
+    let mut matches = Matches::new();
+    let mut damage = None;
+    let enough = Notify::new();
     for snapshot in snapshots.iter().rev() {
         let mut each = |entry: ListedEntry| {
             // The finder also reports everything below a match.

@@ -15,7 +15,8 @@ const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 200.0;
 
 pub async fn fragment(console: &Console) -> Result<Markup> {
-    let (stored, snapshots) = (console.repository().await?.stored().await?, console.snapshots().await?);
+    let stored = console.repository().await?.stored().await?;
+    let snapshots = console.snapshots().await?;
     let mut added: Vec<(u64, u64)> =
         snapshots.iter().map(|s| (s.info.time_ms, s.info.stats.bytes_packed)).collect();
     added.sort_unstable();
@@ -37,7 +38,8 @@ pub async fn fragment(console: &Console) -> Result<Markup> {
 fn outline(added: &[(u64, u64)], stored: u64, first_ms: u64, now_ms: u64) -> String {
     let x = |time_ms: u64| (WIDTH * (time_ms - first_ms) as f64 / (now_ms - first_ms).max(1) as f64).round();
     let y = |bytes: u64| (HEIGHT * (1.0 - 0.98 * bytes as f64 / stored.max(1) as f64)).round();
-    let (mut path, mut bytes) = (format!("M{WIDTH} {}", y(stored)), stored);
+    let mut path = format!("M{WIDTH} {}", y(stored));
+    let mut bytes = stored;
     for column in added.chunk_by(|a, b| x(a.0) == x(b.0)).rev() {
         bytes = column.iter().fold(bytes, |bytes, (_, added)| bytes.saturating_sub(*added));
         let _ = write!(path, "H{}V{}", x(column[0].0), y(bytes));

@@ -31,7 +31,8 @@ struct Retention {
 }
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
-    let (repository, all) = (console.repository().await?, Filter::default());
+    let repository = console.repository().await?;
+    let all = Filter::default();
     let (listing, trash, (settings, now_ms)) =
         tokio::try_join!(repository.list(&all), repository.trash(&all), repository.settings())?;
     let kept = Kept::load(repository, &settings, &console.global).await?;
@@ -55,7 +56,9 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 }
 
 fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Query) -> Markup {
-    let (host, in_trash, pager) = (query.text("host"), query.has("trash"), Pager::new(query));
+    let host = query.text("host");
+    let in_trash = query.has("trash");
+    let pager = Pager::new(query);
     let of_host = |s: &&Snapshot| host.is_empty() || s.info.host == host;
     let [kept, trash] = [kept, trash].map(|all| all.iter().rev().filter(of_host).collect::<Vec<_>>());
     let rows = if in_trash { &trash } else { &kept };
@@ -92,7 +95,8 @@ fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Qu
 }
 
 fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
-    let (info, is_kept) = (&snapshot.info, snapshot.marks.forgotten_ms.is_none());
+    let info = &snapshot.info;
+    let is_kept = snapshot.marks.forgotten_ms.is_none();
     html! {
         tr {
             td.nowrap {
@@ -122,7 +126,8 @@ fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
 
 fn status(snapshot: &Snapshot, retention: &Retention) -> Markup {
     let Retention { settings, now_ms, kept: Kept { reasons, .. } } = retention;
-    let (lock, unreadable) = (lock_of(snapshot, settings, *now_ms), snapshot.info.stats.unreadable);
+    let lock = lock_of(snapshot, settings, *now_ms);
+    let unreadable = snapshot.info.stats.unreadable;
     html! {
         @match (snapshot.marks.forgotten_ms, reasons.get(&snapshot.id)) {
             (Some(at_ms), _) => div { "In the trash until " (zone::time(at_ms.saturating_add(settings.trash_ms()))) },

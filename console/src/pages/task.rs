@@ -16,7 +16,8 @@ const REFRESH_MS: u32 = 500;
 
 pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let task = console.tasks.get(query.number("id"))?;
-    let (outcome, counts) = (task.outcome(), task.counts());
+    let outcome = task.outcome();
+    let counts = task.counts();
     let (section, noun) = match task.kind {
         Kind::Drill => ("drills", "The drill"),
         Kind::Restore => ("files", "The restore"),

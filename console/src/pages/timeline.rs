@@ -17,7 +17,8 @@ pub fn render(snapshots: &[Snapshot], now_ms: u64) -> Markup {
     let mut by_host = BTreeMap::<&str, Vec<u64>>::new();
     snapshots.iter().for_each(|s| by_host.entry(&s.info.host).or_default().push(s.info.time_ms));
     let times = || snapshots.iter().map(|s| s.info.time_ms);
-    let (first, last) = (times().min().unwrap_or(0), times().fold(now_ms, u64::max));
+    let first = times().min().unwrap_or(0);
+    let last = times().fold(now_ms, u64::max);
     let step = |time: &u64| ((time - first) as f64 / (last - first).max(1) as f64 * STEPS as f64) as u64;
     let mut hosts = Vec::from_iter(by_host);
     hosts.sort_by_key(|(_, times)| Reverse(times.iter().max().copied()));

@@ -75,7 +75,8 @@ fn store_tile(store: &StoreStatus) -> Markup {
 }
 
 fn tile(report: &Report, n: &NodeStatus) -> Markup {
-    let (status, facts) = (report.status(), report.facts(n));
+    let status = report.status();
+    let facts = report.facts(n);
     let (tone, state) = match n.node.state {
         _ if report.store_error(n).is_some() => ("error", "store down"),
         NodeState::Suspect => ("warn", "suspect"),

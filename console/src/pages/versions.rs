@@ -14,7 +14,9 @@ use farshore_client::versions::{Version, Versions};
 use maud::{Markup, html};
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
-    let (repository, path, host) = (console.repository().await?, query.bytes("path"), query.text("host"));
+    let repository = console.repository().await?;
+    let path = query.bytes("path");
+    let host = query.text("host");
     let filter =
         Filter { hosts: Vec::from_iter(query.has("host").then(|| host.clone())), ..Filter::default() };
     let found = if path.is_empty() { None } else { Some(repository.versions(path, &filter).await?) };

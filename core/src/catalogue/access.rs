@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_grant_for_one_repository_reaches_no_other_and_never_the_cluster() {
-        let (one, two) = (RepoId([1; 16]), RepoId([2; 16]));
+        let one = RepoId([1; 16]);
+        let two = RepoId([2; 16]);
         let grants = Grants { cluster: Some(Role::Put), repos: [(one, Role::Admin)].into() };
         assert!(grants.allow(Right::Read, Reach::Repo(one)) && !grants.allow(Right::Read, Reach::Repo(two)));
         assert!(grants.allow(Right::Add, Reach::Repo(two)), "that is for all of them");

@@ -426,7 +426,8 @@ mod tests {
                 },
             };
             let actor = Actor::Client("ops".parse().unwrap());
-            let (time_ms, outcome) = (seq / 2, ActOutcome::Done);
+            let time_ms = seq / 2;
+            let outcome = ActOutcome::Done;
             let entry = AuditEntry { seq, time_ms, index: seq * 3, actor, act, outcome };
             let record = AuditRecord::behind(previous, entry);
             previous = record.hash;
@@ -476,7 +477,8 @@ mod tests {
             closed.iter_mut().zip(1..).for_each(|(row, seq)| row.0 = seq);
             assert!(check(&closed, None).is_err(), "renumbered");
             let mut swapped = rows.clone();
-            let (a, b) = (rows[at].1.clone(), rows[at + 1].1.clone());
+            let a = rows[at].1.clone();
+            let b = rows[at + 1].1.clone();
             (swapped[at].1, swapped[at + 1].1) = (b, a);
             assert!(check(&swapped, None).is_err(), "swapped at {at}");
         }

@@ -63,7 +63,8 @@ impl EventRecord {
         event: Event,
         outcome: ActOutcome,
     ) -> Self {
-        let (seq, previous) = (head.seq + 1, head.hash);
+        let seq = head.seq + 1;
+        let previous = head.hash;
         let hash = hash_of(previous, &encode(&(seq, time_ms, index, &actor, &event, &outcome)));
         EventRecord { seq, time_ms, index, actor, event, outcome, previous, hash }
     }

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_price_is_rounded_up_and_a_link_has_a_direction() {
-        let (a, b): (Region, Region) = ("x/a".parse().unwrap(), "y/b".parse().unwrap());
+        let a: Region = "x/a".parse().unwrap();
+        let b: Region = "y/b".parse().unwrap();
         let link =
             LinkBudget { from: a.clone(), to: b.clone(), bytes_s: None, bytes_day: None, micros_gib: 20_000 };
         let upkeep = Upkeep { links: vec![link], ..Upkeep::default() };

@@ -172,7 +172,8 @@ impl Codec {
     /// remaining shards. This catches bad memory or an encoder bug before upload. Every shard is
     /// either a source or compared; `seed` varies which.
     pub fn verify_by_decoding(&self, shards: &[Bytes], seed: u64) -> bool {
-        let (k, m) = (self.0.k, self.0.m);
+        let k = self.0.k;
+        let m = self.0.m;
         if shards.len() != k + m || shards.iter().any(|s| s.len() != shards[0].len()) {
             return false;
         }

@@ -43,7 +43,8 @@ pub fn subtract(want: &[ShardRange], have: &[ShardRange]) -> Vec<ShardRange> {
 pub fn split_at_blocks(ranges: &[ShardRange]) -> Vec<ShardRange> {
     let mut parts = Vec::new();
     for range in ranges {
-        let (mut offset, end) = (range.offset, range.offset + range.len);
+        let mut offset = range.offset;
+        let end = range.offset + range.len;
         while offset < end {
             let next = end.min((offset + 1).next_multiple_of(SHARD_BLOCK_BYTES as u64));
             parts.push(ShardRange { offset, len: next - offset });
@@ -125,7 +126,8 @@ mod tests {
 
         #[test]
         fn ranges_behave_like_sets(a in ranges(), b in ranges()) {
-            let (a, b) = (merge(a), merge(b));
+            let a = merge(a);
+            let b = merge(b);
             prop_assert!(a.windows(2).all(|w| w[0].offset + w[0].len < w[1].offset));
             let expected: Vec<bool> = set(&a).iter().zip(set(&b)).map(|(a, b)| *a && !b).collect();
             prop_assert_eq!(set(&subtract(&a, &b)), expected);

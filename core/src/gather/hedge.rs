@@ -88,7 +88,8 @@ impl<'a> Watch<'a> {
 
     /// Runs the read, and records its speed.
     pub async fn run<T>(&self, read: impl Future<Output = Result<T, ShardError>>) -> Result<T, ShardError> {
-        let (pieces, took) = (self.tracker.follow(read).await?, self.began.elapsed());
+        let pieces = self.tracker.follow(read).await?;
+        let took = self.began.elapsed();
         self.health.record_read(self.bytes, took);
         // A longer one has been sampled. A local disk is no measure for a remote store.
         if self.tracker.is_remote() && took < 2 * OBSERVED_MIN {
@@ -132,7 +133,8 @@ impl<'a> Watch<'a> {
 
     fn compare(&self, samples: &mut Samples) -> Option<Lag> {
         let received = self.tracker.bytes();
-        let (own, others) = (samples.add(received), self.health.speed_of_others(self.node, samples.started));
+        let own = samples.add(received);
+        let others = self.health.speed_of_others(self.node, samples.started);
         // The node has it all, and is passing it on.
         let left = self.bytes.checked_sub(received).filter(|left| *left > 0)?;
         if own.rate.is_some() {

@@ -203,7 +203,8 @@ fn check_record(stripe: &StripeRecord, pack_len: Option<u64>) -> Result<(), Gath
 
 /// Maps a range of the pack to ranges of its consecutive data shards.
 fn parts_of(range: PackRange, shard_len: u64) -> Vec<(u8, ShardRange)> {
-    let (mut at, end) = (range.offset, range.offset + range.len);
+    let mut at = range.offset;
+    let end = range.offset + range.len;
     let mut parts = Vec::new();
     while at < end {
         let offset = at % shard_len;

@@ -292,7 +292,8 @@ impl<'a> Pool<'a> {
         for ranges in lacking.chunks(SHARD_RANGES_MAX).map(<[ShardRange]>::to_vec) {
             let read_no = self.reads_made;
             self.reads_made += 1;
-            let (io, bytes) = (self.io, ranges.iter().map(|range| range.len).sum());
+            let io = self.io;
+            let bytes = ranges.iter().map(|range| range.len).sum();
             let watch = Arc::new(Watch::new(self.health, node, bytes, self.codec.k(), self.wanted_bytes));
             let watched = watch.clone();
             let read = self.start(Box::pin(async move {

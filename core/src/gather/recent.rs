@@ -54,7 +54,8 @@ impl RecentStripes {
     }
 
     fn begin_read(&self, pack: &PackRecord, ranges: &[PackRange]) -> Received {
-        let (mut recent, id) = (self.0.lock().expect("lock poisoned"), pack.stripe.id);
+        let mut recent = self.0.lock().expect("lock poisoned");
+        let id = pack.stripe.id;
         let known = recent.iter().position(|stripe| stripe.id == id).and_then(|at| recent.remove(at));
         let (unread, received) =
             known.map_or((pack.len, Received::default()), |known| (known.unread, known.received));

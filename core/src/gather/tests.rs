@@ -95,7 +95,8 @@ async fn expensive_shards_are_decoded_when_that_is_cheaper() {
         assert_eq!(&found.bytes[0][..], s.expect(&range));
         expensive.map(|node| s.io.calls(node)) != before
     };
-    let (whole, little) = (PackRange { offset: 0, len: 10_000 }, PackRange { offset: 3_000, len: 100 });
+    let whole = PackRange { offset: 0, len: 10_000 };
+    let little = PackRange { offset: 3_000, len: 100 };
     assert!(!read(whole, 11).await, "four cheap ones give all of it");
     assert!(read(whole, 10).await, "among equals the data shards");
     assert!(read(little, 40).await, "as much from each of four costs no less");
@@ -111,7 +112,8 @@ async fn every_pattern_of_failures_up_to_m_is_survived_and_none_beyond() {
             let s = setup(9_999);
             let hit: Vec<u8> = (0..6).filter(|i| pattern >> i & 1 == 1).collect();
             hit.iter().for_each(|i| s.io.set(holder(*i), fault));
-            let (ranges, pack) = (s.ranges(&some_ranges()).await, s.pack().await);
+            let ranges = s.ranges(&some_ranges()).await;
+            let pack = s.pack().await;
             if hit.len() > 2 {
                 assert!(
                     matches!(&ranges, Err(GatherError::Unreadable { need: 4, .. })),
@@ -223,7 +225,8 @@ async fn a_silent_node_is_hedged_early_and_then_avoided() {
     let s = setup(8 << 20);
     let whole = [PackRange { offset: 0, len: 8 << 20 }];
     s.io.set(holder(0), Fault::Cut);
-    let (start, limit) = (Instant::now(), s.health.silence_limit());
+    let start = Instant::now();
+    let limit = s.health.silence_limit();
     // On a fast link the ordinary hedge would come first.
     (1..4).for_each(|index| s.io.set(holder(index), Fault::Slow(limit + Duration::from_millis(100))));
     assert_eq!(s.ranges(&whole).await.unwrap().bytes[0], s.pack);
@@ -396,7 +399,8 @@ async fn shards_that_are_each_bad_in_another_block_give_the_pack_and_every_shard
 
 #[tokio::test]
 async fn a_block_is_lost_only_if_it_is_bad_in_its_own_shard_and_in_m_others() {
-    let (s, len) = (setup(12 * SHARD_BLOCK_BYTES), SHARD_BLOCK_BYTES as u64);
+    let s = setup(12 * SHARD_BLOCK_BYTES);
+    let len = SHARD_BLOCK_BYTES as u64;
     let blocks: Vec<_> = (0..12).map(|no| PackRange { offset: no * len + 1, len: len - 2 }).collect();
     for seed in 0..40 {
         let bad = [0, 1, 2, 3, 4, 5].map(|index| crate::host::task::splitmix(seed, index) as u8 & 7);

@@ -131,7 +131,9 @@ pub trait KvRead: Send + Sync {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<KvPair>, KvError> {
-        let (mut from, mut found, mut bytes) = (from.to_vec(), Vec::new(), 0);
+        let mut from = from.to_vec();
+        let mut found = Vec::new();
+        let mut bytes = 0;
         while found.len() < limit && bytes < bytes_max {
             let Some((key, value)) = self.scan(table, &from, to, 1)?.pop() else { break };
             from = [key.as_slice(), &[0]].concat();

@@ -88,7 +88,8 @@ async fn addresses(
     answer: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
     let names = || NAMES.lock().expect("lock poisoned");
-    let (known, name) = (names().get(name).cloned(), name.to_owned());
+    let known = names().get(name).cloned();
+    let name = name.to_owned();
     let asked = tokio::spawn(async move {
         let found = answer.await?;
         let mut names = names();
@@ -109,7 +110,8 @@ async fn addresses(
 /// Connects to the first address that answers, with staggered parallel attempts (RFC 8305). Some
 /// addresses may drop packets, such as unrouted IPv6.
 async fn first_to_answer(addrs: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut addrs, mut tries) = (addrs.into_iter(), FuturesUnordered::new());
+    let mut addrs = addrs.into_iter();
+    let mut tries = FuturesUnordered::new();
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     loop {
         let next = addrs.next();

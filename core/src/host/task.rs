@@ -215,7 +215,8 @@ mod tests {
     #[tokio::test]
     async fn a_paused_scope_stands_still_and_then_catches_up() {
         const TICK: Duration = Duration::from_millis(5);
-        let (scope, ticks) = (Scope::default(), Arc::new(AtomicU64::new(0)));
+        let scope = Scope::default();
+        let ticks = Arc::new(AtomicU64::new(0));
         let counted = ticks.clone();
         let task = scope.spawn(7, async move {
             for _ in 0..3 {

@@ -85,7 +85,8 @@ fn too_few_nodes_share_evenly() {
 /// A 3, 2, 1 placement would lose the stripe with one region.
 #[test]
 fn a_region_gets_no_more_than_its_share_while_nodes_elsewhere_can_take_two() {
-    let (scheme, all) = (scheme(4, 2, 2), nodes(&[3, 2, 1]));
+    let scheme = scheme(4, 2, 2);
+    let all = nodes(&[3, 2, 1]);
     for seed in 0..50 {
         let found = assign(stripe(seed), scheme, &all, &[], &free);
         assert_eq!((loads(&found), found.level), (vec![2, 1, 1, 1, 1], Level::Shared));
@@ -112,7 +113,8 @@ fn a_provider_gets_no_more_than_its_limit_however_many_regions_it_has() {
 
 #[test]
 fn a_shard_comes_home_from_a_doubled_place_as_soon_as_it_can() {
-    let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
+    let scheme = scheme(4, 2, 2);
+    let all = nodes(&[2, 2, 2]);
     for seed in 0..50 {
         let before = assign(stripe(seed), scheme, &all[..4], &[], &free);
         let after = assign(stripe(seed), scheme, &all, &before.nodes, &free);
@@ -123,11 +125,13 @@ fn a_shard_comes_home_from_a_doubled_place_as_soon_as_it_can() {
 
 #[test]
 fn barred_places_are_worked_around_by_moving_others() {
-    let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
+    let scheme = scheme(4, 2, 2);
+    let all = nodes(&[2, 2, 2]);
     for seed in 0..50 {
         let before = assign(stripe(seed), scheme, &all, &[], &free);
         // Shard 0 has lost its place and may only go where shard 3 is.
-        let (old, goal) = (before.nodes[0], before.nodes[3].unwrap());
+        let old = before.nodes[0];
+        let goal = before.nodes[3].unwrap();
         let barred = |node: NodeId, index: u8| {
             (index == 0 && node != goal) || (index == 3 && Some(node) == old && seed % 2 == 0)
         };
@@ -165,7 +169,8 @@ fn load_follows_capacity() {
 
 #[test]
 fn stripes_draw_from_a_bounded_number_of_node_sets() {
-    let (scheme, all) = (scheme(2, 1, 1), nodes(&[4, 4, 4]));
+    let scheme = scheme(2, 1, 1);
+    let all = nodes(&[4, 4, 4]);
     let set = |seed| {
         assign(stripe(seed), scheme, &all, &[], &free).nodes.into_iter().flatten().collect::<BTreeSet<_>>()
     };
@@ -183,7 +188,8 @@ fn stripes_draw_from_a_bounded_number_of_node_sets() {
 
 #[test]
 fn every_node_gets_data_and_parity() {
-    let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
+    let scheme = scheme(4, 2, 2);
+    let all = nodes(&[2, 2, 2]);
     let mut parity = BTreeMap::<NodeId, usize>::new();
     for seed in 0..600 {
         for id in &assign(stripe(seed), scheme, &all, &[], &free).nodes[4..] {
@@ -205,7 +211,8 @@ proptest! {
     fn hard_constraints_hold_and_the_level_is_the_strictest_possible(
         sizes in proptest::collection::vec(1usize..5, 1..5), k in 1u8..8, m in 1u8..5, spread in 1u8..5, seed: u64
     ) {
-        let (scheme, all) = (scheme(k, m, spread), nodes(&sizes));
+        let scheme = scheme(k, m, spread);
+        let all = nodes(&sizes);
         let found = assign(stripe(seed), scheme, &all, &[], &free);
         prop_assert_eq!(&found, &assign(stripe(seed), scheme, &all, &[], &free));
         prop_assert!(found.nodes.iter().all(Option::is_some));
@@ -225,7 +232,8 @@ proptest! {
     fn a_lost_node_moves_its_own_shards_only_and_a_new_one_none(
         sizes in proptest::collection::vec(2usize..5, 3..5), seed: u64, gone: prop::sample::Index
     ) {
-        let (scheme, all) = (scheme(4, 2, 2), nodes(&sizes));
+        let scheme = scheme(4, 2, 2);
+        let all = nodes(&sizes);
         let before = assign(stripe(seed), scheme, &all, &[], &free);
         prop_assert_eq!(before.level, Level::Full);
         let mut more = all.clone();
@@ -243,7 +251,9 @@ proptest! {
         sizes in proptest::collection::vec(1usize..30, 1..5), k in 1u8..5, spread in 1u8..4, seed: u64,
         gone in proptest::collection::btree_set(0usize..60, 0..20), far: bool,
     ) {
-        let (scheme, mut all, stripe) = (scheme(k, 2, spread), nodes(&sizes), stripe(seed));
+        let scheme = scheme(k, 2, spread);
+        let mut all = nodes(&sizes);
+        let stripe = stripe(seed);
         let before = assign(stripe, scheme, &all, &[], &free);
         let copyset = copyset_of(stripe, scheme.n(), all.len());
         let places = all.clone();
@@ -295,7 +305,8 @@ proptest! {
         held in proptest::collection::vec(proptest::option::of(0usize..6), 4),
         bars in proptest::collection::btree_set((0usize..6, 0u8..4), 0..10),
     ) {
-        let (plain, mut all) = (scheme(2, 2, spread), nodes(&sizes));
+        let plain = scheme(2, 2, spread);
+        let mut all = nodes(&sizes);
         let scheme = provider_spread.and_then(|limit| plain.with_provider_spread(limit).ok()).unwrap_or(plain);
         for node in all.iter_mut().filter(|node| node.region.as_str() >= "p/2") {
             node.region = node.region.as_str().replace('p', "q").parse().unwrap();

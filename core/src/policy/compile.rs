@@ -77,7 +77,9 @@ pub fn can_place(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
 /// Describes in one sentence what the scheme costs and what it survives on these nodes.
 pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String {
     let nodes = storage_nodes(nodes);
-    let (n, m, spread) = (scheme.n(), scheme.m(), usize::from(scheme.spread()));
+    let n = scheme.n();
+    let m = scheme.m();
+    let spread = usize::from(scheme.spread());
     let overhead = n as f64 / scheme.k() as f64;
     let mut text = format!(
         "{scheme}: every pack becomes {n} shards on {n} nodes, {}, any {} of them restore it; this takes \
@@ -186,7 +188,8 @@ impl Search<'_> {
 
     /// The widest code within these limits per provider and per region.
     fn code_within(&self, limit: u8, spread: u8, policy: &Policy) -> Option<Code> {
-        let (per_provider, spread) = (usize::from(limit), usize::from(spread));
+        let per_provider = usize::from(limit);
+        let spread = usize::from(spread);
         let n = self.nodes.slots(per_provider, spread).min(STRIPE_WIDTH_DEFAULT);
         let lost = policy.loss_at_limits(per_provider, spread) + self.zone_loss(policy, spread);
         let code = Code::surviving(policy, n, spread, lost)?;
@@ -212,7 +215,8 @@ impl Search<'_> {
 
     /// Explains to the operator why no scheme exists.
     fn obstacle(&self, policy: &Policy) -> String {
-        let (regions, providers) = (self.nodes.regions.len(), self.nodes.providers.len());
+        let regions = self.nodes.regions.len();
+        let providers = self.nodes.providers.len();
         if self.nodes.total() < 2 {
             return format!("there {} to place shards on", are(self.nodes.total(), "node"));
         }

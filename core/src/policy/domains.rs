@@ -65,7 +65,8 @@ impl<'a> Domains<'a> {
     pub fn worst_loss(&self, providers: usize, regions: usize, n: usize, spread: usize) -> usize {
         // worst[p][f]: the most that p providers and f single regions of those seen so far can
         // hold. More than n of either is no worse than n, since each holds a shard.
-        let (p_max, f_max) = (providers.min(self.providers.len()), regions.min(self.regions.len()));
+        let p_max = providers.min(self.providers.len());
+        let f_max = regions.min(self.regions.len());
         let mut worst = vec![vec![0usize; f_max + 1]; p_max + 1];
         for sizes in self.providers.values() {
             let mut held: Vec<usize> = sizes.iter().map(|size| (*size).min(spread)).collect();

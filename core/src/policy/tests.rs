@@ -250,7 +250,8 @@ proptest! {
         nodes in 0u8..2,
         stripe: [u8; 16],
     ) {
-        let (policy, cluster) = (Policy { providers, regions, nodes, floor_nodes: 1 }, cluster_of(&shape));
+        let policy = Policy { providers, regions, nodes, floor_nodes: 1 };
+        let cluster = cluster_of(&shape);
         let cheapest = cheapest_by_trial(&shape, &policy);
         let Ok(scheme) = compile(&policy, &cluster) else {
             prop_assert_eq!(cheapest, None);
@@ -307,7 +308,8 @@ proptest! {
         let policy = Policy { regions, nodes, providers, floor_nodes: 1 };
         // Three bits say which providers are lost, and nine which regions.
         let left = |choice: u32| {
-            let (whole, single) = (choice & 7, choice >> 3);
+            let whole = choice & 7;
+            let single = choice >> 3;
             let is_named = whole.count_ones() <= u32::from(providers) && single.count_ones() <= u32::from(regions);
             let stays = |&&(p, r): &&(u8, u8)| whole >> p & 1 == 0 && single >> (3 * p + r) & 1 == 0;
             is_named.then(|| shards.iter().filter(stays).count())

@@ -132,7 +132,9 @@ impl Chain {
         let stay: Vec<f64> = (0..self.len()).map(|state| (pace - out(state)) / pace).collect();
         let mut here = vec![0.0; self.len()];
         here[start] = 1.0;
-        let (mut lost, mut total, mut log_weight) = (0.0, 0.0, -mean);
+        let mut lost = 0.0;
+        let mut total = 0.0;
+        let mut log_weight = -mean;
         for step in 0..steps as u64 {
             // Probability that the clock ticks exactly `step` times, times that of being lost by
             // then.
@@ -186,7 +188,8 @@ mod tests {
 
     #[test]
     fn ford_table_and_its_chain() {
-        let (loss, repair) = (8.1345e-3, 66.013);
+        let loss = 8.1345e-3;
+        let repair = 66.013;
         for (copies, expected) in [(2, 4.990e5), (3, 1.350e9), (4, 2.739e12), (5, 4.446e15)] {
             let closed = ford_mttf(copies, loss, repair);
             close(closed, expected, 1e-3);
@@ -262,7 +265,8 @@ mod tests {
                     chain.step(from, to, rates.next().unwrap()).unwrap();
                 }
             }
-            let (slices, end) = (400, 60.0);
+            let slices = 400;
+            let end = 60.0;
             let width = end / slices as f64;
             let kept = |i: usize| 1.0 - chain.lost_by(0, i as f64 * width).unwrap();
             // Simpson's rule.

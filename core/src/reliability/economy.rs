@@ -67,7 +67,8 @@ impl Cost {
 
 /// The yearly cost model.
 pub fn cost(grid: Grid, prices: Prices, used: Use) -> Cost {
-    let (overhead, regions) = (grid.overhead(), grid.regions() as f64);
+    let overhead = grid.overhead();
+    let regions = grid.regions() as f64;
     let fetched = grid.k().saturating_sub(grid.shards()) as f64 / grid.k() as f64;
     Cost {
         store: overhead * prices.store * MONTHS,

@@ -97,7 +97,8 @@ impl Grid {
     /// share `region` of the time, and nodes of live regions for the share `node`, all
     /// independently.
     pub fn unavailability(self, region: f64, node: f64) -> Result<f64, BadModel> {
-        let (region, node) = (probability("region outage", region)?, probability("node outage", node)?);
+        let region = probability("region outage", region)?;
+        let node = probability("node outage", node)?;
         let width = self.shards - self.local;
         let mut of_one = vec![0.0; width + 1];
         of_one[width] += region;

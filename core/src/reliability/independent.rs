@@ -23,7 +23,8 @@ pub struct Window {
 /// per year. Lost shards are replaced at the end of each window (Backblaze,
 /// erasure-coding-durability, 2018).
 pub fn repair_window(n: usize, m: usize, shard_rate: f64, window: f64) -> Result<Window, BadModel> {
-    let (shard_rate, window) = (rate("shard loss rate", shard_rate)?, positive("window", window)?);
+    let shard_rate = rate("shard loss rate", shard_rate)?;
+    let window = positive("window", window)?;
     let shard = -(-shard_rate * window).exp_m1();
     let stripe = more_than(n, m, shard)?;
     Ok(Window { shard, stripe, annual: -((-stripe).ln_1p() / window).exp_m1() })

@@ -159,7 +159,8 @@ impl RegionModel {
 
 /// The transitions out of a state, with their rates.
 fn events(grid: Grid, rates: &Rates, providers: &[usize], losses: &Losses) -> Vec<(Losses, f64)> {
-    let (s, dead) = (grid.shards(), grid.shards() + 1);
+    let s = grid.shards();
+    let dead = grid.shards() + 1;
     let mut events = Vec::new();
     let mut add = |region: usize, to: usize, per_year: f64| {
         if per_year > 0.0 {
@@ -216,7 +217,8 @@ fn sorted(losses: Losses, providers: &[usize]) -> Losses {
 /// rebuild time, which no number of shards prevents. It is R!/(R−f−1)! · λ^(f+1) · τ^f / f! for
 /// independent rebuilds.
 pub fn floor(regions: usize, survived: usize, region_loss: f64, rebuild_years: f64) -> Result<f64, BadModel> {
-    let (loss, rebuild) = (rate("region loss", region_loss)?, rate("rebuild time", rebuild_years)?);
+    let loss = rate("region loss", region_loss)?;
+    let rebuild = rate("rebuild time", rebuild_years)?;
     if survived >= regions || regions > crate::limits::STRIPE_SHARDS_MAX {
         return Err(BadModel::Shape("there must be at most 32 regions, and more than are survived"));
     }

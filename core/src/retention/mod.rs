@@ -162,7 +162,8 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
 /// has only good, confirmed, trusted snapshots, so others neither use up counts nor move the start of spans.
 /// The last has all, so a bad result or a suspicion never removes a snapshot.
 fn by_rules(policy: &Policy, now_ms: u64, complete: &[&Candidate], trusted: &[bool]) -> Vec<Vec<Reason>> {
-    let (mut all, mut seen) = (vec![Vec::<Reason>::new(); complete.len()], BTreeSet::new());
+    let mut all = vec![Vec::<Reason>::new(); complete.len()];
+    let mut seen = BTreeSet::new();
     let views = BackupResult::ALL.into_iter().flat_map(|worst| [(worst, true), (worst, false)]);
     let views =
         views.flat_map(|view| [Candidate::worst_result, Candidate::result].map(|result| (view, result)));

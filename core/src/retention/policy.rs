@@ -337,7 +337,8 @@ impl FromStr for Policy {
         if text.len() > RETENTION_BYTES_MAX {
             return Err(BadPolicy::TooLong);
         }
-        let (mut policy, mut seen) = (Policy::default(), Vec::new());
+        let mut policy = Policy::default();
+        let mut seen = Vec::new();
         for part in text.split_whitespace() {
             let bad = || BadPolicy::Word(part.into());
             let (word, value) = part.split_once('=').ok_or_else(bad)?;

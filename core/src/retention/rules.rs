@@ -93,7 +93,8 @@ impl View<'_> {
         if *count == Count::NONE || !(progress.opens(self.moment) || self.is_oldest()) {
             return None;
         }
-        let (rule, newer) = (progress.rule, count.limit());
+        let rule = progress.rule;
+        let newer = count.limit();
         if let Some(left) = newer {
             *count = Count::from(left - 1);
         }

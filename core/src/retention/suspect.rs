@@ -82,7 +82,8 @@ impl Candidate {
 /// Which snapshots are trusted, given the result of [`judge`]. Encrypted files do not change again,
 /// so the snapshots that follow a tagged one are suspect too.
 pub(super) fn trusted(newest_first: &[&Candidate], suspicions: &[Option<Suspicion>]) -> Vec<bool> {
-    let (mut trusted, mut until_ms) = (vec![false; suspicions.len()], 0);
+    let mut trusted = vec![false; suspicions.len()];
+    let mut until_ms = 0;
     for (at, candidate) in newest_first.iter().enumerate().rev() {
         if candidate.looks_encrypted() {
             until_ms = candidate.committed_ms.saturating_add(SUSPECT_BASELINE_MS);
@@ -114,8 +115,10 @@ pub(super) fn before_jumps(
 }
 
 fn clock(candidate: &Candidate) -> Option<Suspicion> {
-    let (label, committed) = (candidate.label_ms, candidate.committed_ms);
-    let (ahead, behind) = (label.saturating_sub(committed), committed.saturating_sub(label));
+    let label = candidate.label_ms;
+    let committed = candidate.committed_ms;
+    let ahead = label.saturating_sub(committed);
+    let behind = committed.saturating_sub(label);
     if ahead > SUSPECT_AHEAD_MS {
         return Some(Suspicion::Ahead { by_ms: ahead });
     }

@@ -32,7 +32,8 @@ fn month_days(year: u64, month: u64) -> u64 {
 fn fields(ms: u64, offset_min: i64) -> [u64; 6] {
     let local = (ms as i64 + offset_min * 60_000) as u64;
     let day = local / DAY;
-    let (mut year, mut left) = (1970, day);
+    let mut year = 1970;
+    let mut left = day;
     while left >= 365 + leap(year) {
         left -= 365 + leap(year);
         year += 1;
@@ -45,7 +46,8 @@ fn fields(ms: u64, offset_min: i64) -> [u64; 6] {
     }
     // The ISO week is that of its Thursday: the year the Thursday is in, and how many came before
     // it in that year.
-    let (mut iso_year, mut thursday) = (year, of_year as i64 + 3 - ((day + 3) % 7) as i64);
+    let mut iso_year = year;
+    let mut thursday = of_year as i64 + 3 - ((day + 3) % 7) as i64;
     if thursday < 0 {
         iso_year -= 1;
         thursday += (365 + leap(iso_year)) as i64;
@@ -587,7 +589,8 @@ fn any_history(odd: bool) -> impl Strategy<Value = Vec<Candidate>> {
         (prop::bool::weighted(0.1), prop::bool::weighted(0.1), prop::bool::weighted(0.1), 0u64..40 * DAY);
     let one = (gap, zone, any_tags(), bytes, odds, 0u8..3);
     (0..20_000 * DAY, prop::collection::vec(one, 0..40)).prop_map(move |(start, list)| {
-        let (mut ms, mut all) = (start + 800 * DAY, Vec::new());
+        let mut ms = start + 800 * DAY;
+        let mut all = Vec::new();
         for (n, (gap, zone, tags, bytes, (partial, verified, locked, clock), group)) in
             list.into_iter().enumerate()
         {
@@ -726,7 +729,8 @@ proptest! {
         for rule in [Rule::Hourly, Rule::Daily, Rule::Weekly, Rule::Monthly, Rule::Yearly] {
             let bucket = moment.bucket(rule).unwrap();
             let start = moment.bucket_start(rule, bucket);
-            let (next, c) = (moment.bucket_start(rule, bucket + 1), |ms| Candidate { utc_offset_min: Some(offset), ..snapshot(0, ms) });
+            let next = moment.bucket_start(rule, bucket + 1);
+            let c = |ms| Candidate { utc_offset_min: Some(offset), ..snapshot(0, ms) };
             prop_assert!(start <= ms && ms < next);
             let own = label(rule, &c(ms), 0);
             prop_assert_eq!(&label(rule, &c(start), 0), &own);

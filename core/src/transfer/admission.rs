@@ -104,8 +104,8 @@ impl Admission {
         let yields = !is_foreground && !matches!(request, Request::Export(_));
         let since = Instant::now() + Duration::from_millis(if yields { MAINTENANCE_YIELD_MS } else { 0 });
         self.issued += 1;
-        let (ticket, (grant, granted)) =
-            (((request != Request::Control).then_some(since), self.issued), oneshot::channel());
+        let ticket = ((request != Request::Control).then_some(since), self.issued);
+        let (grant, granted) = oneshot::channel();
         self.waiting.insert(ticket, (Entry { store, request, is_foreground }, grant));
         self.start_waiting();
         (ticket, granted)
@@ -125,7 +125,8 @@ impl Admission {
         let Some(&(Entry { store, request, .. }, began)) = self.running.get(&ticket) else { return };
         self.note_progress(store);
         let Some((direction, bytes)) = request.large() else { return };
-        let (window, running) = (self.windows[direction], self.large_running(direction));
+        let window = self.windows[direction];
+        let running = self.large_running(direction);
         let is_slow =
             began.elapsed() > Duration::from_millis(TRANSFER_LATENCY_MS + bytes / TRANSFER_BYTES_PER_MS_MIN);
         let adapted = if is_slow { window - 1 } else { window + usize::from(running >= window) };

@@ -22,7 +22,8 @@ async fn shards_leave_a_connection_for_control_and_a_transfer_for_each_store() {
 
 #[tokio::test(start_paused = true)]
 async fn a_command_goes_before_maintenance_which_does_not_starve() {
-    let (queue, order) = (Arc::<Scheduler>::default().queue("a", 1), RefCell::new(String::new()));
+    let queue = Arc::<Scheduler>::default().queue("a", 1);
+    let order = RefCell::new(String::new());
     let send = async |(name, after): (char, u64)| {
         sleep(Duration::from_secs(after)).await;
         let _slot = Tracker::new(name.is_uppercase()).follow(queue.admit(SHARD)).await;
@@ -36,7 +37,8 @@ async fn a_command_goes_before_maintenance_which_does_not_starve() {
 #[tokio::test(start_paused = true)]
 async fn the_window_follows_the_rate_of_the_line() {
     for (mbit, expected) in [(1, 2..=2), (10, 5..=15), (500, 33..=33)] {
-        let (queue, running) = (Arc::<Scheduler>::default().queue("a", 100), Cell::new(0));
+        let queue = Arc::<Scheduler>::default().queue("a", 100);
+        let running = Cell::new(0);
         let send = async |_| {
             let slot = queue.admit(SHARD).await;
             let beside = running.replace(running.get() + 1) + 1;

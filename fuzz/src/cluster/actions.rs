@@ -131,7 +131,8 @@ impl Harness {
     async fn renew(&self) -> Result<()> {
         let mut api = None;
         drop(self.client.with_catalogue(|inner| api.insert(inner).clone()));
-        let (api, session) = (api.expect("the closure was called"), SessionId([self.actions; 16]));
+        let api = api.expect("the closure was called");
+        let session = SessionId([self.actions; 16]);
         api.open_session(session, self.repository.id(), 0).await?;
         api.renew_session(session).await
     }
@@ -151,7 +152,8 @@ impl Harness {
     }
 
     async fn retain(&self) -> Result<()> {
-        let (repository, id) = (&self.repository, self.snapshot.id);
+        let repository = &self.repository;
+        let id = self.snapshot.id;
         let policy = "last=9 weekly=2 within=1y within-monthly=3m".parse().expect("a policy");
         let keep = Keep { policy, ..Keep::default() };
         repository.plan_forget(&keep, &Filter::default()).await?;
@@ -164,7 +166,8 @@ impl Harness {
     }
 
     async fn configure(&self) -> Result<()> {
-        let (repository, operator) = (&self.repository, self.client.operator()?);
+        let repository = &self.repository;
+        let operator = self.client.operator()?;
         repository.set_policy(POLICY).await?;
         repository.tag(&repository.latest().await?, &TagChange::Set(vec![self.actions.to_string()])).await?;
         repository.lock(Some(RepoLock { mode: LockMode::Governance, for_ms: 1 }), true).await?;
@@ -173,7 +176,9 @@ impl Harness {
     }
 
     async fn jobs(&self) -> Result<()> {
-        let (operator, repo, run) = (self.client.operator()?, self.repository.id(), [self.actions; 16]);
+        let operator = self.client.operator()?;
+        let repo = self.repository.id();
+        let run = [self.actions; 16];
         for report in [
             JobReport::Begin { run, for_ms: 1_000, promised_ms: Some(1) },
             JobReport::Saved { run, snapshot: self.snapshot.id },
@@ -185,7 +190,8 @@ impl Harness {
     }
 
     async fn access(&self) -> Result<()> {
-        let (operator, repo) = (self.client.operator()?, Some(self.repository.id()));
+        let operator = self.client.operator()?;
+        let repo = Some(self.repository.id());
         operator.grant(&name(), Role::Backup, repo).await?;
         operator.clients().await?;
         operator.revoke(&name(), repo).await.map(drop)
@@ -205,7 +211,8 @@ impl Harness {
     }
 
     async fn plan(&self) -> Result<()> {
-        let (operator, [from, to]) = (self.client.operator()?, regions());
+        let operator = self.client.operator()?;
+        let [from, to] = regions();
         let like = self.client.topology().await?.nodes.pop();
         let added = like.map(|like| NodeRecord { id: NodeId(1), name: name(), ..like });
         operator.plan(&[Change::Drain(self.last())], true, added.as_slice()).await?;
@@ -215,7 +222,8 @@ impl Harness {
     }
 
     async fn reshape(&self) -> Result<()> {
-        let (operator, [to, from]) = (self.client.operator()?, regions());
+        let operator = self.client.operator()?;
+        let [to, from] = regions();
         let mut epoch = self.client.status().await?.epoch;
         epoch = operator.stage(epoch, &[Change::Drain(self.last())]).await.unwrap_or(epoch);
         epoch = operator.apply(epoch, None, false, true).await.unwrap_or(epoch);
@@ -244,7 +252,8 @@ impl Harness {
     }
 
     async fn budget(&self) -> Result<()> {
-        let ([from, to], much) = (regions(), Some(1 << 30));
+        let [from, to] = regions();
+        let much = Some(1 << 30);
         let link = LinkBudget { from, to: to.clone(), bytes_s: much, bytes_day: much, micros_gib: 20_000 };
         let upkeep = Upkeep { links: vec![link], spend_micros_day: much, ..Upkeep::default() };
         self.client.operator()?.set_upkeep(upkeep).await?;

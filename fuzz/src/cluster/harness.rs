@@ -98,7 +98,8 @@ pub struct Harness {
 impl Harness {
     /// Starts a healthy cluster and makes the first backup.
     pub async fn start() -> Self {
-        let (world, proxy) = (World::new(1, None), Proxy::default());
+        let world = World::new(1, None);
+        let proxy = Proxy::default();
         let hub = Hub::new(world.clone());
         let member = |at| Member {
             at,
@@ -113,7 +114,8 @@ impl Harness {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let host = Machine::new(&world, &hub, 100).host;
-        let (profile, parts) = (IDENTITIES.profile.clone(), PartSizes { whole_bytes_max: 0, ordinals: 64 });
+        let profile = IDENTITIES.profile.clone();
+        let parts = PartSizes { whole_bytes_max: 0, ordinals: 64 };
         let client = Client::connect_with_part_sizes(host, profile, Freshness::Confirmed, parts).await;
         let client = client.expect("the cluster answers");
         let repository = client.create_repository(OWNER, POLICY, OWNER, KdfParams::CHEAPEST).await;
@@ -152,7 +154,9 @@ impl Member {
 
     /// Starts the node.
     pub fn start(&self) {
-        let (host, config, kept) = (self.machine.host.clone(), self.config(), self.node.clone());
+        let host = self.machine.host.clone();
+        let config = self.config();
+        let kept = self.node.clone();
         let credentials = IDENTITIES.nodes[self.at].1.clone();
         self.serve(async move {
             let node = Node::start(host, config, credentials).await.ok()?;
@@ -162,8 +166,10 @@ impl Member {
 
     /// Starts the node in recovery mode, serving only its shards.
     pub fn rescue(&self) {
-        let (host, config) = (self.machine.host.clone(), self.config());
-        let (credentials, admins) = (IDENTITIES.nodes[self.at].1.clone(), config.admins.clone());
+        let host = self.machine.host.clone();
+        let config = self.config();
+        let credentials = IDENTITIES.nodes[self.at].1.clone();
+        let admins = config.admins.clone();
         self.serve(async move {
             let node = RecoveryNode::start(host, config, credentials).await.ok()?;
             Some(rpc::recovery_routes(node.context(), Arc::default(), &admins))
@@ -178,7 +184,9 @@ impl Member {
     }
 
     fn serve(&self, routes: impl Future<Output = Option<rpc::Routes>> + Send + 'static) {
-        let (at, host, proxy) = (self.at, self.machine.host.clone(), self.proxy.clone());
+        let at = self.at;
+        let host = self.machine.host.clone();
+        let proxy = self.proxy.clone();
         self.scope.spawn(at as u64, async move {
             let Some(routes) = routes.await else { return };
             let tls = Tls::new(&IDENTITIES.nodes[at].1, host.clock).expect("our own credentials");
@@ -195,7 +203,8 @@ impl Member {
     }
 
     fn config(&self) -> Config {
-        let (at, region) = (self.at, self.at / 2);
+        let at = self.at;
+        let region = self.at / 2;
         let text = format!(
             r#"cluster = "{CLUSTER}"
             name = "n{at}"

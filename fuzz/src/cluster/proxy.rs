@@ -76,7 +76,8 @@ impl Mutation {
     async fn apply(self, body: Body) -> Body {
         let whole = body.collect().await.unwrap_or_default();
         let trailers = whole.trailers().cloned().map(Ok);
-        let (mut frames, mut messages) = (whole.to_bytes(), Vec::new());
+        let mut frames = whole.to_bytes();
+        let mut messages = Vec::new();
         while frames.try_get_u8().is_ok() {
             let len = frames.get_u32() as usize;
             let message = DynamicMessage::decode(self.descriptor(), frames.split_to(len));
@@ -216,7 +217,8 @@ impl Proxy {
 
     /// Puts the proxy in front of these services.
     pub fn before(&self, routes: Routes) -> Routes {
-        let (proxy, routes) = (self.clone(), routes.prepare());
+        let proxy = self.clone();
+        let routes = routes.prepare();
         let pass = tower::service_fn(move |call| proxy.clone().pass(routes.clone(), call));
         axum::Router::new().fallback_service(pass).into()
     }

@@ -81,7 +81,8 @@ pub(crate) fn estimate_at(
     if usage.every.is_zero() {
         return Err(Exit::failure("the interval between backups must be greater than zero"));
     }
-    let (scheme, nodes) = (scheme_for(stores)?, stores.iter().map(|store| store.nodes).sum());
+    let scheme = scheme_for(stores)?;
+    let nodes = stores.iter().map(|store| store.nodes).sum();
     let model = Model {
         layout: Layout { k: scheme.k(), n: scheme.n(), nodes },
         timing,
@@ -136,8 +137,8 @@ impl StoreCost {
     }
 
     fn add_locks(&mut self, period: LockPeriod, model: &Model) {
-        let ((garbage, traffic), StoreCost { prices, counts, .. }) =
-            (model.locking(self.nodes, period), &*self);
+        let (garbage, traffic) = model.locking(self.nodes, period);
+        let StoreCost { prices, counts, .. } = &*self;
         let locked = Counts { stored: counts.stored + garbage, month: counts.month + traffic, ..*counts };
         let bill = |counts: &Counts| {
             prices.storage(counts.stored, counts.month.uploaded)
@@ -322,7 +323,8 @@ mod tests {
             let bill = cost(at(host), usual);
             assert!((bill.storage - storage).abs() < 0.02 && bill.egress == 0.0, "{bill:?}");
         }
-        let (standard, cold) = (prices::S3, prices::S3.in_class(Some("GLACIER_IR")));
+        let standard = prices::S3;
+        let cold = prices::S3.in_class(Some("GLACIER_IR"));
         assert!((cost(cold, usual).egress / cost(standard, usual).egress - 0.12 / 0.09).abs() < 0.001);
         let weekly = Usage { backup: usual.stored / 7, ..usual };
         assert!(

@@ -47,7 +47,8 @@ pub struct Usage {
 
 impl Default for Usage {
     fn default() -> Self {
-        let (every, duration) = (Duration::from_secs(86_400), Duration::from_secs(600));
+        let every = Duration::from_secs(86_400);
+        let duration = Duration::from_secs(600);
         Usage { stored: 1 << 40, backup: 2 << 30, every, duration }
     }
 }
@@ -143,7 +144,8 @@ impl Model {
     /// The counts of `nodes` of the cluster's nodes.
     pub fn counts(&self, nodes: usize) -> Counts {
         let Layout { k, n, nodes: all } = self.layout;
-        let (stored, share) = (self.usage.stored as f64, nodes as f64 / all as f64);
+        let stored = self.usage.stored as f64;
+        let share = nodes as f64 / all as f64;
         let exports = self.export(stored).uploaded * EXPORT_BASES_KEPT as f64;
         Counts {
             stored: (stored * n as f64 / k as f64 + exports) * share,
@@ -156,7 +158,8 @@ impl Model {
 
     /// The bytes and the monthly traffic that Object Lock adds for `nodes` of the cluster's nodes.
     pub fn locking(&self, nodes: usize, period: LockPeriod) -> (f64, Traffic) {
-        let (month, share) = (self.counts(nodes).month, nodes as f64 / self.layout.nodes as f64);
+        let month = self.counts(nodes).month;
+        let share = nodes as f64 / self.layout.nodes as f64;
         let months = |ms: u64| ms as f64 / 1_000.0 / MONTH_S;
         // As much is deleted as is uploaded, and it stays for this long on average.
         let kept = months(period.as_ms() + period.pass_ms() + period.step_ms() / 2);
@@ -173,7 +176,8 @@ impl Model {
 
     /// The shards of the data packs, a tree pack, and the kept exports with their increments.
     fn live_shards(&self) -> f64 {
-        let (stored, day) = (self.usage.stored as f64, Duration::from_millis(EXPORT_BASE_AGE_MS));
+        let stored = self.usage.stored as f64;
+        let day = Duration::from_millis(EXPORT_BASE_AGE_MS);
         let increments = self.exports_per_backup() * day.div_duration_f64(self.usage.every);
         let exports = self.export_deletion(stored) + self.export_deletion(0.0) * increments;
         (self.each_shard(stored, |_| DELETION) + exports * EXPORT_BASES_KEPT as f64).deletes
@@ -208,8 +212,8 @@ impl Model {
     /// replaced after a number of increments.
     fn daily_exports(&self) -> Traffic {
         let stored = self.usage.stored as f64;
-        let (replacement, rows) =
-            (self.export(stored) + self.export_deletion(stored), index_bytes(stored, CHUNK_BYTES, ROW_BYTES));
+        let replacement = self.export(stored) + self.export_deletion(stored);
+        let rows = index_bytes(stored, CHUNK_BYTES, ROW_BYTES);
         if rows < CATALOGUE_LARGE_BYTES as f64 {
             return replacement * (EXPORT_BASE_DAILY_BYTES as f64 / rows).min(1.0);
         }
@@ -228,7 +232,8 @@ impl Model {
     }
 
     fn backup(&self) -> Traffic {
-        let (bytes, exports) = (self.usage.backup as f64, self.exports_per_backup());
+        let bytes = self.usage.backup as f64;
+        let exports = self.exports_per_backup();
         let trees = upload(0.0) * self.layout.n as f64;
         let packs = (bytes / PACK_BYTES_DEFAULT as f64).floor();
         let checks =
@@ -256,7 +261,8 @@ impl Model {
     /// just sparse enough for compaction, which downloads and uploads their live chunks.
     fn collection(&self) -> Traffic {
         let Layout { k, n, .. } = self.layout;
-        let (garbage, percent) = (self.usage.backup as f64, f64::from(self.timing.compact_below));
+        let garbage = self.usage.backup as f64;
+        let percent = f64::from(self.timing.compact_below);
         let live = (garbage * percent / (100.0 - percent)).min(self.usage.stored as f64);
         self.each_shard(live, download) * (k as f64 / n as f64)
             + self.each_shard(live, upload)
@@ -270,7 +276,8 @@ impl Model {
     /// Each node checks that its store is present and its own, and lists it.
     fn listing(&self) -> Traffic {
         let packs = (self.usage.stored as f64 / PACK_BYTES_DEFAULT as f64).ceil();
-        let (shards, nodes) = (packs * self.layout.n as f64, self.layout.nodes as f64);
+        let shards = packs * self.layout.n as f64;
+        let nodes = self.layout.nodes as f64;
         let pages = (shards / nodes / LISTED_PER_REQUEST).floor() + 1.0;
         (CHECK * 2.0 + Traffic { writes: pages, ..NONE }) * nodes
             + Traffic { downloaded: shards * LISTED_BYTES, ..NONE }
@@ -299,8 +306,8 @@ impl Model {
         if self.timing.export_every.is_zero() {
             return NONE;
         }
-        let (rows, scheme) =
-            (index_bytes(bytes, CHUNK_BYTES, ROW_BYTES), export_scheme(self.layout.nodes, 1));
+        let rows = index_bytes(bytes, CHUNK_BYTES, ROW_BYTES);
+        let scheme = export_scheme(self.layout.nodes, 1);
         let parts = (rows / EXPORT_PART_BYTES as f64).ceil().max(1.0);
         cost(rows / parts / scheme.k() as f64) * (parts * scheme.n() as f64)
     }

@@ -31,7 +31,8 @@ pub async fn remove_leaving(
     is_awaited: bool,
     given_up: &[Region],
 ) -> Result<(), Exit> {
-    let (mut idle_polls, works) = (0, supervisor::working_stores(supervisor));
+    let mut idle_polls = 0;
+    let works = supervisor::working_stores(supervisor);
     let mut keeps_copies = false;
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();

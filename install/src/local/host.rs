@@ -81,8 +81,8 @@ impl<'a> Host<'a> {
     /// Answers on the control socket. Returns if another `up` is to take this one's place.
     pub async fn answer(&self, listener: Option<UnixListener>) {
         let Some(listener) = listener else { return std::future::pending().await };
-        let (mut connections, mut recording) =
-            (FuturesUnordered::new(), pin!(self.keep_recording_presence()));
+        let mut connections = FuturesUnordered::new();
+        let mut recording = pin!(self.keep_recording_presence());
         loop {
             tokio::select! {
                 biased;
@@ -212,8 +212,8 @@ impl ShortRun for Host<'_> {
     async fn notify(&self) {
         let mut changes = self.targets.subscribe();
         loop {
-            let (cluster, targets) =
-                (Cluster::of_profile(self.global.clone()), changes.borrow_and_update().clone());
+            let cluster = Cluster::of_profile(self.global.clone());
+            let targets = changes.borrow_and_update().clone();
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}

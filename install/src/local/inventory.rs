@@ -23,8 +23,11 @@ fn own_name() -> String {
 }
 
 pub(super) async fn describe(client: &Client, global: &Global) -> Result<String, Exit> {
-    let (operator, report) = (client.operator()?, local_cluster::report(client, global.profile()).await?);
-    let (jobs, mut text, mut spare) = (operator.jobs(None).await?, TITLE.to_owned(), usize::MAX);
+    let operator = client.operator()?;
+    let report = local_cluster::report(client, global.profile()).await?;
+    let jobs = operator.jobs(None).await?;
+    let mut text = TITLE.to_owned();
+    let mut spare = usize::MAX;
     for repository in operator.repositories().await? {
         let mut machines = BTreeMap::<String, Vec<&str>>::new();
         for name in
@@ -45,10 +48,9 @@ pub(super) async fn describe(client: &Client, global: &Global) -> Result<String,
 
 /// `spare` stores may be lost by the policies, which holds only while all data is fully redundant.
 fn needed(report: &Report, spare: usize) -> String {
-    let (labels, status) = (
-        BTreeSet::from_iter(report.members().filter(|n| !n.node.is_witness()).map(|n| &n.node.region)),
-        report.status(),
-    );
+    let labels =
+        BTreeSet::from_iter(report.members().filter(|n| !n.node.is_witness()).map(|n| &n.node.region));
+    let status = report.status();
     let (all, noun) = match report.stores().len() {
         0 => (labels.len(), "regions"),
         stores => (stores, "stores"),

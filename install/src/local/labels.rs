@@ -38,7 +38,8 @@ pub(super) async fn complete(
     }
     let recorded = if is_lost { in_stores(&stores, &lacking, global).await? } else { Vec::new() };
     for at in lacking {
-        let (store, text) = (&stores[at], args.labelled_stores[at].trim());
+        let store = &stores[at];
+        let text = args.labelled_stores[at].trim();
         let label = match of_saved(store) {
             None if is_lost && recorded[at].is_none() => return Err(without_label(store)),
             None if is_lost => recorded[at].clone(),

@@ -89,7 +89,8 @@ pub fn run<'a>(
         };
         drop(no_starts);
         let saved = State::load(&args.dir)?;
-        let (args, is_new) = (&labels::complete(args, saved.as_ref(), global).await?, saved.is_none());
+        let args = &labels::complete(args, saved.as_ref(), global).await?;
+        let is_new = saved.is_none();
         if is_new {
             plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
         }
@@ -250,8 +251,8 @@ async fn supervise(
         }
     };
     let targets = Target::from_saved(&state.notify)?;
-    let (supervisor, first_status) =
-        (supervisor::start(dir, state, crate::monitor::http::services())?, OnceCell::new());
+    let supervisor = supervisor::start(dir, state, crate::monitor::http::services())?;
+    let first_status = OnceCell::new();
     let publish =
         || first_status.get().map_or(Ok(()), |status| supervisor::publish(dir, &supervisor, status));
     let republish = || publish().unwrap_or_else(|exit| eprintln!("warning: {}", exit.message));
@@ -336,7 +337,8 @@ async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) ->
 
 /// Works out the new state and tests the new stores. Also returns whether there are any, or new locks.
 async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), Exit> {
-    let (given, mut state) = (args.stores()?, saved.unwrap_or_else(State::new));
+    let given = args.stores()?;
+    let mut state = saved.unwrap_or_else(State::new);
     flags::configure(&mut state, args)?;
     let has_new_stores = plan::apply(&args.dir, &mut state, given, &args.removed_labels()?).await?;
     Ok((state, has_new_stores))

@@ -40,7 +40,8 @@ pub async fn update(global: &Global) {
         return;
     };
     let updated = async {
-        let (client, state) = (profile::connect(global).await?, State::load(&dir)?);
+        let client = profile::connect(global).await?;
+        let state = State::load(&dir)?;
         if let Some(state) = &state {
             note::write_missing(&dir, state).await;
         }
@@ -66,7 +67,8 @@ fn save(dir: &Path, state: Option<&State>, inventory: Option<String>) -> Result<
     if old.lines().filter(|line| !line.starts_with(STAMP)).eq(new.lines()) {
         return Ok(());
     }
-    let (time, version) = (zone::time(SystemClock.now_ms()), crate::version::with_commit());
+    let time = zone::time(SystemClock.now_ms());
+    let version = crate::version::with_commit();
     let date = time.split(' ').next().unwrap_or_default();
     files::update(&path, &new.replacen('\n', &format!("\n{STAMP}{date} by Farshore {version}\n"), 1), false)
 }
@@ -116,7 +118,8 @@ fn of_machines(roster: &Roster, inventory: &str) -> String {
     let given = |(node, address): (&RosterNode, _)| {
         format!(" \\\n    {}", shell_word(format!("{}={address}", node.label)))
     };
-    let (nodes, given) = (describe_nodes(roster), roster.addresses().map(given).collect::<String>());
+    let nodes = describe_nodes(roster);
+    let given = roster.addresses().map(given).collect::<String>();
     let clients =
         String::from_iter(roster.clients.iter().map(|(name, login)| format!("  client {name} at {login}\n")));
     let preparations = preparations(roster);
@@ -210,7 +213,8 @@ Then put its files back in place with `farshore restore --all --target /`.
 /// The store with the options that say where it is and how it keeps shards.
 fn address(state: &State, member: &Member) -> String {
     let store = &member.store;
-    let (env, (endpoint, account)) = (store.environment().unwrap_or_default(), store.server());
+    let env = store.environment().unwrap_or_default();
+    let (endpoint, account) = store.server();
     let region = store.region.as_deref().or(env.get("AWS_REGION")).or(env.get("AWS_DEFAULT_REGION"));
     let options = [
         ("endpoint", store.endpoint.clone().or(endpoint).filter(|url| !url.contains(['@', '?']))),

@@ -18,8 +18,8 @@ pub fn write(file: &Path, dir: &Path) -> Result<Option<String>, Exit> {
     file.parent().filter(|_| is_for_user).map_or(Ok(()), files::make_dir)?;
     // A proxy's URL may hold a password.
     files::write(file, &text, variables.contains('@'))?;
-    let (scope, name) =
-        (if is_for_user { " --user" } else { "" }, file.file_name().unwrap_or_default().display());
+    let scope = if is_for_user { " --user" } else { "" };
+    let name = file.file_name().unwrap_or_default().display();
     let linger =
         if is_for_user { "\n  loginctl enable-linger    # or it stops when you log out" } else { "" };
     Ok(Some(format!("systemctl{scope} enable --now {name}{linger}")))
@@ -34,7 +34,8 @@ pub fn variables(env: &Environment) -> String {
 /// A system unit that runs as `user`, or without one a unit of the user's own service manager.
 fn unit(program: &Path, dir: &Path, user: Option<u32>, variables: &str) -> String {
     // systemd expands variables in arguments, but not in the program's path.
-    let (program, dir) = (quoted(program), quoted(dir).replace('$', "$$"));
+    let program = quoted(program);
+    let dir = quoted(dir).replace('$', "$$");
     let (user, target) =
         user.map_or((String::new(), "default"), |uid| (format!("User={uid}\n"), "multi-user"));
     format!(

@@ -156,7 +156,8 @@ async fn add_nodes(
     } else if !roster.is_founded {
         sync::set_endpoints(dir, roster)?;
     }
-    let (authority, mut certificates) = (authority(dir)?, Vec::new());
+    let authority = authority(dir)?;
+    let mut certificates = Vec::new();
     let mut uninstalled = BTreeSet::new();
     let mut founds = !roster.is_founded && plan.members.is_empty();
     for new in &plan.additions {
@@ -178,7 +179,8 @@ async fn add_nodes(
             keys: new.store.as_ref().map(|_| new.keys.clone()),
             bootstrap: std::mem::take(&mut founds).then(|| serde_json::json!(voters).to_string()),
         };
-        let (global, installs) = (survey.global, plan.installs_program(&new.address.login, survey));
+        let global = survey.global;
+        let installs = plan.installs_program(&new.address.login, survey);
         let session = survey.session(&new.address.login)?;
         // The node whose disk or port this one takes over would claim it at its next start.
         for old in plan
@@ -243,7 +245,8 @@ async fn remove_nodes(
     survey: &mut Survey<'_>,
     accepts_loss: bool,
 ) -> Result<(), Exit> {
-    let (global, ids) = (survey.global, Vec::from_iter(plan.removals.iter().map(|node| node.id)));
+    let global = survey.global;
+    let ids = Vec::from_iter(plan.removals.iter().map(|node| node.id));
     let names = Vec::from_iter(plan.removals.iter().map(|node| node.name.as_str())).join(", ");
     if !ids.is_empty() {
         print_info(
@@ -265,7 +268,8 @@ async fn remove_nodes(
 }
 
 async fn wait_until_removed(client: &Client, ids: &[NodeId], accepts_loss: bool) -> Result<(), Exit> {
-    let (mut idle_polls, mut last) = (0, None);
+    let mut idle_polls = 0;
+    let mut last = None;
     loop {
         let refusal = match removal::step(client, ids, accepts_loss).await {
             Ok(Removal::Done) => return Ok(()),

@@ -56,7 +56,8 @@ impl Newcomer {
         }
         let public = session.call(Request::MakeKey(name.clone())).await?;
         let (_, cert_pem) = authority.certify_client(name, public, validity).map_err(Exit::failure)?;
-        let (cluster, ca_pem) = (authority.cluster().to_string(), authority.ca_cert_pem().into());
+        let cluster = authority.cluster().to_string();
+        let ca_pem = authority.ca_cert_pem().into();
         let enrolled = session.ask(Request::Enrol { cluster, ca_pem, cert_pem, welcome }).await;
         self.0.close().await;
         enrolled

@@ -41,7 +41,8 @@ use survey::Survey;
 /// Whether these arguments of `setup` are about machines, and not about stores.
 pub fn is_meant(args: &SetupArgs, flags: &MachinesArgs) -> Result<bool, Exit> {
     let machines = args.labelled_stores.iter().filter(|text| GivenNode::is_meant(text)).count();
-    let (has_stores, has_machines) = (args.dir.join(UP_FILE).exists(), args.dir.join(roster::FILE).exists());
+    let has_stores = args.dir.join(UP_FILE).exists();
+    let has_machines = args.dir.join(roster::FILE).exists();
     if machines < args.labelled_stores.len() && (machines > 0 || (has_machines && !has_stores)) {
         return Err(Exit::failure(
             "give either stores or machines; a cluster of machines takes only PROVIDER/REGION=node://HOST/DIRECTORY",
@@ -70,7 +71,8 @@ pub fn setup<'a>(
     global: &'a Global,
 ) -> LocalBoxFuture<'a, Result<Outcome, Exit>> {
     Box::pin(async move {
-        let (dir, given) = (&args.dir, parse(&args.labelled_stores)?);
+        let dir = &args.dir;
+        let given = parse(&args.labelled_stores)?;
         if args.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
         {
             return Err(Exit::failure(

@@ -193,8 +193,8 @@ impl Plan {
             trust::check_current(dir, &member.installed, &member.address)?;
             let is_up = self.nodes.iter().any(|node| node.id == member.id && node.state == NodeState::Up);
             if is_up && !member.installed.is_active && member.needs_restart {
-                let (name, unit) =
-                    (&member.config.name, crate::node::systemd::Unit::of(&member.installed.dir));
+                let name = &member.config.name;
+                let unit = crate::node::systemd::Unit::of(&member.installed.dir);
                 return Err(Exit::failure(format!(
                     "node {name} counts as up, but not through {unit}, which would restart it"
                 )));

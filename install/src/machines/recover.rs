@@ -37,7 +37,8 @@ pub(super) async fn run<'a>(
         Exit::code(exit::UNAVAILABLE, "none of the given machines has answered with a node in that directory")
     };
     let config = found.first().ok_or_else(none)?.1.parsed()?;
-    let (cluster, own) = (config.cluster, dir.join("profile.toml"));
+    let cluster = config.cluster;
+    let own = dir.join("profile.toml");
     if found.iter().any(|(_, node)| node.parsed().is_ok_and(|other| other.cluster != cluster)) {
         return Err(Exit::failure("the given nodes belong to different clusters"));
     }
@@ -111,7 +112,8 @@ fn gather_roster(dir: &Path, found: &[(&GivenNode, Installed)], survey: &Survey<
     }
     for (given, node) in found {
         let config = node.parsed()?;
-        let (advertise, address) = (config.advertise.unwrap_or(config.listen), Some(given.address.clone()));
+        let advertise = config.advertise.unwrap_or(config.listen);
+        let address = Some(given.address.clone());
         roster.put(RosterNode { address, ..RosterNode::new(config.name, config.region, advertise) });
     }
     roster.is_founded = true;

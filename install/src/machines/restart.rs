@@ -85,7 +85,8 @@ pub(super) async fn start(
         survey.session(login)?.ask(Request::InstallProgram).await?;
     }
     configure(member, survey).await?;
-    let (dir, is_restart) = (member.installed.dir.clone(), member.needs_restart);
+    let dir = member.installed.dir.clone();
+    let is_restart = member.needs_restart;
     survey.session(login)?.ask(Request::Start { dir, is_restart, skips_wait }).await?;
     print_info(
         survey.global,
@@ -97,7 +98,8 @@ pub(super) async fn start(
 /// Waits until every node has been up for a while, and at most this many packs are degraded. Returns their
 /// number.
 async fn wait_until_healthy(client: &Client, degraded: u64, excused: Option<NodeId>) -> Result<u64, Exit> {
-    let (began, mut steady_since) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut steady_since = Instant::now();
     loop {
         let seen = client.detailed_status().await.map_err(|e| e.to_string());
         match seen.and_then(|(status, details)| fault(&status, &details, excused).map_or(Ok(status), Err)) {

@@ -216,7 +216,8 @@ impl Shell<'_> {
             return Ok(None);
         }
         let program = File::open("/proc/self/exe").map_err(Exit::failure)?;
-        let (bytes, copy) = (program.metadata().map_err(Exit::failure)?.len(), format!("\"{dir}/{STAGED}\""));
+        let bytes = program.metadata().map_err(Exit::failure)?.len();
+        let copy = format!("\"{dir}/{STAGED}\"");
         print_info(global, &format!("Copying this program to {} ({}).", self.login, Bytes(bytes)));
         let script = format!(
             "umask 022; mkdir -p \"{dir}\" && rm -f {copy} && cat >{copy} && test $(wc -c <{copy}) -eq {bytes} && \

@@ -77,7 +77,8 @@ impl<'a> Holders<'a> {
     }
 
     pub(super) async fn reach_with(mut survey: Survey<'a>, roster: Roster, cluster: String) -> Self {
-        let (mut reached, mut missed) = (Vec::new(), Vec::new());
+        let mut reached = Vec::new();
+        let mut missed = Vec::new();
         // Clients come first, because they must trust a CA before a node shows a certificate of it.
         for name in roster.clients.keys() {
             match reach_client(&roster, name, &cluster, survey.global).await {
@@ -94,7 +95,8 @@ impl<'a> Holders<'a> {
                 |node: &&Installed| node.parsed().is_ok_and(|config| config.cluster.to_string() == cluster);
             match survey.node_at(address).filter(is_own).cloned() {
                 Some(node) => {
-                    let (name, cert_pem) = (known.name.clone(), node.cert_pem.clone());
+                    let name = known.name.clone();
+                    let cert_pem = node.cert_pem.clone();
                     reached.push(Holder { name, cert_pem, place: Place::Node(address.clone(), node.into()) });
                 }
                 None if known.is_pending => {}
@@ -141,7 +143,8 @@ impl<'a> Holders<'a> {
     /// Gives each machine the CA certificates, and with a `validity` a new certificate for its key.
     pub async fn update(&mut self, dir: &Path, validity: Option<Validity>) -> Result<(), Exit> {
         let authority = authority(dir)?;
-        let (cluster, ca_pem) = (authority.cluster().to_string(), authority.ca_cert_pem());
+        let cluster = authority.cluster().to_string();
+        let ca_pem = authority.ca_cert_pem();
         // No node may show a certificate of a new CA before all others trust that.
         for validity in [None].into_iter().chain(validity.map(Some)) {
             for Holder { name, cert_pem, place } in &mut self.reached {
@@ -161,7 +164,9 @@ impl<'a> Holders<'a> {
                             .await?;
                     }
                     Place::Client(session) => {
-                        let (cluster, name, ca_pem) = (cluster.clone(), name.clone(), ca_pem.into());
+                        let cluster = cluster.clone();
+                        let name = name.clone();
+                        let ca_pem = ca_pem.into();
                         session.ask(Request::UpdateProfile { cluster, name, ca_pem, cert_pem }).await?;
                     }
                 }
@@ -222,7 +227,8 @@ async fn reach_client(roster: &Roster, name: &Name, cluster: &str, global: &Glob
 }
 
 fn is_signed_by(authority: &Authority, cert_pem: &str) -> bool {
-    let (cluster, ca_pem) = (authority.cluster(), authority.ca_cert_pem().into());
+    let cluster = authority.cluster();
+    let ca_pem = authority.ca_cert_pem().into();
     let held = Credentials { cluster, ca_pem, cert_pem: cert_pem.into(), key_pem: String::new() };
     matches!(Expiry::of(&held), Ok(Some(_)))
 }

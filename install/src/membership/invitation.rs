@@ -76,15 +76,16 @@ impl<'a> Invitation<'a> {
 
     /// Prints the command `farshore VERB CODE`, and returns the identity of the machine that has run it.
     pub async fn admit(self, guest: &Guest, verb: &str, extra: &str) -> Result<Caller, Exit> {
-        let (Invitation { authority, args, host_name, ttl, mut listener }, host) =
-            (self, real::client_host());
+        let Invitation { authority, args, host_name, ttl, mut listener } = self;
+        let host = real::client_host();
         let bound = listener.local_addr();
         let named = format!("{host_name}:{}", bound.rsplit(':').next().unwrap_or_default());
         let addr = args.advertise.clone().unwrap_or(if is_loopback(&bound) { bound } else { named });
         let code = JoinCode::new(addr, authority.ca_cert_pem(), host.entropy.as_ref());
         println!("On the new machine, within {}:\n  farshore {verb} {code}", args.ttl);
         println!("On a shared machine, omit the code and enter it at the prompt, or others could use it.");
-        let (deadline, mut refused) = (Instant::now() + ttl, 0);
+        let deadline = Instant::now() + ttl;
+        let mut refused = 0;
         let who = loop {
             let (stream, from) = match tokio::time::timeout_at(deadline, listener.accept()).await {
                 Ok(Ok(accepted)) => accepted,
@@ -116,7 +117,8 @@ pub async fn check(
     client: &Client,
     global: &Global,
 ) -> Result<Authority, Exit> {
-    let (authority, topology) = (authority(dir)?, client.topology().await?);
+    let authority = authority(dir)?;
+    let topology = client.topology().await?;
     if topology.cluster != authority.cluster() {
         return Err(Exit::failure("the CA in --dir and the profile belong to different clusters"));
     }

@@ -105,7 +105,8 @@ pub async fn finish(new: &Profile, welcome: &Welcome, global: &Global) -> Result
     let key_file = secret_path(new.cluster, &repository, "key")?;
     files::write(&profile, &new.to_toml(), true)?;
     files::write_bytes(&key_file, &welcome.key, true)?;
-    let (repository, key_file) = (String::from(repository), Some(key_file));
+    let repository = String::from(repository);
+    let key_file = Some(key_file);
     make_default(
         Defaults { profile: profile.clone(), repository: repository.clone(), key_file: key_file.clone() },
         global,

@@ -55,7 +55,9 @@ pub fn read_code(given: &Option<String>) -> Result<String, Exit> {
 
 /// The profile of a client that has joined.
 pub fn profile_of(joined: &Joined, endpoints: Vec<String>) -> Profile {
-    let (ca_cert, cert, key) = (joined.ca_pem.clone(), joined.cert_pem.clone(), joined.key_pem.clone());
+    let ca_cert = joined.ca_pem.clone();
+    let cert = joined.cert_pem.clone();
+    let key = joined.key_pem.clone();
     Profile { cluster: joined.cluster, endpoints, ca_cert, cert, key }
 }
 

@@ -46,10 +46,12 @@ pub struct Installed {
 
 impl Installed {
     pub(super) fn read(dir: PathBuf) -> Result<Self, Exit> {
-        let (path, config) = (dir.join(CONFIG), files::read(&dir.join(CONFIG))?);
+        let path = dir.join(CONFIG);
+        let config = files::read(&dir.join(CONFIG))?;
         let parsed = NodeConfig::parse(&config).and_then(|config| config.check());
         let parsed = parsed.map_err(|exit| Exit::failure(format!("{}: {}", path.display(), exit.message)))?;
-        let (keys, is_active) = (credentials(&path, &parsed)?, Unit::of(&dir).is_active());
+        let keys = credentials(&path, &parsed)?;
+        let is_active = Unit::of(&dir).is_active();
         let has_data = parsed.data_dir.join(IDENTITY_FILE).exists();
         Ok(Installed {
             is_restart_due: dir.join(RESTART_FILE).exists(),
@@ -162,8 +164,9 @@ pub fn check_service_dir(dir: &Path) -> Result<u64, Exit> {
 /// configuration. That file comes last, so that an interrupted installation leaves no node.
 pub fn install(mut files: NodeFiles) -> Result<PathBuf, Exit> {
     let mut config = NodeConfig::parse(&files.config)?;
-    let (Config { name, data_dir, zone, http, .. }, others, user) =
-        (config.check()?, list()?, systemd::user()?);
+    let Config { name, data_dir, zone, http, .. } = config.check()?;
+    let others = list()?;
+    let user = systemd::user()?;
     check_service_dir(&data_dir)?;
     let is_first = !Path::new(CONFIG_DIR).join(CONFIG).exists();
     let dir = if is_first { CONFIG_DIR.into() } else { Path::new(CONFIG_DIR).join(name.as_str()) };
@@ -209,8 +212,8 @@ fn write_files(dir: &Path, files: &NodeFiles) -> Result<(), Exit> {
 pub fn write_for_node(path: &Path, text: &str) -> Result<(), Exit> {
     let write = || {
         let dir = path.parent().unwrap_or(Path::new("."));
-        let (owner, mut file) =
-            (path.metadata().or_else(|_| dir.metadata())?, tempfile::NamedTempFile::new_in(dir)?);
+        let owner = path.metadata().or_else(|_| dir.metadata())?;
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
         if rustix::process::geteuid().is_root() {
             fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }

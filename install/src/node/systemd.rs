@@ -103,7 +103,8 @@ impl Unit {
 
     /// Waits until the node has a leader and is a member. An error has the end of its log.
     pub async fn wait_until_ready(&self, config_dir: &Path) -> Result<(), Exit> {
-        let (deadline, restarts) = (Instant::now() + READY_WAIT, self.restarts()?);
+        let deadline = Instant::now() + READY_WAIT;
+        let restarts = self.restarts()?;
         while let Err(exit) = ready::probe(&config_dir.join("node.toml")).await {
             let has_ended = self.restarts()? > restarts
                 || ["inactive", "failed"].contains(&&*self.property("ActiveState")?);

@@ -35,7 +35,8 @@ pub fn warnings(config: &ConfigFile, global: &Global, now_ms: u64) -> BTreeSet<S
 /// Opens each repository. A refusal by the cluster is an error. Anything else is a warning, since the
 /// service may have another environment than this shell.
 pub async fn open_repositories(config: &ConfigFile, typed: &Global) -> Result<BTreeSet<String>, Exit> {
-    let (mut tried, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+    let mut tried = BTreeSet::new();
+    let mut warnings = BTreeSet::new();
     for job in &config.jobs {
         let global = config.global(typed, job);
         if !tried.insert(global.repo.clone()) || !credential_warnings(&global).is_empty() {
@@ -111,7 +112,8 @@ pub(crate) fn longest_gap_ms(calendar: &Schedule, now_ms: u64) -> Option<u64> {
 }
 
 fn promise_warning(job: &Job, now_ms: u64) -> Option<String> {
-    let (promised, plan) = (job.promised_ms().filter(|_| job.watch.is_none())?, job.plan().ok()??);
+    let promised = job.promised_ms().filter(|_| job.watch.is_none())?;
+    let plan = job.plan().ok()??;
     let gap = longest_gap_ms(&plan.calendar, now_ms).filter(|gap| *gap > promised)?;
     Some(format!("a backup is promised every {}, but runs are up to {} apart", span(promised), span(gap)))
 }

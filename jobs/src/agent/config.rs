@@ -492,7 +492,8 @@ impl Job {
     pub fn plan(&self) -> Result<Option<Plan>, String> {
         let Some(text) = &self.schedule else { return Ok(None) };
         let calendar = text.parse().map_err(|e| format!("job {}: {e}", self.name))?;
-        let (jitter_ms, run_missed) = (self.jitter.as_millis() as u64, self.run_missed);
+        let jitter_ms = self.jitter.as_millis() as u64;
+        let run_missed = self.run_missed;
         Ok(Some(Plan { calendar, jitter_ms, run_missed, seed: self.seed("backup") }))
     }
 

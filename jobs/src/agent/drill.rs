@@ -33,7 +33,8 @@ pub(super) async fn run<'a>(runner: &Runner<'a>, turn: Turn<'a>, drill: &Drill) 
         true => vec![sample(&runner.config.state_of(job).history().last(Kind::Backup)?)?],
         false => drill.flags.clone(),
     };
-    let (run, has_hooks) = (runner.begin(Kind::Drill, turn), runner.attaches_stores());
+    let run = runner.begin(Kind::Drill, turn);
+    let has_hooks = runner.attaches_stores();
     let mut result = if has_hooks { runner.hook(Hook::Before, &[], Some(&run)).await } else { Ok(()) };
     if result.is_ok() {
         result = restore(runner, &run, drill, &flags).await;
@@ -70,7 +71,10 @@ fn sample(backup: &Run) -> Option<String> {
 }
 
 async fn restore(runner: &Runner<'_>, run: &Active<'_>, drill: &Drill, flags: &[String]) -> Result<(), Exit> {
-    let (job, enough, mut last, mut seconds) = (runner.job, Notify::new(), (0, 0), 0.0);
+    let job = runner.job;
+    let enough = Notify::new();
+    let mut last = (0, 0);
+    let mut seconds = 0.0;
     let mut on_line = |line: String| {
         let line: Line = serde_json::from_str(&line).unwrap_or_default();
         seconds = line.rto_seconds.unwrap_or(seconds);

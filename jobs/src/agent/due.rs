@@ -86,7 +86,8 @@ mod tests {
     /// Returns the start times of the runs in 48 hours of true time, with a clock that is off by
     /// `skew`.
     fn runs(plan: &Plan, from: u64, steps: &mut dyn FnMut() -> u64, skew: &dyn Fn(u64) -> i64) -> Vec<u64> {
-        let (mut time, mut runs) = (from, Vec::new());
+        let mut time = from;
+        let mut runs = Vec::new();
         let mut served = from.saturating_add_signed(skew(0));
         while time < from + 48 * HOUR {
             let now = time.saturating_add_signed(skew(time - from));
@@ -144,7 +145,8 @@ mod tests {
     #[test]
     fn missed_runs_are_caught_up_once_or_skipped() {
         let monday = parse_date("2026-06-01").unwrap();
-        let (mut served, later) = (monday, monday + 77 * HOUR);
+        let mut served = monday;
+        let later = monday + 77 * HOUR;
         let eager = plan("daily", true);
         assert_eq!(eager.next(&mut served, later, &berlin), Due::Now);
         served = later;
@@ -158,8 +160,8 @@ mod tests {
     /// The jitter bound must not overflow, and must not make `next` iterate from 1970.
     #[test]
     fn the_largest_jitter_is_capped() {
-        let (plan, now) =
-            (Plan { jitter_ms: u64::MAX, ..plan("daily", false) }, parse_date("2026-06-01").unwrap());
+        let plan = Plan { jitter_ms: u64::MAX, ..plan("daily", false) };
+        let now = parse_date("2026-06-01").unwrap();
         assert!(matches!(plan.next(&mut 0, now, &berlin), Due::At(at) if at - now <= JITTER_MS_MAX));
     }
 }

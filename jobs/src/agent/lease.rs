@@ -73,7 +73,9 @@ pub(crate) struct Lease<'a> {
 
 impl<'a> Lease<'a> {
     pub fn new(job: &Job, global: &'a Global) -> Self {
-        let (name, run, promised_ms) = (cluster_name(job, global), random(&OsEntropy), job.promised_ms());
+        let name = cluster_name(job, global);
+        let run = random(&OsEntropy);
+        let promised_ms = job.promised_ms();
         Lease { global, name, run, promised_ms, connection: Mutex::default() }
     }
 

@@ -71,7 +71,8 @@ pub fn serve<'a>(
     Box::pin(async move {
         let Loaded { config, text, error } = Loaded::read(path)?;
         keep_copy(path, &text, scope == Scope::Due);
-        let (store, state) = (open_state(&config), config.state.clone());
+        let store = open_state(&config);
+        let state = config.state.clone();
         let beat = || _ = (scope != Scope::Requested).then(|| Heartbeat::beat(&state));
         beat();
         if scope != Scope::Requested {
@@ -143,8 +144,8 @@ async fn report_state(config: &ConfigFile, error: Option<&Exit>) {
 
 /// Takes up changes to the file: a service on request, and a timer's call by itself, since it may last days.
 async fn reload(path: &Path, text: String, agent: &Agent) {
-    let (state, mut seen) =
-        (agent.config().state.clone(), Some(text).filter(|_| agent.config_error.borrow().is_none()));
+    let state = agent.config().state.clone();
+    let mut seen = Some(text).filter(|_| agent.config_error.borrow().is_none());
     loop {
         let is_requested = Request::reload(&state).take();
         if is_requested && agent.scope != Scope::Requested {

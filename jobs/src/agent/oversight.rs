@@ -39,7 +39,8 @@ struct Oversight<'a> {
 
 /// Returns the last failure once nothing is due. A service never returns.
 pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
-    let (agent, now) = (&scheduler.agent, Instant::now());
+    let agent = &scheduler.agent;
+    let now = Instant::now();
     let oversight =
         Oversight { scheduler, agent, idle_at: now.into(), retry_at: now.into(), sending: Mutex::default() };
     if agent.scope == Scope::Service {
@@ -60,7 +61,8 @@ pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
 
 impl Oversight<'_> {
     async fn stay_connected(&self) {
-        let (config, (cluster, shared)) = (self.agent.config(), upkeep::watched(self.agent));
+        let config = self.agent.config();
+        let (cluster, shared) = upkeep::watched(self.agent);
         let registered =
             join_all(config.jobs.iter().map(|job| register(Runner::new(self.agent, &config, job))));
         let watched = async {
@@ -81,7 +83,8 @@ impl Oversight<'_> {
 
     /// Waits until no job runs, checks the cluster if that is due, and delivers the news. Returns a failed delivery.
     async fn check_when_idle(&self) -> Option<Exit> {
-        let (mut activity, mut has_checked) = (self.scheduler.activity.subscribe(), false);
+        let mut activity = self.scheduler.activity.subscribe();
+        let mut has_checked = false;
         loop {
             self.watch_during(TICK, async { _ = activity.wait_for(Activity::is_idle).await }).await;
             let needs_check = self.scheduler.take_news();
@@ -116,7 +119,8 @@ impl Oversight<'_> {
     /// Reports on running jobs, from this delay on. Never returns.
     async fn watch(&self, delay: Duration) {
         sleep(delay).await;
-        let (config, mut poll_at) = (self.agent.config(), Instant::now());
+        let config = self.agent.config();
+        let mut poll_at = Instant::now();
         let is_shared = |job: &Job| is_shared(job, &config.global(&self.agent.global, job));
         loop {
             self.observe();

@@ -89,8 +89,10 @@ pub(super) async fn back_up<'a>(
     further: &[&str],
     condition: Result<(), Exit>,
 ) -> Outcome {
-    let (job, store) = (runner.job, &runner.agent.store);
-    let (run, lease) = (runner.begin(Kind::Backup, turn), Lease::new(job, &runner.global));
+    let job = runner.job;
+    let store = &runner.agent.store;
+    let run = runner.begin(Kind::Backup, turn);
+    let lease = Lease::new(job, &runner.global);
     // Only now, so that a reader sees either the request or its run.
     runner.config.state_of(job).run_request().take();
     let mut backup = Backup { runner, run: &run, lease: &lease, snapshot: None };
@@ -99,7 +101,8 @@ pub(super) async fn back_up<'a>(
         Err(exit) => backup.report(Outcome::Failed(exit)).await,
     };
     tracing::info!(job = %job.name, ?outcome, "backup ended");
-    let (error, now) = (outcome.error(), SystemClock.now_ms());
+    let error = outcome.error();
+    let now = SystemClock.now_ms();
     if !matches!(outcome, Outcome::Elsewhere) {
         store.update_results(&job.name, |results| {
             results.failure =
@@ -232,18 +235,23 @@ impl Backup<'_> {
     }
 
     async fn save(&mut self, further: &[&str]) -> Result<SnapshotId, Exit> {
-        let (runner, run, lease, job) = (self.runner, self.run, self.lease, self.runner.job);
+        let runner = self.runner;
+        let run = self.run;
+        let lease = self.lease;
+        let job = self.runner.job;
         Identity::question(&runner.config.state)
             .inspect(|question| run.log.output(&format!("{}; {}", question.text, question.next)));
         run.log.note("backing up");
         // The other paths are still saved.
         let sources = self.unless_stopped(sources::check_before(job, &runner.agent.store)).await?;
-        let (own_tag, mut flags) = (tag(&lease.name), further.to_vec());
+        let own_tag = tag(&lease.name);
+        let mut flags = further.to_vec();
         let failed_tag = BackupResult::Failed.tag().filter(|_| sources.is_err());
         for tag in (lease.name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
             flags.extend(["--tag", tag]);
         }
-        let (mut summary, mut last) = (None, None);
+        let mut summary = None;
+        let mut last = None;
         let mut on_line = |line: String| match serde_json::from_str(&line) {
             Ok(BackupLine::Summary(found)) => summary = Some(*found),
             Ok(BackupLine::Status(now)) if last.replace(now) != Some(now) => {
@@ -327,7 +335,9 @@ impl Backup<'_> {
 
     /// Tags the run's snapshot if it does not show this result yet, and those that earlier runs could not tag.
     async fn mark(&self, result: BackupResult) {
-        let (runner, store, name) = (self.runner, &self.runner.agent.store, &self.runner.job.name);
+        let runner = self.runner;
+        let store = &self.runner.agent.store;
+        let name = &self.runner.job.name;
         self.note_result(result);
         let has_failed = result == BackupResult::Failed;
         store.update_results(name, |results| results.was_tag_refused &= has_failed);

@@ -51,7 +51,8 @@ pub(crate) fn saved_environment(job: &Job) -> Result<Option<Environment>, Exit> 
 
 impl<'a> Runner<'a> {
     pub fn new(agent: &'a Agent, config: &'a ConfigFile, job: &'a Job) -> Self {
-        let (mut global, environment) = (config.global(&agent.global, job), saved_environment(job));
+        let mut global = config.global(&agent.global, job);
+        let environment = saved_environment(job);
         if job.environment_file.is_some() && agent.scope == Scope::Requested {
             global.ignore_variables();
         }
@@ -69,7 +70,8 @@ impl<'a> Runner<'a> {
     /// Resolves when the agent stops, or the run is cancelled.
     pub async fn stopped(&self, run: Option<&Active<'_>>) {
         let cancelled = async {
-            let (run, request) = (run?, self.config.state_of(self.job).cancel_request());
+            let run = run?;
+            let request = self.config.state_of(self.job).cancel_request();
             while !run.was_cancelled.get() && !request.take() {
                 tokio::time::sleep(CANCEL_POLL).await;
             }
@@ -187,7 +189,8 @@ impl<'a> Runner<'a> {
         run: Option<&Active<'_>>,
     ) -> Result<(), Exit> {
         let absent = || self.job.hooks.get(hook).map(|_| local_cluster::absent_stores(self.global.profile()));
-        let (before, result) = (absent(), self.start_hook(hook, env, run).await?);
+        let before = absent();
+        let result = self.start_hook(hook, env, run).await?;
         if before != absent() {
             self.agent.store.update_results(&self.job.name, |results| results.attaches_stores = true);
         }
@@ -216,7 +219,8 @@ impl<'a> Runner<'a> {
         os::lead_group(command.as_std_mut());
         command.env("FARSHORE_JOB", self.job.name.as_str());
         command.envs(env.iter().map(|(name, value)| (name, value)));
-        let (timeout, was_interrupted) = (self.job.hooks.timeout, Cell::new(false));
+        let timeout = self.job.hooks.timeout;
+        let was_interrupted = Cell::new(false);
         let stop = async {
             tokio::select! {
                 () = tokio::time::sleep(timeout) => {}

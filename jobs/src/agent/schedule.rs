@@ -276,8 +276,8 @@ impl Schedule {
         assert!(first_of_month(year, month) <= day);
         let date = if self.from_end { first_of_month(year + month / 12, month % 12 + 1) - day } else { date };
         // 1970-01-01 was a Thursday.
-        let (on_date, on_weekday) =
-            (self.days >> date & 1 == 1, self.weekdays >> (day + 3).rem_euclid(7) & 1 == 1);
+        let on_date = self.days >> date & 1 == 1;
+        let on_weekday = self.weekdays >> (day + 3).rem_euclid(7) & 1 == 1;
         let on_day = if self.either { on_date || on_weekday } else { on_date && on_weekday };
         (self.years.0..=self.years.1).contains(&year) && self.months >> month & 1 == 1 && on_day
     }
@@ -301,7 +301,8 @@ impl Schedule {
     fn instants(&self, local: i64, offset: Offset<'_>) -> Vec<u64> {
         let ms = |minute: i64| u64::try_from(minute.saturating_mul(60_000)).unwrap_or(0);
         // The offsets a day earlier and a day later cover both sides of a transition.
-        let (before, after) = (offset(ms(local - DAY_MIN)), offset(ms(local + DAY_MIN)));
+        let before = offset(ms(local - DAY_MIN));
+        let after = offset(ms(local + DAY_MIN));
         let mut shown: Vec<u64> = [before, after]
             .into_iter()
             .filter(|known| offset(ms(local - known)) == *known)

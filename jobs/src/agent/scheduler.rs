@@ -79,8 +79,9 @@ enum Action {
 impl Scheduler {
     /// Runs the jobs until the agent stops. Each takes up a new configuration between its own runs.
     pub async fn run(&self) {
-        let (mut names, mut jobs, mut config) =
-            (BTreeSet::new(), FuturesUnordered::new(), self.agent.config.subscribe());
+        let mut names = BTreeSet::new();
+        let mut jobs = FuturesUnordered::new();
+        let mut config = self.agent.config.subscribe();
         while !self.agent.is_stopping() {
             let current = config.borrow_and_update().clone();
             let new = current.jobs.iter().enumerate().filter(|(_, job)| names.insert(job.name.clone()));
@@ -115,9 +116,11 @@ impl Scheduler {
 
     /// Runs one job until its configuration is outdated, and returns its name.
     async fn run_job(&self, config: Arc<ConfigFile>, at: usize) -> Name {
-        let (job, store) = (&config.jobs[at], &self.agent.store);
+        let job = &config.jobs[at];
+        let store = &self.agent.store;
         // Both schedules were validated when the file was read.
-        let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
+        let plan = job.plan().unwrap_or(None);
+        let drill = job.drill_plan().unwrap_or(None);
         let watched = |watch| {
             let global = Runner::new(&self.agent, &config, job).global;
             // The run reports flags that are wrong.
@@ -128,7 +131,8 @@ impl Scheduler {
         let mut changes = job.watch.as_ref().filter(|_| self.agent.scope == Scope::Service).map(watched);
         self.clean_up_after_kill(&Runner::new(&self.agent, &config, job)).await;
         while !self.agent.is_stopping() && Arc::ptr_eq(&config, &self.agent.config()) {
-            let (runner, mut memory) = (Runner::new(&self.agent, &config, job), store.get(&job.name));
+            let runner = Runner::new(&self.agent, &config, job);
+            let mut memory = store.get(&job.name);
             let plans = (plan.as_ref(), drill.as_ref());
             let due =
                 next_action(&mut memory, plans, changes.as_ref().map(Changes::due), SystemClock.now_ms());
@@ -160,7 +164,8 @@ impl Scheduler {
 
     /// Reports a run that was killed with its agent, and runs its `finally` hook.
     async fn clean_up_after_kill(&self, runner: &Runner<'_>) {
-        let (name, store) = (&runner.job.name, &self.agent.store);
+        let name = &runner.job.name;
+        let store = &self.agent.store;
         let found = store.get(name);
         if !found.running {
             return;
@@ -274,7 +279,8 @@ impl Scheduler {
         changed: bool,
         condition: Result<(), Exit>,
     ) -> bool {
-        let (job, now) = (runner.job, SystemClock.now_ms());
+        let job = runner.job;
+        let now = SystemClock.now_ms();
         // The failure count starts over with each scheduled run.
         let failures = if memory.retry_ms.is_some() { memory.failures } else { 0 };
         let memory = Memory { served_ms: now, failures, ..memory };
@@ -399,7 +405,9 @@ mod tests {
     fn a_drill_that_did_not_take_place_is_tried_again() {
         let calendar = "yearly".parse().unwrap();
         let plan = Plan { calendar, jitter_ms: 0, run_missed: true, seed: [0; 32] };
-        let (mut memory, mut now, mut waits) = (after_missed_drill(&Memory::default(), NOW), NOW, Vec::new());
+        let mut memory = after_missed_drill(&Memory::default(), NOW);
+        let mut now = NOW;
+        let mut waits = Vec::new();
         while let Some(at) = memory.drill_retry_ms {
             assert!(matches!(next_action(&mut memory, (None, Some(&plan)), None, at - 1), Action::Wait(_)));
             assert!(matches!(next_action(&mut memory, (None, Some(&plan)), None, at), Action::Drill));

@@ -94,7 +94,8 @@ impl Agent {
     /// Passes the findings of the jobs to the notifier. A missed promise is new only if `is_late` holds for
     /// its job, since a backup may be about to meet it.
     pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
-        let (config, now) = (self.config(), SystemClock.now_ms());
+        let config = self.config();
+        let now = SystemClock.now_ms();
         let mut found = Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config));
         found.extend(Identity::question(&config.state));
         // These stay as they are, whether they are open or not.
@@ -105,7 +106,8 @@ impl Agent {
             self.store.update_results(&job.name, |results| {
                 results.stalled_ms = stalled_ms.and(results.stalled_ms.or(stalled_ms))
             });
-            let (global, results) = (config.global(&self.global, job), self.store.results(&job.name));
+            let global = config.global(&self.global, job);
+            let results = self.store.results(&job.name);
             let subject = subject(job, &global);
             for finding in results.findings(job, &subject, now) {
                 let is_undecided = match finding.code {

@@ -54,7 +54,8 @@ impl BackupSummary {
 
 /// Checks the sources before a backup, so that its snapshot can be marked as failed from the start.
 pub(super) async fn check_before(job: &Job, store: &Store) -> Result<(), String> {
-    let (job, had_data) = (job.clone(), store.sources_with_data(&job.name));
+    let had_data = store.sources_with_data(&job.name);
+    let job = job.clone();
     let scan = move || match missing_path(&job) {
         Some(why) if job.dump_command().is_empty() => Err(why),
         _ => check_paths(&job, false, &had_data).map(drop),
@@ -173,7 +174,8 @@ fn paths_with_data(
 /// Whether a path is, or contains, anything but directories and empty files. Fails if it finds no
 /// data and could not read everything.
 fn has_data(root: &Path, list: List) -> Result<bool, String> {
-    let (mut pending, mut result) = (vec![root.to_owned()], Ok(false));
+    let mut pending = vec![root.to_owned()];
+    let mut result = Ok(false);
     let mounts = LazyCell::new(|| MountTable::read().unwrap_or_default());
     let resolved = LazyCell::new(|| root.canonicalize().unwrap_or(root.into()));
     while let Some(path) = pending.pop() {
@@ -223,7 +225,8 @@ mod tests {
     #[test]
     fn a_link_or_a_device_is_no_source() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, link) = (dir.path().canonicalize().unwrap().join("data"), dir.path().join("link"));
+        let data = dir.path().canonicalize().unwrap().join("data");
+        let link = dir.path().join("link");
         std::fs::create_dir(&data).unwrap();
         std::os::unix::fs::symlink(&data, &link).unwrap();
         let check = |paths: &[&Path]| {
@@ -239,7 +242,8 @@ mod tests {
     #[tokio::test]
     async fn a_path_that_had_data_fails_its_job_for_as_long_as_it_is_empty() {
         let dir = tempfile::tempdir().unwrap();
-        let (share, state) = (dir.path().join("share"), dir.path().join("state"));
+        let share = dir.path().join("share");
+        let state = dir.path().join("state");
         std::fs::create_dir_all(share.join("sub")).unwrap();
         let text = format!("state = {state:?}\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = [{share:?}]");
         let mut job = Config::parse(&text).unwrap().jobs.remove(0);

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// Owes the targets a summary if one has been due for this long.
 pub(super) fn prepare(agent: &Agent, delay: Duration) {
-    let (config, now) = (agent.config(), SystemClock.now_ms());
+    let config = agent.config();
+    let now = SystemClock.now_ms();
     let Ok(Some(schedule)) = config.summary_schedule() else { return };
     let is_due = |last| {
         schedule.after(last, &offset).is_some_and(|at| at.saturating_add(delay.as_millis() as u64) <= now)
@@ -20,8 +21,8 @@ pub(super) fn prepare(agent: &Agent, delay: Duration) {
 }
 
 fn describe(config: &ConfigFile, job: &Job, now_ms: u64) -> String {
-    let (history, since) =
-        (config.state_of(job).history(), |run: &Run| ago(now_ms.saturating_sub(run.started_ms)));
+    let history = config.state_of(job).history();
+    let since = |run: &Run| ago(now_ms.saturating_sub(run.started_ms));
     let backup = history.last(Kind::Backup).map_or("none yet".into(), |run| {
         format!("{}, {}, {}, {}", run.result(), since(&run), count(run.files, "file"), Bytes(run.bytes))
     });

@@ -93,7 +93,8 @@ mod tests {
     async fn a_job_waits_only_while_the_one_before_it_makes_progress() {
         let [first, second]: [Name; 2] = ["a", "b"].map(|name| name.parse().unwrap());
         for (has_hooks, patience) in [(false, PATIENCE), (true, STALLED)] {
-            let (turns, began) = (Turns::default(), Instant::now());
+            let turns = Turns::default();
+            let began = Instant::now();
             let hung = turns.take(&first, true, 1).await;
             let works = async {
                 for _ in 0..100 {

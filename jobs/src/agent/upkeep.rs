@@ -28,7 +28,8 @@ fn global(agent: &Agent, config: &ConfigFile) -> Global {
 
 /// The cluster, and the jobs whose promises only it can judge.
 pub(super) fn watched(agent: &Agent) -> (Cluster, Jobs) {
-    let (config, mut shared) = (agent.config(), BTreeMap::<String, BTreeSet<String>>::new());
+    let config = agent.config();
+    let mut shared = BTreeMap::<String, BTreeSet<String>>::new();
     for job in &config.jobs {
         let global = config.global(&agent.global, job);
         if is_shared(job, &global) {
@@ -70,7 +71,9 @@ pub(super) async fn check(agent: &Agent, has_run: bool, maintenance_max: Duratio
 
 /// Returns false if the time did not suffice.
 async fn register_and_maintain(agent: &Agent, has_run: bool, maintenance_max: Duration) -> bool {
-    let (config, mut dir, mut may_maintain) = (agent.config(), None, has_run);
+    let config = agent.config();
+    let mut dir = None;
+    let mut may_maintain = has_run;
     for job in &config.jobs {
         let runner = Runner::new(agent, &config, job);
         match send_report(&runner.global, job, JobReport::Planned { promised_ms: job.promised_ms() }).await {

@@ -40,7 +40,8 @@ struct Notifications {
 impl Notifications {
     /// Registers watches, which walks every directory.
     fn of(paths: &[PathBuf], ignored: Vec<PathBuf>, unread: &[PathBuf]) -> Option<Self> {
-        let ((sender, changes), sources) = (mpsc::channel(1), paths.to_vec());
+        let (sender, changes) = mpsc::channel(1);
+        let sources = paths.to_vec();
         let notice = move |event: notify::Result<notify::Event>| {
             let is_ignored = |path: &PathBuf| {
                 ignored.iter().any(|dir| path.starts_with(dir)) || is_left_out(path, &sources)
@@ -126,7 +127,9 @@ impl Changes {
     pub fn new(paths: &[PathBuf], ignored: Vec<PathBuf>, watch: &Watch, rescan_interval: Duration) -> Self {
         let now = Instant::now();
         let Watch { quiet, at_most } = *watch;
-        let (paths, pending, next_scan) = (paths.to_vec(), Some((now, now)), now + rescan_interval);
+        let paths = paths.to_vec();
+        let pending = Some((now, now));
+        let next_scan = now + rescan_interval;
         Changes {
             paths,
             ignored,
@@ -170,7 +173,8 @@ impl Changes {
     /// Clears the pending changes, because a backup is starting.
     pub async fn start_backup(&mut self) {
         if self.registered_at.is_none_or(|registered_at| registered_at.elapsed() >= self.rescan_interval) {
-            let (paths, ignored) = (self.paths.clone(), self.ignored.clone());
+            let paths = self.paths.clone();
+            let ignored = self.ignored.clone();
             let sources = self.sources.clone();
             let notifications = tokio::task::spawn_blocking(move || {
                 Notifications::of(&paths, ignored, &unread_mounts(sources))
@@ -240,7 +244,8 @@ mod tests {
     /// trigger backups.
     #[tokio::test]
     async fn link_targets_and_the_agents_own_files_are_ignored() {
-        let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let elsewhere = tempfile::tempdir().unwrap();
         let ignored = dir.path().join("own");
         std::fs::create_dir(&ignored).unwrap();
         std::os::unix::fs::symlink(elsewhere.path(), dir.path().join("link")).unwrap();

@@ -42,8 +42,8 @@ impl<'a> Recorded<'a> {
     pub fn add_jobs(&self, document: &mut DocumentMut, file: &JobsFile) -> Result<Vec<Name>, Exit> {
         // Jobs may be written as an array of inline tables.
         let tables = self.document.get("job").cloned().and_then(|jobs| jobs.into_array_of_tables().ok());
-        let (mut added, default) =
-            (Vec::new(), document.get("repository").and_then(Item::as_str).map(String::from));
+        let mut added = Vec::new();
+        let default = document.get("repository").and_then(Item::as_str).map(String::from);
         for (job, table) in self.config.jobs.iter().zip(tables.unwrap_or_default()) {
             if file.config.jobs.iter().any(|own| own.name == job.name || own.id() == job.id()) {
                 continue;
@@ -141,7 +141,8 @@ fn unplaced(table: Table) -> Table {
 
 /// A record must not name a file whose text goes to a mail server, so its targets are stripped again.
 fn with_passwords(targets: &[Target], command: &str) -> (Vec<String>, Vec<String>) {
-    let (mut all, mut missing) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut missing = Vec::new();
     for target in targets.iter().filter_map(|target| target.without_password().parse::<Target>().ok()) {
         let whole = target.with_password();
         missing.extend(whole.is_none().then(|| {

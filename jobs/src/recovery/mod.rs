@@ -72,7 +72,8 @@ pub async fn resume(file: &mut JobsFile, mut choices: Choices, global: &Global) 
 
 /// Recovers the jobs that the file lacks, and makes those of a restored file work. It can be repeated.
 pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Result<Notes, Exit> {
-    let (mut notes, restored) = (Notes::default(), restored_jobs(&file.config));
+    let mut notes = Notes::default();
+    let restored = restored_jobs(&file.config);
     let (repository, global) = &unlock(global).await?;
     let history = &repository.history().await?;
     let (mut record, snapshot) = choose(repository, history, file, choices, &mut notes).await?.unzip();
@@ -88,7 +89,9 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     source::hold_outdated(&file.config, global).await?;
     let recorded = record.as_ref().map(Recorded::parse).transpose()?;
 
-    let (mut document, mut added, mut missing) = (file.document()?, Vec::new(), Vec::new());
+    let mut document = file.document()?;
+    let mut added = Vec::new();
+    let mut missing = Vec::new();
     save::set_cluster(&mut document, file, None, global)?;
     if let Some(recorded) = &recorded {
         added = recorded.add_jobs(&mut document, file)?;
@@ -218,7 +221,8 @@ async fn choose(
         None => prompt::choose_host(hosts).await?,
     };
     all.retain(|(record, _)| Some(&record.host) == host.as_ref());
-    let (user, path) = (user_name(), (!file.is_usual()).then_some(&file.path));
+    let user = user_name();
+    let path = (!file.is_usual()).then_some(&file.path);
     all.sort_by_key(|(record, _)| (record.file.as_ref() != path, record.user != user));
     let snapshot = all.first().map(|(_, attachment)| attachment.snapshot());
     let mut records = all.into_iter().map(|(record, _)| record);
@@ -242,7 +246,8 @@ fn save_variables(
     record: Option<&Record>,
     global: &Global,
 ) -> Result<Vec<String>, Exit> {
-    let (name, own) = (&job.name, environment::own_path(file, job)?);
+    let name = &job.name;
+    let own = environment::own_path(file, job)?;
     match job.environment_file.as_ref().filter(|path| !path.exists()) {
         Some(path) if path.file_name() == own.file_name() => {}
         Some(path) => return Ok(vec![format!("the variables of job {name}, in {}", path.display())]),

@@ -66,7 +66,8 @@ impl Request {
         progress: &dyn Progress,
     ) -> farshore_client::Result<Drill> {
         let Request { began, loss, snapshot, sample, mut options } = self;
-        let (repository, host) = (repository.avoiding_nodes(loss.nodes), repository.host());
+        let host = repository.host();
+        let repository = repository.avoiding_nodes(loss.nodes);
         let began_ms = host.clock.now_ms().saturating_sub(began.elapsed().as_millis() as u64);
         let seed = u64::from_le_bytes(random(host.entropy.as_ref()));
         options.sample = sample.map(|millionths| Sample { millionths, seed });

@@ -215,7 +215,8 @@ impl Handler {
     }
 
     async fn repositories(self) -> Outcome {
-        let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
+        let mut after = bytes::Bytes::new();
+        let mut all = Vec::new();
         loop {
             let request = wire::ListRepositoriesRequest { after };
             let page = self.catalogue().list_repositories(request).await?.into_inner();
@@ -232,7 +233,8 @@ impl Handler {
             self.catalogue().get_repository(wire::GetRepositoryRequest { name }).await?.into_inner().id;
         let request = wire::GetSettingsRequest { repo: repo.clone() };
         let settings = self.catalogue().get_settings(request).await?.into_inner();
-        let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
+        let mut after = bytes::Bytes::new();
+        let mut all = Vec::new();
         loop {
             let request = wire::ListSnapshotsRequest { repo: repo.clone(), after, ..Default::default() };
             let page = self.catalogue().list_snapshots(request).await?.into_inner();

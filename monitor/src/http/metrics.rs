@@ -50,7 +50,8 @@ fn seconds(ms: u64) -> f64 {
 
 /// The metrics of the node `own`, which include those of the cluster if it is the leader.
 pub fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
-    let (status, mut page) = (report.status(), Page::default());
+    let status = report.status();
+    let mut page = Page::default();
     // A partitioned leader still believes that it leads, but its view of the cluster is stale.
     let is_leader = status.leader == Some(own) && !status.stale;
     write_process(&mut page, status, is_leader);
@@ -121,7 +122,8 @@ fn write_nodes(page: &mut Page, status: &ClusterStatus) {
 }
 
 fn write_safety(page: &mut Page, report: &Report) {
-    let (status, survival) = (report.status(), report.survival());
+    let status = report.status();
+    let survival = report.survival();
     let packs = [
         ("all", status.packs),
         ("under_target", status.under_target),

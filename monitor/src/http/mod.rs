@@ -46,7 +46,8 @@ async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let listener = shared.host.net.listen(addr).await;
     let listener = listener.map_err(|e| Exit::failure(format!("cannot listen on {addr} for HTTP: {e}")))?;
     tracing::info!(addr = %listener.local_addr(), "serving HTTP");
-    let (routes, tls) = (rpc::routes(shared), Some(node.tls().clone()));
+    let routes = rpc::routes(shared);
+    let tls = Some(node.tls().clone());
     let api = Api { routes, node: node.id(), tls, local: is_loopback(addr) };
     Ok(start(listener, door, router(api)))
 }

@@ -154,7 +154,8 @@ mod tests {
     /// Records each view and returns the changes that it causes, or `ping` for a mere good backup.
     fn changes<const N: usize>(views: [View; N]) -> [String; N] {
         let target: Target = "healthchecks=http://127.0.0.1/t".parse().unwrap();
-        let (mut state, mut now) = (State::default(), 0);
+        let mut state = State::default();
+        let mut now = 0;
         state.resume(std::slice::from_ref(&target), Duration::ZERO);
         views.map(|view| {
             now += 86_400_000;

@@ -51,7 +51,8 @@ fn client(url: &Url) -> reqwest::Result<Client> {
 
 fn request(client: &Client, target: &Target, message: &Message) -> RequestBuilder {
     let post = |url: &Url, kind, body: String| client.post(url.clone()).header(CONTENT_TYPE, kind).body(body);
-    let (url, is_well) = (&target.url, message.unresolved() == 0);
+    let url = &target.url;
+    let is_well = message.unresolved() == 0;
     match target.format {
         Format::Json => post(url, JSON, message.json()),
         Format::Slack => post(url, JSON, slack_body(&message.text())),

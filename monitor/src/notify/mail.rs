@@ -72,7 +72,10 @@ impl Mail {
                 .map_err(|why| format!("an e-mail address is wrong: {why}"))
         };
         let to: Vec<Address> = to.split(',').map(address).collect::<Result<_, _>>()?;
-        let (mut server, mut from, mut password_file, mut starttls) = (DEFAULT_SERVER, None, None, None);
+        let mut server = DEFAULT_SERVER;
+        let mut from = None;
+        let mut password_file = None;
+        let mut starttls = None;
         let mut helo = None;
         for option in options.split('&').filter(|option| !option.is_empty()) {
             match option.split_once('=') {
@@ -87,10 +90,8 @@ impl Mail {
         let is_bare =
             |url: &Url| url.has_host() && url.path().len() <= 1 && url.query().or(url.fragment()).is_none();
         let server = Url::parse(server).ok().filter(is_bare).ok_or(BAD_SERVER)?;
-        let (is_local, logs_in) = (
-            is_loopback(&format!("{}:0", server.host_str().unwrap_or_default())),
-            !server.username().is_empty(),
-        );
+        let is_local = is_loopback(&format!("{}:0", server.host_str().unwrap_or_default()));
+        let logs_in = !server.username().is_empty();
         let security = match (server.scheme(), starttls.unwrap_or(!is_local || logs_in)) {
             ("smtps", _) => Security::Tls,
             ("smtp", true) => Security::StartTls,

@@ -125,7 +125,8 @@ impl Message {
         else {
             return self.heading();
         };
-        let (words, unresolved) = (words(&first.problem), self.unresolved() as u64);
+        let words = words(&first.problem);
+        let unresolved = self.unresolved() as u64;
         match (first.phase, unresolved) {
             (Phase::Resolved, 0) => format!("all is well again; resolved: {words}"),
             (Phase::Resolved, left) => format!("resolved: {words}; {} left", count(left, "problem")),

@@ -164,7 +164,8 @@ impl Notifier {
 
     /// Serves one target. Changes stay in the state until the target has accepted them.
     async fn deliver(&self, target: &Target) {
-        let (mut changed, mut backoff) = (self.changed.subscribe(), RETRY_MIN);
+        let mut changed = self.changed.subscribe();
+        let mut backoff = RETRY_MIN;
         loop {
             match self.update(|state, now| state.next(target, now)) {
                 Next::Idle => drop(changed.changed().await),

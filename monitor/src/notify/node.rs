@@ -41,8 +41,8 @@ pub async fn watch_node(node: &Node, config: &Path, data_dir: &Path) {
             sleep(POLL).await;
             continue;
         };
-        let (notifier, services) =
-            (Notifier::open(targets.clone(), data_dir.join(STATE_FILE), DEFAULT_HOLD), own_handler(node));
+        let notifier = Notifier::open(targets.clone(), data_dir.join(STATE_FILE), DEFAULT_HOLD);
+        let services = own_handler(node);
         let polls = async {
             while read().is_none_or(|now| now == targets) {
                 poll(node, &services, &notifier).await;

@@ -113,7 +113,8 @@ impl Target {
     /// Gives each recipient of a mail a target of its own, so that one which is refused holds up no other.
     /// Removes duplicates and keeps the order.
     pub fn recipients(targets: Vec<Target>) -> Vec<Target> {
-        let (mut seen, mut all) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut all = Vec::new();
         for target in targets {
             let mails = target.mail.as_ref().map(Mail::split).unwrap_or_default();
             all.extend(mails.is_empty().then(|| target.clone()));

@@ -156,7 +156,9 @@ struct Finding {
 
 impl Finding {
     fn new(finding: &farshore_sdk::health::Finding) -> Self {
-        let (about, text, next) = (finding.code.about(), finding.text.clone(), finding.next.clone());
+        let about = finding.code.about();
+        let text = finding.text.clone();
+        let next = finding.next.clone();
         Finding { code: about.name, severity: about.severity.word(), text, next }
     }
 }
@@ -332,7 +334,8 @@ struct Safety {
 
 impl Safety {
     fn new(report: &Report) -> Self {
-        let (status, survival) = (report.status(), report.survival());
+        let status = report.status();
+        let survival = report.survival();
         Safety {
             packs: status.packs,
             under_target: status.under_target,

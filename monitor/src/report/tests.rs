@@ -150,7 +150,8 @@ fn failing_repair_is_reported_during_backoff_but_not_forever() {
 #[test]
 fn a_node_that_the_leader_has_never_heard_must_answer_for_itself() {
     for (heard, answering, is_down) in [(true, 1, false), (false, 2, false), (false, 1, true)] {
-        let (mut status, mut details) = (healthy(), StatusDetails::default());
+        let mut status = healthy();
+        let mut details = StatusDetails::default();
         (status.answering, status.leader) = (status.nodes[0].node.id, Some(status.nodes[0].node.id));
         (status.nodes[1].heard, status.nodes[1].feature_level) = (heard, 10);
         details.facts.extend(status.nodes[..answering].iter().map(|n| (n.node.id, NodeFacts::default())));
@@ -161,14 +162,16 @@ fn a_node_that_the_leader_has_never_heard_must_answer_for_itself() {
 #[test]
 fn the_facts_of_a_node_raise_their_codes_and_unexplained_shards_raise_none() {
     let with = |change: fn(&mut NodeFacts)| {
-        let (mut status, mut details) = (sample(), StatusDetails::default());
+        let mut status = sample();
+        let mut details = StatusDetails::default();
         status.nodes.truncate(1);
         status.answering = status.nodes[0].node.id;
         change(details.facts.entry(status.answering).or_default());
         detailed_report((status, details))
     };
     let raised = |change| {
-        let (report, plain) = (with(change), with(|_| {}));
+        let report = with(change);
+        let plain = with(|_| {});
         Code::ALL.into_iter().filter(|code| report.has(*code) && !plain.has(*code)).collect::<Vec<_>>()
     };
     assert_eq!(raised(|f| f.fork = Some("snapshot 1234".into())), [Code::HistoryForked]);

@@ -107,7 +107,9 @@ impl Sections<'_> {
             _ => "ERROR",
         };
         let nodes = self.stores_working().unwrap_or_else(|| nodes_up(&self.members().collect::<Vec<_>>()));
-        let (cluster, stale, level) = (status.cluster.short(), self.staleness(), status.feature_level);
+        let cluster = status.cluster.short();
+        let stale = self.staleness();
+        let level = status.feature_level;
         let mut out = format!("{health}   cluster {cluster}, {nodes}{stale}, feature level {level}\n");
         out += &self.pending_level();
         for finding in self.problems() {
@@ -135,7 +137,8 @@ impl Sections<'_> {
     }
 
     fn local_safety_section(&self) -> String {
-        let (status, (whole, condition)) = (self.status(), self.whole_packs());
+        let status = self.status();
+        let (whole, condition) = self.whole_packs();
         let answer = |survives: Option<bool>| match survives {
             _ if status.packs == 0 => "nothing stored yet",
             Some(false) => "NO",
@@ -217,12 +220,15 @@ impl Sections<'_> {
 
     fn repair_section(&self) -> String {
         let repair = &self.status().repair;
-        let (running, queued, rebuilt) = (repair.running, repair.queued, count(repair.rebuilt, "shard"));
+        let running = repair.running;
+        let queued = repair.queued;
+        let rebuilt = count(repair.rebuilt, "shard");
         let bad = repair.bad_found;
         let mut out =
             format!("repair\n  {running} running, {queued} queued, {rebuilt} rebuilt, {bad} found bad\n");
         if !repair.links.is_empty() {
-            let (moved, naive) = (total(repair.links.iter().map(|(.., bytes)| *bytes)), repair.singly_bytes);
+            let moved = total(repair.links.iter().map(|(.., bytes)| *bytes));
+            let naive = repair.singly_bytes;
             // Moved and re-encoded shards have no naive counterpart.
             let saving = (naive > moved).then(|| format!(" ({} without partial parity)", Bytes(naive)));
             out += &format!("  {} sent between regions{}\n", Bytes(moved), saving.unwrap_or_default());
@@ -304,7 +310,8 @@ pub fn problem_lines(margin: &str, text: &str, next: &str) -> String {
         .map(|next| format!("next: {}", break_before_command(next)));
     let mut lines: Vec<String> = Vec::new();
     for paragraph in std::iter::once(text).chain(next.iter().flat_map(|next| next.lines())) {
-        let (first, is_command) = (lines.len(), paragraph.starts_with("farshore "));
+        let first = lines.len();
+        let is_command = paragraph.starts_with("farshore ");
         for word in paragraph.split(' ') {
             match lines[first..].last_mut() {
                 Some(line) if is_command || margin.len() + line.len() + word.len() < WIDTH.into() => {

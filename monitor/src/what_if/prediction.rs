@@ -24,8 +24,8 @@ pub struct Estimate {
 
 impl Prediction {
     pub fn new(outage: String, reply: WhatIfReply, link_rate: u64) -> Self {
-        let (packs, rebuild) =
-            (reply.packs.clone().unwrap_or_default(), reply.rebuild.clone().unwrap_or_default());
+        let packs = reply.packs.clone().unwrap_or_default();
+        let rebuild = reply.rebuild.clone().unwrap_or_default();
         Prediction { outage, reply, packs, rebuild, link_rate }
     }
 

@@ -60,7 +60,8 @@ fn section(heading: &str, rows: &[Row]) -> String {
 }
 
 fn reads(p: &Prediction) -> Vec<String> {
-    let (packs, bytes) = (count(p.packs.packs, "pack"), Bytes(p.packs.bytes));
+    let packs = count(p.packs.packs, "pack");
+    let bytes = Bytes(p.packs.bytes);
     vec![match p.packs.unreadable {
         0 => format!("everything is readable: {packs}, {bytes}, {}", count(p.reply.snapshots, "snapshot")),
         bad => format!("UNREADABLE: {bad} of {packs}, {} of {bytes}", Bytes(p.packs.unreadable_bytes)),
@@ -175,7 +176,8 @@ fn repair(p: &Prediction) -> Vec<String> {
         return vec!["nothing to rebuild, or too few shards to rebuild from".into()];
     }
     let rebuild = &p.rebuild;
-    let (shards, nodes) = (count(rebuild.shards, "shard"), count(rebuild.nodes.len() as u64, "node"));
+    let shards = count(rebuild.shards, "shard");
+    let nodes = count(rebuild.nodes.len() as u64, "node");
     let mut lines = vec![format!("rebuilds {shards}, {}, on {nodes}", Bytes(rebuild.bytes))];
     lines.extend(
         (rebuild.owed_shards > 0).then(|| format!("{} of them are already missing", rebuild.owed_shards)),

@@ -27,7 +27,8 @@ pub struct Stores {
 
 impl Stores {
     pub fn apply(&self, command: Command) {
-        let (index, mut tx) = (self.catalogue.applied() + 1, self.catalogue.begin());
+        let index = self.catalogue.applied() + 1;
+        let mut tx = self.catalogue.begin();
         let mut proposal = stamped(index, command);
         proposal.time_ms = proposal.time_ms.max(self.catalogue.time_ms());
         let reply = tx.apply(index, &proposal).expect("apply");
@@ -38,9 +39,10 @@ impl Stores {
     /// Adds the packs with these numbers.
     pub fn add_packs(&self, numbers: Range<u64>) {
         let view = self.catalogue.view().expect("view");
-        let (repo, nodes) =
-            (view.repos(None, 1).expect("repositories").rows[0].id, view.nodes().expect("nodes"));
-        let (session, seen) = (session_id(numbers.start), view.applied());
+        let repo = view.repos(None, 1).expect("repositories").rows[0].id;
+        let nodes = view.nodes().expect("nodes");
+        let session = session_id(numbers.start);
+        let seen = view.applied();
         drop(view);
         self.apply(Command::OpenSession { session, repo, seen });
         let stored = |number: &u64| {
@@ -93,7 +95,8 @@ impl Stores {
     }
 
     fn write(&self, part: PartBuilder, header: PartHeader) {
-        let (bytes, scheme) = (part.close(&header), Scheme::new(2, 4, 2).expect("2+4 is a code"));
+        let bytes = part.close(&header);
+        let scheme = Scheme::new(2, 4, 2).expect("2+4 is a code");
         let coding = Coding { cluster: header.cluster, repo: EXPORT_REPO, session: None, scheme };
         for shard in shards_of(coding, PackId::of(&bytes), bytes).expect("encode") {
             let sums = hash_shard(shard.header.id, &shard.payload).1.encode();

@@ -101,7 +101,8 @@ impl View {
 
     /// A lost store counts until it is removed, because it may be in a drawer.
     fn exposure(&self, repo: RepoId) -> Result<Exposure, CatalogueError> {
-        let (mut exposure, mut nodes) = (Exposure::default(), self.nodes()?);
+        let mut exposure = Exposure::default();
+        let mut nodes = self.nodes()?;
         let policy = self.repo(repo)?.map(|repo| repo.policy).filter(|policy| policy.names_domains());
         let Some(policy) = policy else { return Ok(exposure) };
         nodes.retain(|node| node.state != NodeState::Retired && !node.is_witness());

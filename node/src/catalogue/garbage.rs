@@ -124,7 +124,8 @@ impl View {
     /// memory per chunk.
     pub fn repo_use(&self, repo: RepoId) -> Result<RepoUse, CatalogueError> {
         let live = stored_live::of_repository(self, repo)?;
-        let (mut open, mut after) = (Vec::new(), None);
+        let mut open = Vec::new();
+        let mut after = None;
         loop {
             let page = self.sessions(after, PAGE_ROWS_MAX)?;
             open.extend(page.rows.into_iter().filter(|session| session.repo == repo));
@@ -136,7 +137,8 @@ impl View {
         let policy = self.repo(repo)?.map(|repo| repo.policy);
         // A drain may start although some packs are too wide for the remaining nodes. Backups that
         // were already running may commit more such packs.
-        let (moving, nodes) = (self.migrations()?, self.nodes()?);
+        let moving = self.migrations()?;
+        let nodes = self.nodes()?;
         let empties = !moving.is_empty() || nodes.iter().any(|node| node.state == NodeState::Draining);
         let nodes = if empties { treat_lost_as_down(nodes, &moving) } else { Vec::new() };
         Ok(RepoUse {

@@ -113,7 +113,8 @@ impl View {
         self.visit_changes(shared, |entry| changes += u64::from(matches!(entry.actor, Actor::Client(_))))?;
 
         // An audit record names only the first few snapshots of a long list.
-        let (mut removed, mut unnamed) = (BTreeSet::new(), 0);
+        let mut removed = BTreeSet::new();
+        let mut unnamed = 0;
         other.visit_changes(shared, |entry| {
             if let Act::ChangeRepository { act: RepoAct::Forget { snapshots, .. }, .. } = entry.act {
                 unnamed += (snapshots.count as usize).saturating_sub(snapshots.first.len());
@@ -136,7 +137,8 @@ impl View {
 
     /// The length of the common prefix of two audit chains.
     fn shared_audit_records(&self, other: &View) -> Result<u64, CatalogueError> {
-        let (mut low, mut high) = (0, self.audit_head()?.seq.min(other.audit_head()?.seq));
+        let mut low = 0;
+        let mut high = self.audit_head()?.seq.min(other.audit_head()?.seq);
         while low < high {
             let middle = (low + high).div_ceil(2);
             if self.audit(middle, 1)? == other.audit(middle, 1)? {
@@ -174,7 +176,8 @@ impl View {
     }
 
     fn snapshots_absent_from(&self, other: &View) -> Result<Vec<ExtraSnapshot>, CatalogueError> {
-        let (mut absent, mut span) = (Vec::new(), Span::all());
+        let mut absent = Vec::new();
+        let mut span = Span::all();
         while let Some((key, snapshot)) = self.scan::<Snapshots>(&span, 1)?.pop() {
             span = span.beyond(&key);
             if !snapshot.label.partial && !other.has::<Snapshots>(&key)? && !other.has::<Trash>(&key)? {

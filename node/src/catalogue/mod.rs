@@ -200,7 +200,8 @@ impl Catalogue {
         if !live.staging {
             dead.push((live.generation + 1, ROOT));
         }
-        let (mut batch, mut cleared) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut cleared = Vec::new();
         for table in TABLES {
             for (first, end) in &dead {
                 let rest = page.saturating_sub(batch.len());
@@ -210,7 +211,8 @@ impl Catalogue {
                 // The engine iterates over tombstones until it compacts them, so resume where the
                 // last call stopped.
                 let known = live.cleared.get(&(table, *first)).cloned();
-                let (from, to) = (known.unwrap_or_else(|| first.to_be_bytes().to_vec()), end.to_be_bytes());
+                let from = known.unwrap_or_else(|| first.to_be_bytes().to_vec());
+                let to = end.to_be_bytes();
                 let rows = self.inner.records.scan_some(table, &from, &to, rest, RAFT_SNAPSHOT_PAGE_BYTES)?;
                 let next = rows.last().map_or_else(|| to.to_vec(), |row| [row.key.as_slice(), &[0]].concat());
                 cleared.push(((table, *first), next));

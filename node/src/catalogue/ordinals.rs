@@ -132,7 +132,8 @@ impl Bits {
     }
     /// Sets the bits `first..=last`.
     fn set_run(&mut self, first: u16, last: u16) {
-        let (from, to) = (usize::from(first) / 64, usize::from(last) / 64);
+        let from = usize::from(first) / 64;
+        let to = usize::from(last) / 64;
         for (at, word) in self.0.iter_mut().enumerate().take(to + 1).skip(from) {
             let low = if at == from { u64::MAX << (first % 64) } else { u64::MAX };
             let high = if at == to { u64::MAX >> (63 - last % 64) } else { u64::MAX };

@@ -292,7 +292,8 @@ mod tests {
     /// The number of parts is bounded, so parts must grow for a catalogue above 16 GiB to fit.
     #[test]
     fn later_parts_are_larger() {
-        let (mut part, bytes) = (PartBuilder::default(), vec![0; EXPORT_PART_BYTES]);
+        let mut part = PartBuilder::default();
+        let bytes = vec![0; EXPORT_PART_BYTES];
         part.push(&[&bytes]);
         assert!(part.is_full(EXPORT_SMALL_PARTS - 1) && !part.is_full(EXPORT_SMALL_PARTS));
         (1..7).for_each(|_| part.push(&[&bytes]));

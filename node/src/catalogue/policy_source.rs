@@ -35,7 +35,8 @@ impl View {
         &self,
         nodes: &[NodeRecord],
     ) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
-        let (mut policies, leaving) = (self.policies()?, self.intent()?.leaving);
+        let mut policies = self.policies()?;
+        let leaving = self.intent()?.leaving;
         for (repo, policy) in &mut policies {
             if let Some(PolicySource::Default { initial, .. }) = self.policy_source(*repo)? {
                 *policy = adapted_default(initial, *policy, nodes, &leaving);
@@ -52,7 +53,8 @@ impl View {
         if own.is_none() || self.has::<Recodings>(&repo)? {
             return Ok(None);
         }
-        let (mut nodes, later) = (self.nodes()?, self.nodes_placed_after(repo)?);
+        let mut nodes = self.nodes()?;
+        let later = self.nodes_placed_after(repo)?;
         nodes.retain(|node| !later.contains(&node.id));
         Ok((own >= rank(widest_default(&nodes))).then(|| member_regions(&nodes, &BTreeSet::new())))
     }

@@ -51,7 +51,8 @@ impl View {
         ids: &[ChunkId],
         rank: impl Fn(&PackRecord) -> Result<K, CatalogueError>,
     ) -> Result<Vec<Option<ChunkRecord>>, CatalogueError> {
-        let (mut found, mut rank) = (self.lookup(repo, ids)?, by_pack(self, rank));
+        let mut found = self.lookup(repo, ids)?;
+        let mut rank = by_pack(self, rank);
         for (id, best) in ids.iter().zip(&mut found).take_while(|_| self.has_duplicates()) {
             let Some(best) = best else { continue };
             for other in self.get::<Duplicates>(&(repo, *id))?.unwrap_or_default() {
@@ -105,7 +106,9 @@ impl View {
         repo: RepoId,
         limit: usize,
     ) -> Result<Vec<PackNo>, CatalogueError> {
-        let (mut once, mut twice, mut found) = (LiveSet::default(), LiveSet::default(), Vec::new());
+        let mut once = LiveSet::default();
+        let mut twice = LiveSet::default();
+        let mut found = Vec::new();
         self.for_each_pack(repo, |pack| {
             if duplicates::is_complete(self, pack)? {
                 let own = self.ordinals_of(pack)?;

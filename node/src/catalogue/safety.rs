@@ -42,7 +42,8 @@ impl Safety {
 /// What each repository must survive. Unless an operator chose its policy, that includes a provider
 /// as soon as the nodes allow it, even before the leader has adapted the policy.
 fn promises(view: &View) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
-    let (mut policies, possible) = (view.policies()?, widest_default(&view.nodes()?).providers);
+    let mut policies = view.policies()?;
+    let possible = widest_default(&view.nodes()?).providers;
     for (repo, policy) in &mut policies {
         if policy.providers < possible && !view.is_policy_chosen(*repo)? {
             policy.providers = possible;

@@ -602,7 +602,8 @@ mod tests {
 
     #[test]
     fn the_state_hash_is_a_sum() {
-        let (a, b) = (StateHash::of_row(2, b"a", 1, b"x"), StateHash::of_row(2, b"b", 1, b"x"));
+        let a = StateHash::of_row(2, b"a", 1, b"x");
+        let b = StateHash::of_row(2, b"b", 1, b"x");
         assert_eq!(StateHash::default().plus(a).plus(b), StateHash::default().plus(b).plus(a));
         assert_eq!(StateHash::default().plus(a).plus(b).minus(a), b);
     }

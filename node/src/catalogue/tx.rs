@@ -38,7 +38,10 @@ pub(super) struct Savepoint {
 impl Tx {
     pub(crate) fn new(inner: Arc<Inner>) -> Self {
         let live = inner.live();
-        let (generation, change, head, state) = (live.generation, live.change, live.head, live.state.clone());
+        let generation = live.generation;
+        let change = live.change;
+        let head = live.head;
+        let state = live.state.clone();
         drop(live);
         Tx { inner, generation, change, head, state, done: Layer::new(), step: Layer::new() }
     }

@@ -157,7 +157,8 @@ impl View {
     }
     /// Subjects with moved stripes that await verification, ascending.
     pub fn moved_subjects(&self) -> Result<Vec<Subject>, CatalogueError> {
-        let (mut subjects, mut span) = (Vec::new(), Span::all());
+        let mut subjects = Vec::new();
+        let mut span = Span::all();
         while let Some(((subject, _), ())) = self.scan::<Moveds>(&span, 1)?.pop() {
             subjects.push(subject);
             span = Span::all().beyond(&(subject, PackNo(u64::MAX)));
@@ -216,7 +217,8 @@ impl View {
     }
     /// The durability policy of every repository.
     pub fn policies(&self) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
-        let (mut policies, mut after) = (BTreeMap::new(), None);
+        let mut policies = BTreeMap::new();
+        let mut after = None;
         loop {
             let page = self.repos(after, PAGE_ROWS_MAX)?;
             policies.extend(page.rows.into_iter().map(|repo| (repo.id, repo.policy)));
@@ -369,7 +371,8 @@ impl View {
         if let Some(pack) = self.pack(from)?.filter(|pack| pack.repo == repo) {
             return Ok(pack.first_ordinal);
         }
-        let (mut low, mut high) = (0, self.next_ordinal(repo)?.0);
+        let mut low = 0;
+        let mut high = self.next_ordinal(repo)?.0;
         while low < high {
             let middle = low + (high - low) / 2;
             let span = Span::within(&repo).starting(&(repo, Ordinal(middle)));
@@ -543,7 +546,8 @@ impl View {
     }
     /// Every job, by repository and name.
     pub fn jobs(&self) -> Result<Vec<(RepoId, JobRecord)>, CatalogueError> {
-        let (mut jobs, mut span) = (Vec::new(), Span::all());
+        let mut jobs = Vec::new();
+        let mut span = Span::all();
         loop {
             let rows = self.scan::<Jobs>(&span, PAGE_ROWS_MAX)?;
             let Some((last, _)) = rows.last() else { return Ok(jobs) };

@@ -62,7 +62,8 @@ pub async fn adopt(
     let nodes = view.nodes()?.into_iter().filter(|node| node.state.counts());
     let nodes: BTreeSet<NodeId> = nodes.map(|node| node.id).collect();
     drop(view);
-    let (mut adopted, mut refused) = (0, None);
+    let mut adopted = 0;
+    let mut refused = None;
     for seen in unknown.values() {
         match commit(context, catalogue, seen, &nodes).await {
             Ok(()) => {
@@ -72,7 +73,8 @@ pub async fn adopt(
         }
     }
     differences.passed_over.extend(refused);
-    let (moved, passed_over) = (differences.moved, differences.passed_over);
+    let moved = differences.moved;
+    let passed_over = differences.passed_over;
     Ok(Adopted { unknown: unknown.len() as u64, adopted, moved, passed_over })
 }
 
@@ -105,8 +107,12 @@ async fn compare_shards(
     let retired = view.nodes()?.into_iter().filter(|node| node.state == NodeState::Retired);
     let retired: BTreeSet<NodeId> = retired.map(|node| node.id).collect();
     let mut walk = Walk::new(listing, nodes);
-    let (mut differences, mut placing) = (Differences::default(), Vec::new());
-    let (mut too_many, mut no_repo, mut stranded, mut failed) = (0, 0, 0, 0);
+    let mut differences = Differences::default();
+    let mut placing = Vec::new();
+    let mut too_many = 0;
+    let mut no_repo = 0;
+    let mut stranded = 0;
+    let mut failed = 0;
     while let Some((stripe, listed)) = walk.next().await {
         if let Some(pack) = view.pack_of_stripe(stripe)? {
             let mut moves = Vec::new();
@@ -199,7 +205,8 @@ async fn commit(
     nodes: &BTreeSet<NodeId>,
 ) -> Result<(), String> {
     let bytes = with_retries(|| fetch(context, seen)).await?;
-    let (seen, nodes) = (seen.clone(), nodes.clone());
+    let seen = seen.clone();
+    let nodes = nodes.clone();
     let repo = seen.info.repo;
     let record = catalogue.view().and_then(|view| view.repo(repo)).map_err(|why| why.to_string())?;
     let slots = record.map(|record| record.key_slots).unwrap_or_default();
@@ -266,7 +273,8 @@ pub(super) fn append(
 /// rebuilds it.
 fn describe(seen: &FoundStripe, bytes: Bytes, nodes: &BTreeSet<NodeId>) -> Option<PackCommit> {
     let PackTable { kind, chunks } = read_table(&bytes, bytes.len() as u64).ok()?;
-    let (info, record) = (seen.info, seen.record());
+    let info = seen.info;
+    let record = seen.record();
     let shards = Codec::new(info.scheme).encode_pack(bytes.clone());
     let shard = |((payload, index), seen): ((Bytes, u8), &ShardRecord)| {
         let (hash, _) = hash_shard(info.shard(index), &payload);

@@ -124,7 +124,8 @@ impl Found<'_> {
         let mut left: Vec<usize> = (0..self.exports.len()).collect();
         left.sort_by_key(|at| self.exports[*at].end());
         self.take_explained(&mut left, Some(ours), chain)?;
-        let (mut branches, mut loads) = (Vec::new(), 0);
+        let mut branches = Vec::new();
+        let mut loads = 0;
         while loads < BRANCHES_MAX
             && let Some(tip) = left.pop()
         {

@@ -159,7 +159,8 @@ pub fn choose(exports: &[Export], unusable: &BTreeMap<ExportId, String>) -> Opti
 /// the predecessors that the increments name, if they lead to a base.
 pub(crate) fn chain_to(exports: &[Export], last: usize) -> Option<Chain> {
     let named = || {
-        let (mut at, mut increments) = (last, Vec::new());
+        let mut at = last;
+        let mut increments = Vec::new();
         while exports[at].complete.is_ok() {
             let export = &exports[at];
             if export.base {
@@ -394,7 +395,8 @@ mod tests {
             let eras: Eras = forks.iter().enumerate().map(|(at, (before, kept))| ((*before).min(at), *kept)).collect();
             let mut exports: Vec<Export> = Vec::new();
             for ((era, base, from, len), id) in made.into_iter().zip(1u8..) {
-                let (era, to) = (era.min(eras.len()) as u32, from + len);
+                let era = era.min(eras.len()) as u32;
+                let to = from + len;
                 // A leader's increment continues an export from its own history.
                 let known = |e: &&Export| e.to == from && agree(&eras, e.era, era, e.to);
                 let after = exports.iter().filter(|_| !base).find(known).map(|e| export_tag(e.id));

@@ -168,7 +168,8 @@ pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
 /// Like [`exports`], from any listing.
 pub(crate) async fn exports_in(listing: &dyn Listing, cluster: ClusterId, nodes: &[NodeId]) -> Inventory {
     let mut walk = Walk::new(listing, nodes);
-    let (mut listed_stripes, mut too_many) = (ListedStripes::new(), 0u64);
+    let mut listed_stripes = ListedStripes::new();
+    let mut too_many = 0u64;
     while let Some((stripe, listed)) = walk.next().await {
         if listed.repo == EXPORT_REPO && listed_stripes.len() < EXPORT_STRIPES_MAX {
             listed_stripes.insert(stripe, listed);
@@ -210,7 +211,8 @@ pub async fn assemble(context: &RecoveryContext, stripes: &FoundStripes, silent:
 
 /// Like [`assemble`], from any source.
 pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, silent: usize) -> Assembled {
-    let (mut parts, mut gone) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut gone = 0;
     let (mut left, few): (Vec<_>, Vec<_>) = stripes.iter().partition(|(_, seen)| seen.is_readable());
     // Parts that were being written or deleted when the cluster failed have too few shards.
     let missed = few.iter().filter(|(_, seen)| seen.shards.len() + silent >= seen.info.scheme.k()).count();
@@ -242,8 +244,10 @@ pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, si
 /// Reads the header of an export part.
 pub(crate) async fn part_header(source: Source<'_>, seen: &FoundStripe) -> Result<PartHeader, String> {
     let len = seen.info.pack_len.min(PART_HEADER_BYTES as u64);
-    let (io, head) = (source.io, [PackRange { offset: 0, len }]);
-    let (record, pack_len) = (seen.record(), seen.info.pack_len);
+    let io = source.io;
+    let head = [PackRange { offset: 0, len }];
+    let record = seen.record();
+    let pack_len = seen.info.pack_len;
     let read = gather_ranges(io, &record, EXPORT_REPO, pack_len, &head, &|_| 0, source.health).await;
     let read = read.map_err(|why| why.to_string())?;
     let bytes = read.bytes.first().map(Bytes::as_ref).unwrap_or_default();

@@ -122,7 +122,8 @@ impl<'a> Walk<'a> {
 impl Cursor {
     async fn fill(&mut self, listing: &dyn Listing, limit: usize) {
         while self.rows.is_empty() && !self.ended {
-            let (node, after) = (self.node, self.after);
+            let node = self.node;
+            let after = self.after;
             let page = with_retries(|| listing.page(node, after, limit)).await;
             if let Err(why) = page.and_then(|(rows, next)| self.take(rows, next, limit)) {
                 (self.failed, self.ended) = (Some(why), true);

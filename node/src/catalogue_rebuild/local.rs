@@ -51,7 +51,8 @@ pub async fn inspect_local_replica(host: &Host) -> (LocalReplica, Option<Replica
         Ok(catalogue) => catalogue,
         Err(why) => return broken(format!("its catalogue does not open: {why}")),
     };
-    let (applied, disk) = (catalogue.applied(), host.disk.as_ref());
+    let applied = catalogue.applied();
+    let disk = host.disk.as_ref();
     let damaged = match tokio::try_join!(force_new_cluster::unfinished(disk), damage::is_damaged(disk)) {
         // Any log here belongs to the interrupted rebuild.
         Ok((Some(Unfinished::Rebuild), _)) => {

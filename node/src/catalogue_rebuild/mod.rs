@@ -369,7 +369,8 @@ pub(crate) async fn rebuild_history(
 /// Counts the snapshots that can be restored. An export's own count includes the checkpoints of
 /// backups that were running when it was made.
 fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
-    let (mut count, mut last_repo) = (0, None);
+    let mut count = 0;
+    let mut last_repo = None;
     while let Some(repo) = view.repos(last_repo, 1)?.rows.pop() {
         let mut after = None;
         loop {
@@ -424,7 +425,8 @@ fn refuse_if_occupied<'a>(
     let known = |node: &wire::StandingReply| (node.era, node.replica_applied);
     let Some(node) = left.max_by_key(|node| (node.replica_applied > 0, known(node))) else { return Ok(()) };
     let place = |(era, entry): (u32, u64)| format!("log entry {entry} of era {era}");
-    let (name, words) = (node.name.clone(), node.replica.clone());
+    let name = node.name.clone();
+    let words = node.replica.clone();
     match exported {
         _ if node.replica_applied == 0 => Err(RecoverError::Damaged(name, words)),
         Some(end) if end > known(node) => Err(RecoverError::Stale(name, place(known(node)), place(end))),

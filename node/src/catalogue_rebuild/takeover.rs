@@ -111,7 +111,8 @@ fn record_of(
 pub(super) fn lost_packs(view: &View) -> Result<u64, CatalogueError> {
     let counting = view.nodes()?.into_iter().filter(|node| node.state.counts());
     let counting: BTreeSet<NodeId> = counting.map(|node| node.id).collect();
-    let (mut lost, mut from) = (0, Some(PackNo(0)));
+    let mut lost = 0;
+    let mut from = Some(PackNo(0));
     while let Some(next) = from {
         let page = view.all_packs(next, PAGE_ROWS_MAX)?;
         for pack in page.rows.iter().filter(|pack| pack.stripe.is_lost(|node| counting.contains(&node))) {

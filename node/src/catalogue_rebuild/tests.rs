@@ -92,7 +92,8 @@ fn a_stale_replica_is_distinguished_from_a_current_one() {
         ..wire::StandingReply::default()
     };
     let refused = |left: &[wire::StandingReply], end| refuse_if_occupied(left.iter(), Some(end)).unwrap_err();
-    let (old, new) = (node("old", 0, 90), node("new", 5, 12));
+    let old = node("old", 0, 90);
+    let new = node("new", 5, 12);
     let stale = refused(std::slice::from_ref(&old), (5, 9)).to_string();
     assert!(
         stale.contains("up to log entry 90 of era 0") && stale.contains("reach log entry 9 of era 5"),
@@ -214,7 +215,8 @@ async fn a_replica_of_a_later_release_is_to_be_updated_and_is_not_called_damaged
 #[tokio::test]
 async fn a_replica_that_is_discarded_has_no_bootstrap_id() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, owner) = (host(dir.path()), Identity { cluster: CLUSTER, node: NodeId(1) });
+    let host = host(dir.path());
+    let owner = Identity { cluster: CLUSTER, node: NodeId(1) };
     let (claim, _) = owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await.unwrap();
     let founded = claim.join(4, host.disk.as_ref()).await.unwrap();
     drop(half_built(&host).await);
@@ -240,7 +242,8 @@ fn node(id: u64) -> NodeRecord {
 /// Applies commands as entries from 1 on.
 fn applied(commands: impl IntoIterator<Item = Command>, time_ms: u64) -> Catalogue {
     let catalogue = Catalogue::open(Arc::new(MemoryKv::new())).unwrap();
-    let (mut tx, mut last) = (catalogue.begin(), LogId::default());
+    let mut tx = catalogue.begin();
+    let mut last = LogId::default();
     for command in commands {
         last.index += 1;
         let reply = tx.apply(last.index, &Proposal { time_ms, actor: Actor::Node(NodeId(1)), command });
@@ -269,7 +272,8 @@ fn a_rebuilt_catalogue_admits_nodes_with_a_new_incarnation() {
 /// Garbage collection pauses for a day after a recovery. A slow clock must not shorten that pause.
 #[test]
 fn a_clock_that_runs_behind_does_not_date_a_recovery_back() {
-    let (behind_ms, now_ms) = (1_600_000_000_000, 1_700_000_000_000);
+    let behind_ms = 1_600_000_000_000;
+    let now_ms = 1_700_000_000_000;
     let catalogue = applied([Command::FormCluster { cluster: CLUSTER }], now_ms);
     let new_era = NewEra::after(5, behind_ms, &catalogue, NodeId(1), BTreeMap::new());
     assert_eq!((new_era.era, new_era.now_ms), (1_700_000_000, now_ms));
@@ -290,7 +294,8 @@ async fn a_clock_that_runs_ahead_does_not_end_the_gc_pause_after_a_recovery() {
     }
     let dir = tempfile::tempdir().unwrap();
     let host = Host { clock: Arc::new(Ahead), ..host(dir.path()) };
-    let (kv, now_ms) = (Arc::new(MemoryKv::new()), SystemClock.now_ms());
+    let kv = Arc::new(MemoryKv::new());
+    let now_ms = SystemClock.now_ms();
     let catalogue = applied([Command::FormCluster { cluster: CLUSTER }], now_ms);
     // The first node becomes the only voter, and the second its learner.
     let members = [1, 2].map(|id| (NodeId(id), node(id).addr)).into();
@@ -300,7 +305,8 @@ async fn a_clock_that_runs_ahead_does_not_end_the_gc_pause_after_a_recovery() {
         .unwrap();
     let owner = Identity { cluster: CLUSTER, node: NodeId(2) };
     let identity = PeerIdentity::new(Claim { owner, incarnation: 2, formation: 1 }, host.disk.clone());
-    let (peers, tuning) = (peers(&host), RaftTuning::default());
+    let peers = peers(&host);
+    let tuning = RaftTuning::default();
     let follower = Consensus::start(&host, NodeId(2), catalogue, kv, peers, identity, tuning).await.unwrap();
     assert!(follower.was_recovered_within(DAY_MS) && !follower.was_recovered_within(0));
 }

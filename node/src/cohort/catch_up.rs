@@ -128,7 +128,8 @@ impl Cohort {
 
     /// Returns the errors of the last round.
     async fn run_rounds(&self) -> Vec<String> {
-        let (mut errors, mut quiet) = (Vec::new(), 0);
+        let mut errors = Vec::new();
+        let mut quiet = 0;
         while quiet < QUIET_ROUNDS {
             let Some(before) = self.progress() else {
                 return vec!["no node on this machine is the leader".into()];

@@ -235,7 +235,8 @@ impl<L: Launcher> Supervisor<L> {
 
     /// Gives the nodes whose store `is_back` a moment to take it into use.
     pub async fn await_returned(&self, is_back: impl Fn(&L) -> bool) {
-        let (began, mut nodes) = (Instant::now(), self.nodes());
+        let began = Instant::now();
+        let mut nodes = self.nodes();
         let lacks_store =
             |node: &Arc<Supervised<L>>| node.has_started() && !self.cohort().has_store(node.launcher.id());
         nodes.retain(|node| lacks_store(node) && is_back(&node.launcher));
@@ -403,7 +404,8 @@ impl<L: Launcher> Supervised<L> {
     /// Runs the node in a task scope, which ends all its tasks as the exit of a process would.
     async fn run_once(self: &Arc<Self>, stop: impl Future + Clone + Send + 'static) -> Result<(), String> {
         let stopping = stop.clone().map(drop).boxed();
-        let (scope, node) = (Scope::named(self.launcher.name().as_str()), self.clone());
+        let scope = Scope::named(self.launcher.name().as_str());
+        let node = self.clone();
         let running = scope.spawn(u64::from_le_bytes(random(&*self.shared.entropy)), async move {
             node.launcher.run(&node.shared.cohort, stopping).await.inspect_err(|why| tracing::error!("{why}"))
         });

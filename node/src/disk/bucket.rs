@@ -96,7 +96,8 @@ impl BucketDisk {
 
     /// Writes a small object in the class of data shards, which shows whether the server has that class.
     pub async fn put_like_data(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let (key, options) = (self.key(name)?, self.data_attributes().into());
+        let key = self.key(name)?;
+        let options = self.data_attributes().into();
         self.put_small(&key, bytes, options).await.map_err(|e| self.to_io_error(e))
     }
 
@@ -117,7 +118,8 @@ impl BucketDisk {
 
     fn new(connection: Connection, place: Place) -> Self {
         let Connection { store, versions, versioned, part_bytes, class, rclone, queue } = connection;
-        let (name, probed) = (place.name.clone(), format!("{}/{OWNER}", place.prefix).into());
+        let name = place.name.clone();
+        let probed = format!("{}/{OWNER}", place.prefix).into();
         let requests = Arc::new(Requests { store, queue, name, probed, ownership_in_doubt: false.into() });
         requests.queue.scheduler().add_probe(Arc::<Requests>::downgrade(&requests));
         BucketDisk {
@@ -328,7 +330,8 @@ impl BucketDisk {
 
     /// Lists each directory in its turn. rclone would list them one by one, or exceed the connections.
     async fn walk(&self, top: &str) -> io::Result<Vec<(String, u64)>> {
-        let (mut dirs, mut files) = (vec![top.to_owned()], Vec::new());
+        let mut dirs = vec![top.to_owned()];
+        let mut files = Vec::new();
         let is_of_shards = top.rsplit('/').next() == Some(SHARDS_DIR);
         while !dirs.is_empty() {
             let list = |dir: String| async move { self.entries(&dir).await.map(|entries| (dir, entries)) };
@@ -358,7 +361,8 @@ impl Disk for BucketDisk {
         let lock = self.locking(name).map(VersionedBucket::lock_extensions).transpose()?.unwrap_or_default();
         let options =
             PutOptions { attributes: self.data_attributes(), extensions: lock, ..PutOptions::default() };
-        let (requests, part_bytes) = (self.requests.clone(), self.part_bytes);
+        let requests = self.requests.clone();
+        let part_bytes = self.part_bytes;
         Ok(Box::new(Upload { requests, key, options, part_bytes, pieces: Vec::new(), slot: None }))
     }
 

@@ -158,7 +158,8 @@ impl Root {
         std::fs::create_dir_all(&self.path)?;
         let own = space_at(&self.path)?;
         let own = Space { free: own.free.saturating_sub(self.catalogue_reserve()?), ..own };
-        let (device, shards) = (std::fs::metadata(&self.path)?.dev(), self.path.join(SHARDS_DIR));
+        let device = std::fs::metadata(&self.path)?.dev();
+        let shards = self.path.join(SHARDS_DIR);
         match found(std::fs::metadata(&shards))? {
             Some(stat) if stat.dev() != device && own.free >= DISK_RESERVE_BYTES => space_at(&shards),
             _ => Ok(own),
@@ -389,11 +390,13 @@ impl Disk for RealDisk {
             .await
     }
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (name, bytes) = (name.to_owned(), bytes.to_owned());
+        let name = name.to_owned();
+        let bytes = bytes.to_owned();
         self.blocking(move |root| root.write_slot(&name, offset, &bytes)).await
     }
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let (from, to) = (self.root().file(from)?, self.root().file(to)?);
+        let from = self.root().file(from)?;
+        let to = self.root().file(to)?;
         let rename = move |_: &Root| {
             make_parent(&to)?;
             std::fs::rename(from, to)
@@ -453,7 +456,8 @@ fn space_at(path: &Path) -> io::Result<Space> {
 
 /// Disk usage of a directory in bytes. Files that disappear during the walk are skipped.
 fn size_of(dir: &Path) -> io::Result<u64> {
-    let (mut bytes, mut todo) = (0, vec![dir.to_path_buf()]);
+    let mut bytes = 0;
+    let mut todo = vec![dir.to_path_buf()];
     while let Some(dir) = todo.pop() {
         for entry in found(std::fs::read_dir(dir))?.into_iter().flatten() {
             let entry = entry?;
@@ -490,7 +494,8 @@ impl Drop for RealFile {
 #[async_trait]
 impl DiskFile for RealFile {
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
-        let (file, len) = (self.file.clone(), bytes.len() as u64);
+        let file = self.file.clone();
+        let len = bytes.len() as u64;
         self.unsynced += len;
         self.syncs.system.unsynced.fetch_add(len, Ordering::Relaxed);
         let appended = self.syncs.system.blocking(move || (&*file).write_all(&bytes)).await;

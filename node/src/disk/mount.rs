@@ -64,7 +64,8 @@ impl Mount {
 
     /// Moves a file between the disks. The copy is durable before the source is removed.
     async fn move_across(&self, from: &str, to: &str) -> io::Result<()> {
-        let (source, target) = (self.disk(from), self.disk(to));
+        let source = self.disk(from);
+        let target = self.disk(to);
         let missing = || io::Error::new(ErrorKind::NotFound, format!("no file {from}"));
         let len = source.len(from).await?.ok_or_else(missing)?;
         let mut file = target.create(to).await?;
@@ -134,7 +135,8 @@ impl Disk for Mount {
     }
     /// The mounted disk's free space, as long as the local disk can spool one shard.
     async fn room(&self) -> io::Result<u64> {
-        let (own, mounted) = (self.own.space().await?.free, self.mounted.space().await?.free);
+        let own = self.own.space().await?.free;
+        let mounted = self.mounted.space().await?.free;
         Ok(if own > DISK_RESERVE_BYTES + SHARD_BYTES_MAX as u64 { mounted } else { own })
     }
     async fn filled(&self, dir: &str) -> io::Result<Option<BTreeSet<String>>> {

@@ -80,8 +80,8 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
         Remote::Bucket(options, shards) => (options, shards),
         Remote::Rclone(path) => {
             let store = split_node(path).0;
-            let (rclone, queue) =
-                (Rclone::shared(store, env), Scheduler::of_process().queue(store, RCLONE_CONNECTIONS));
+            let rclone = Rclone::shared(store, env);
+            let queue = Scheduler::of_process().queue(store, RCLONE_CONNECTIONS);
             return Ok(Connection {
                 part_bytes: usize::MAX,
                 queue,
@@ -106,7 +106,8 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
         Connected::Azure(store) => Connection::to(Arc::new(store)),
         Connected::Google(store) => Connection::to(Arc::new(store)),
     };
-    let (url, server) = (options.url.to_string(), options.endpoint.as_deref().or(env.s3_endpoint()));
+    let url = options.url.to_string();
+    let server = options.endpoint.as_deref().or(env.s3_endpoint());
     let store = format!("{} {server:?} {:?}", split_node(&url).0, options.account);
     let queue = Scheduler::of_process().queue(&store, BUCKET_CONNECTIONS);
     Ok(Connection { class: shards.class.clone(), versioned, queue, ..connection })

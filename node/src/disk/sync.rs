@@ -263,7 +263,8 @@ mod tests {
         for target in 0..WORKERS_MAX as u32 {
             calls.push(put(syncs, target));
             tokio::task::yield_now().await;
-            let (syncs, inside) = (syncs.clone(), calls.len());
+            let syncs = syncs.clone();
+            let inside = calls.len();
             tokio::task::spawn_blocking(move || syncs.system.wait_inside(inside)).await.unwrap();
         }
         calls

@@ -44,7 +44,8 @@ impl Upload {
     }
 
     async fn send(&self) -> Result<()> {
-        let (store, payload) = (&self.requests.store, PutPayload::from_iter(self.pieces.iter().cloned()));
+        let store = &self.requests.store;
+        let payload = PutPayload::from_iter(self.pieces.iter().cloned());
         if payload.content_length() < self.part_bytes {
             return store.put_opts(&self.key, payload, self.options.clone()).await.map(drop);
         }
@@ -65,7 +66,8 @@ impl Upload {
 
     /// Some servers demand that all parts but the last have the same size.
     async fn send_parts(&self, upload: &mut dyn MultipartUpload) -> Result<()> {
-        let (mut part, mut space) = (Vec::new(), self.part_bytes);
+        let mut part = Vec::new();
+        let mut space = self.part_bytes;
         for mut piece in self.pieces.clone() {
             while piece.len() > space {
                 part.push(piece.split_to(std::mem::replace(&mut space, self.part_bytes)));

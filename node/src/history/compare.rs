@@ -31,9 +31,12 @@ pub(super) async fn compare(
     let end = (ctx.consensus.era().unwrap_or(0), ours.applied());
     let found = Found { source, exports: &assembled.exports, stripes: &inventory.sightings };
 
-    let (mut left, mut forks, mut harmless) = (unknown.clone(), Vec::new(), Vec::new());
+    let mut left = unknown.clone();
+    let mut forks = Vec::new();
+    let mut harmless = Vec::new();
     for branch in found.branches(&ours, None).await? {
-        let (stripes, before) = (branch.stripes(), left.len());
+        let stripes = branch.stripes();
+        let before = left.len();
         left.retain(|shard| !stripes.contains(&shard.stripe));
         let Description { summary, snapshots } = branch.describe();
         match judge(&branch, end) {
@@ -72,7 +75,8 @@ enum Verdict {
 
 /// `end` is our era and applied index.
 fn judge(branch: &Branch, end: (u32, u64)) -> Verdict {
-    let (is_further, is_same_era) = (branch.tip.end() > end, branch.tip.era == end.0);
+    let is_further = branch.tip.end() > end;
+    let is_same_era = branch.tip.era == end.0;
     match &branch.compared {
         None if is_further => Verdict::Ahead,
         None if is_same_era => Verdict::Unknown,

@@ -100,7 +100,8 @@ impl HistoryChecker {
 
     /// Drops the reported shards that are explained by now, and returns the others.
     fn still_unknown(&self) -> Result<BTreeSet<ShardId>, WorkFailed> {
-        let (store, view) = (&self.ctx.store, self.ctx.view()?);
+        let store = &self.ctx.store;
+        let view = self.ctx.view()?;
         let classifier = Classifier::new(store, &view, self.ctx.own.id);
         let reported = store.history.unknown.borrow().clone();
         let mut unknown = BTreeSet::new();

@@ -88,7 +88,8 @@ fn bounds(store: &dyn Kv) {
         assert_eq!(all(store, 1), vec![], "a refused batch changes nothing");
         assert_eq!(store.get(1, &vec![7; len]).unwrap(), None);
     }
-    let (key, value) = (vec![0xff; KV_KEY_BYTES_MAX], vec![0x5a; 3 << 20]);
+    let key = vec![0xff; KV_KEY_BYTES_MAX];
+    let value = vec![0x5a; 3 << 20];
     store.write(vec![put(255, key.clone(), value.clone()), put(0, *b"k", vec![])]).unwrap();
     assert_eq!(store.get(255, &key).unwrap(), Some(value));
     assert_eq!(store.get(0, b"k").unwrap(), Some(vec![]), "an empty value is a value");
@@ -178,7 +179,9 @@ fn apply(model: &mut Model, batch: &[KvOp]) {
 }
 
 fn agree(store: &(impl KvRead + ?Sized), model: &Model, rng: &mut Rng) {
-    let (table, mut from, mut to) = (rng.below(3) as Table, rng.key(), rng.key());
+    let table = rng.below(3) as Table;
+    let mut from = rng.key();
+    let mut to = rng.key();
     let limit = 1 + rng.below(9) as usize;
     if from > to {
         std::mem::swap(&mut from, &mut to);
@@ -194,7 +197,8 @@ fn agree(store: &(impl KvRead + ?Sized), model: &Model, rng: &mut Rng) {
 
 /// Compares random batches with a `BTreeMap`, across frozen views and reopens.
 async fn model<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, number: u32, traits: Traits) {
-    let (mut rng, mut model) = (Rng(number.into()), Model::new());
+    let mut rng = Rng(number.into());
+    let mut model = Model::new();
     let mut store = open(number).await;
     let mut view: Option<(Arc<dyn KvRead>, Model)> = None;
     for step in 0..600 {

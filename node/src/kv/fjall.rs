@@ -328,7 +328,9 @@ impl KvRead for FjallStore {
 #[async_trait]
 impl Kv for FjallStore {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let (mut writes, mut bytes, mut tables) = (self.db.batch(), 0, BTreeMap::new());
+        let mut writes = self.db.batch();
+        let mut bytes = 0;
+        let mut tables = BTreeMap::new();
         for ((table, key), value) in coalesce(batch)? {
             let keyspace = self.table_for_write(table)?;
             bytes += key.len() + value.as_ref().map_or(0, Vec::len);
@@ -420,7 +422,8 @@ fn take_rows(
     limit: usize,
     bytes_max: usize,
 ) -> Result<Vec<KvPair>, KvError> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     while found.len() < limit && bytes < bytes_max {
         let Some((key, value)) = rows.next().transpose()? else { break };
         bytes += key.len() + value.len();

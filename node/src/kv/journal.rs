@@ -184,7 +184,8 @@ fn reject_corruption(dir: &Path, journals: &[JournalScan], last: Option<u64>) ->
         return Err(KvError::Damaged(format!("the journals in {} are gone", dir.display())));
     }
     let Some(at) = journals.iter().position(|journal| journal.torn) else { return Ok(()) };
-    let (torn, later) = (&journals[at], &journals[at + 1..]);
+    let torn = &journals[at];
+    let later = &journals[at + 1..];
     let why = if later.iter().any(|journal| journal.good > 0) {
         "although it was synced before the next journal began"
     } else if last.is_none() && has_tables(dir).map_err(|e| failed(dir, e))? {
@@ -229,7 +230,8 @@ fn list_journals(dir: &Path) -> Result<Vec<PathBuf>, KvError> {
 }
 
 fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
-    let (mut journals, mut last) = (Vec::new(), None);
+    let mut journals = Vec::new();
+    let mut last = None;
     for path in list_journals(dir)? {
         let journal = scan_journal(path.clone(), last).map_err(|flaw| match flaw {
             Flaw::Io(e) => failed(&path, e),
@@ -392,7 +394,8 @@ fn for_each_piece(
     len: u64,
     mut step: impl FnMut(u64, &[u8]) -> io::Result<bool>,
 ) -> io::Result<bool> {
-    let (mut buffer, mut at) = (vec![0; STEP], 0);
+    let mut buffer = vec![0; STEP];
+    let mut at = 0;
     while at < len {
         let (piece, _) = buffer.split_at_mut((len - at).min(STEP as u64) as usize);
         file.read_exact(piece)?;
@@ -429,7 +432,8 @@ fn save_tail(dir: &Path, journal: &JournalScan) -> io::Result<PathBuf> {
     let number = tails.last().map_or(1, |(number, _)| number.saturating_add(1));
     let mut name = journal.path.clone().into_os_string();
     name.push(format!(".damaged-{number}"));
-    let (part, name) = (dir.join(PART_FILE), PathBuf::from(name));
+    let part = dir.join(PART_FILE);
+    let name = PathBuf::from(name);
     let mut from = File::open(&journal.path)?;
     from.seek(SeekFrom::Start(journal.good))?;
     let mut to = File::create(&part)?;

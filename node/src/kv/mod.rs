@@ -94,7 +94,9 @@ impl RealKv {
 impl KvFactory for RealKv {
     async fn open(&self, role: KvRole) -> Result<Arc<dyn Kv>, KvError> {
         self.refuse_if_open(role)?;
-        let (root, path, cache) = (self.root.clone(), self.path(role), self.cache);
+        let root = self.root.clone();
+        let path = self.path(role);
+        let cache = self.cache;
         let store = blocking(move || {
             let opened = make_root(&root).map_err(io_error).and_then(|()| match role {
                 KvRole::Catalogue => fjall::FjallStore::open(&path, cache.catalogue),
@@ -115,13 +117,15 @@ impl KvFactory for RealKv {
             return Err(KvError::Unsupported("be discarded: only the index can be rebuilt"));
         }
         self.refuse_if_open(role)?;
-        let (root, path) = (self.root.clone(), self.path(role));
+        let root = self.root.clone();
+        let path = self.path(role);
         blocking(move || remove(&root, &path).map_err(io_error)).await
     }
 
     async fn put_away(&self) -> Result<(), KvError> {
         self.refuse_if_open(KvRole::Catalogue)?;
-        let (root, path) = (self.root.clone(), self.path(KvRole::Catalogue));
+        let root = self.root.clone();
+        let path = self.path(KvRole::Catalogue);
         let away = self.root.join(PUT_AWAY_DIR);
         blocking(move || put_away(&root, &path, &away).map_err(io_error)).await
     }

@@ -133,7 +133,9 @@ impl Kv for SledStore {
         self.guarded(|| self.db.apply_batch(writes))
     }
     async fn flush(&self) -> Result<(), KvError> {
-        let (db, file, broken) = (self.db.clone(), self.file.clone(), self.broken.clone());
+        let db = self.db.clone();
+        let file = self.file.clone();
+        let broken = self.broken.clone();
         let sync = move || {
             guarded(&broken, || db.flush())?;
             // sled only starts the writeback. This waits until the data is on disk.

@@ -132,7 +132,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn callers_share_syncs_and_none_uses_an_earlier_one() {
-        let (group, counts) = (Arc::new(GroupSync::default()), Arc::new(Counts::default()));
+        let group = Arc::new(GroupSync::default());
+        let counts = Arc::new(Counts::default());
         let callers: Vec<_> =
             (0..20).map(|_| task::spawn(write_and_sync(group.clone(), counts.clone()))).collect();
         for caller in callers {

@@ -64,7 +64,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repeated_denials_are_rate_limited_for_a_while() {
-        let (denials, bad, other) = (Denials::default(), "bad".parse().unwrap(), "other".parse().unwrap());
+        let denials = Denials::default();
+        let bad = "bad".parse().unwrap();
+        let other = "other".parse().unwrap();
         for _ in 0..DENIALS_RECORDED_MAX {
             assert!(!denials.is_rate_limited(&bad));
             denials.note(&bad, &"no");

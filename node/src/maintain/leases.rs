@@ -172,8 +172,9 @@ mod tests {
 
     #[test]
     fn a_session_that_hangs_ends_although_it_is_renewed() {
-        let (leases, session, start) =
-            (Leases::new(Duration::from_secs(120)), SessionId([1; 16]), Instant::now());
+        let leases = Leases::new(Duration::from_secs(120));
+        let session = SessionId([1; 16]);
+        let start = Instant::now();
         leases.lead(Some(1));
         assert!(leases.step(&[session], start).is_empty());
         let later = start + OPEN_MAX;

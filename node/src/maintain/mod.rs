@@ -206,7 +206,9 @@ impl Shared {
     }
 
     pub(crate) fn repair_scheduler(self: &Arc<Self>) -> RepairScheduler {
-        let (health, orders, status) = (self.health.clone(), self.orders.clone(), self.repairs.clone());
+        let health = self.health.clone();
+        let orders = self.orders.clone();
+        let status = self.repairs.clone();
         RepairScheduler::from_parts(self.context(), health, self.peer_health(), orders, status)
     }
 

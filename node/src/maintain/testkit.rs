@@ -31,7 +31,8 @@ pub async fn start(dir: &Path, clock: Arc<Ahead>) -> Node {
 
 /// Like [`start`], with further keys of the `[timing]` table.
 pub async fn start_with_timing(dir: &Path, clock: Arc<Ahead>, timing: &str) -> Node {
-    let (cluster, validity) = (ClusterId([7; 16]), Validity::days(SystemClock.now_ms(), 9));
+    let cluster = ClusterId([7; 16]);
+    let validity = Validity::days(SystemClock.now_ms(), 9);
     let authority = Authority::create(cluster, validity).unwrap();
     let issued = authority.issue_node(validity).unwrap();
     let (addr, _port) = reserve_port();

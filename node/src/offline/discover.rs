@@ -94,7 +94,8 @@ async fn holds_shards(disk: &dyn Disk, prefix: &str) -> io::Result<bool> {
 
 /// The clusters that the first few readable shards below `prefix` belong to.
 pub async fn clusters_in(disk: &dyn Disk, prefix: &str) -> io::Result<BTreeSet<ClusterId>> {
-    let (mut clusters, mut left) = (BTreeSet::new(), SAMPLED_SHARDS);
+    let mut clusters = BTreeSet::new();
+    let mut left = SAMPLED_SHARDS;
     for dir in shard_dirs(disk, prefix).await? {
         for id in disk.list(&dir).await?.iter().filter_map(|name| id_of_name(name)).take(left) {
             left -= 1;

@@ -53,7 +53,9 @@ impl Search {
     /// Lists the shards. Also returns a description of each node directory that failed.
     pub async fn begin(nodes: Vec<super::NodeDir>, loader: Loader) -> (Self, Vec<String>) {
         let (shards, left, failures) = StoredShards::list(nodes, loader.report).await;
-        let (found, peeked, health) = (FoundStripes::new(), BTreeMap::new(), NodeHealth::new());
+        let found = FoundStripes::new();
+        let peeked = BTreeMap::new();
+        let health = NodeHealth::new();
         (
             Search {
                 loader,
@@ -95,7 +97,8 @@ impl Search {
 
     /// Inspects every stripe that is not a pack of `catalogue`. Returns whether any is an export.
     pub async fn inspect_unexplained(&mut self, catalogue: Option<&View>) -> Result<bool, CatalogueError> {
-        let (before, mut unexplained) = (self.found.len(), BTreeSet::new());
+        let before = self.found.len();
+        let mut unexplained = BTreeSet::new();
         for stripe in self.left.keys() {
             if !catalogue.map_or(Ok(false), |view| view.has_pack_in(*stripe))? {
                 unexplained.insert(*stripe);

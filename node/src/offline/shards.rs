@@ -61,7 +61,9 @@ impl StoredShards {
         nodes: Vec<NodeDir>,
         report: fn(String),
     ) -> (Self, BTreeMap<StripeId, u64>, Vec<String>) {
-        let (mut copies, mut lens, mut failures) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        let mut copies = BTreeSet::new();
+        let mut lens = BTreeMap::new();
+        let mut failures = Vec::new();
         let listings = stream::iter(nodes.clone()).map(|node| async move { list_node(&node).await });
         let mut listings = listings.buffered(NODES_LISTED_AT_ONCE).enumerate();
         let report = |done| report(format!("listing the stores: {done} of {} folders", nodes.len()));
@@ -97,7 +99,8 @@ impl StoredShards {
     }
 
     pub(super) fn copies_in(&self, stripe: StripeId) -> Vec<Copy> {
-        let (first, last) = (ShardId { stripe, index: 0 }, ShardId { stripe, index: u8::MAX });
+        let first = ShardId { stripe, index: 0 };
+        let last = ShardId { stripe, index: u8::MAX };
         self.copies.range((first, 0)..=(last, usize::MAX)).copied().collect()
     }
 
@@ -107,7 +110,8 @@ impl StoredShards {
     pub(super) async fn export_heads(&self, stripe: StripeId, len: u64) -> Option<(Vec<Head>, Vec<Copy>)> {
         let is_small = len <= KEPT_BYTES_MAX as u64;
         let wanted = if is_small { KEPT_BYTES_MAX } else { SHARD_HEADER_BYTES + PART_HEADER_BYTES };
-        let (mut copies, mut heads) = (self.copies_in(stripe).into_iter(), Vec::<Head>::new());
+        let mut copies = self.copies_in(stripe).into_iter();
+        let mut heads = Vec::<Head>::new();
         while heads.first().is_none_or(|(_, header, _)| is_small && heads.len() < header.scheme.k())
             && let Some(copy) = copies.next()
         {
@@ -160,7 +164,8 @@ impl StoredShards {
 
     /// Reads exactly these bytes of a shard's file.
     async fn read(&self, copy: Copy, span: Range<u64>) -> io::Result<Bytes> {
-        let (from, len) = (span.start as usize, (span.end - span.start) as usize);
+        let from = span.start as usize;
+        let len = (span.end - span.start) as usize;
         let bytes = match self.kept.get(&copy) {
             Some(file) => file.slice(from.min(file.len())..(from + len).min(file.len())),
             None => {
@@ -228,8 +233,9 @@ pub(super) async fn list_node(node: &NodeDir) -> (Vec<(ShardId, u64)>, io::Resul
         Err(why) => return (Vec::new(), Err(why)),
     };
     let listed = stream::iter(dirs).map(|dir| async move { node.disk.list_sized(&dir).await });
-    let (mut listed, mut shards, mut result) =
-        (listed.buffer_unordered(REQUESTS_IN_FLIGHT / NODES_LISTED_AT_ONCE), Vec::new(), Ok(()));
+    let mut listed = listed.buffer_unordered(REQUESTS_IN_FLIGHT / NODES_LISTED_AT_ONCE);
+    let mut shards = Vec::new();
+    let mut result = Ok(());
     while let Some(files) = listed.next().await {
         match files {
             Ok(files) => shards

@@ -56,7 +56,9 @@ impl Offline {
     ) -> Result<Shortfall, CatalogueError> {
         let stores: BTreeMap<_, _> =
             self.view.nodes()?.iter().map(|node| (node.id, store_of(node))).collect();
-        let (mut found, mut gaps, mut from) = (Shortfall::default(), BTreeSet::new(), Some(PackNo(0)));
+        let mut found = Shortfall::default();
+        let mut gaps = BTreeSet::new();
+        let mut from = Some(PackNo(0));
         while let Some(next) = from {
             let page = self.view.all_packs(next, PAGE_ROWS_MAX)?;
             from = page.next;

@@ -78,7 +78,8 @@ fn plan_within(view: &ExportView<'_>, age_max_ms: u64, increments_max: usize) ->
     let Some(at) = view.exports.iter().rposition(|export| export.base) else {
         return view.may_base.then_some(Export::Base);
     };
-    let (base, chain) = (&view.exports[at], &view.exports[at + 1..]);
+    let base = &view.exports[at];
+    let chain = &view.exports[at + 1..];
     // Use the absolute difference, so that a clock set backwards does not delay exports.
     let age = |export: &ExportRecord| view.now_ms.abs_diff(export.made_ms);
     let grown: u64 = chain.iter().map(|increment| increment.bytes).sum();
@@ -357,7 +358,9 @@ mod tests {
     #[test]
     fn exports_survive_what_the_policies_name() {
         let policy = |text: &str| [text.parse::<Policy>().unwrap()];
-        let (nodes, on_four, on_all) = (nodes(6), [export(true, 1, 0, 4)], [export(true, 1, 0, 6)]);
+        let nodes = nodes(6);
+        let on_four = [export(true, 1, 0, 4)];
+        let on_all = [export(true, 1, 0, 6)];
         assert!(is_chain_durable(&on_four, &nodes));
         assert!(!chain_keeps(&policy("1 region + 1 node"), &on_four, &nodes));
         assert!(chain_keeps(&policy("1 region + 1 node"), &on_all, &nodes));
@@ -380,7 +383,8 @@ mod tests {
 
     #[test]
     fn increments_go_on_while_a_base_is_under_way_or_has_failed() {
-        let (nodes, old) = (nodes(6), [export(true, 5, 1_000, 6)]);
+        let nodes = nodes(6);
+        let old = [export(true, 5, 1_000, 6)];
         let view = view(&old, &nodes, 1_000 + EXPORT_BASE_AGE_MS);
         assert_eq!(plan_export(&view), Some(Export::Base));
         let busy = ExportView { may_base: false, ..view };
@@ -392,7 +396,8 @@ mod tests {
     /// fixed.
     #[test]
     fn a_base_that_failed_is_tried_again_although_none_is_due() {
-        let (nodes, young) = (nodes(6), [export(true, 5, 1_000, 6)]);
+        let nodes = nodes(6);
+        let young = [export(true, 5, 1_000, 6)];
         let failed = ExportView { base_failed: true, ..view(&young, &nodes, 11_000) };
         assert_eq!(plan_export(&failed), Some(Export::Base));
         let resting = ExportView { may_base: false, ..failed };
@@ -401,7 +406,8 @@ mod tests {
 
     #[test]
     fn a_base_that_a_full_node_never_takes_is_not_made_each_minute() {
-        let (three, held_by_two) = (nodes(3), [export(true, 5, 1_000, 2)]);
+        let three = nodes(3);
+        let held_by_two = [export(true, 5, 1_000, 2)];
         assert_eq!(due(&held_by_two, &three, false, 3_000_000), None);
         assert_eq!(due(&held_by_two, &three, false, 1_000 + EXPORT_WEAK_AGE_MS), Some(Export::Base));
     }
@@ -482,7 +488,8 @@ mod tests {
 
     #[test]
     fn a_base_lasts_a_day_for_each_mebibyte_unless_the_catalogue_is_large() {
-        let (nodes, exports) = (nodes(6), [ExportRecord { bytes: 20 << 20, ..large_base() }]);
+        let nodes = nodes(6);
+        let exports = [ExportRecord { bytes: 20 << 20, ..large_base() }];
         let after = |days| ExportView { news: false, ..view(&exports, &nodes, days * DAY_MS) };
         assert_eq!([19, 20].map(|days| plan_export(&after(days))), [None, Some(Export::Base)]);
         assert_eq!(plan_large_export(&after(365), &LARGE), None);
@@ -496,7 +503,8 @@ mod tests {
     fn days_between_bases(chunks: u64) -> u64 {
         let counts = crate::catalogue::Counts { chunks, packs: chunks / 32, ..Default::default() };
         let mut large = LargeView { record_period_ms: counts.record_period_ms(), ..LARGE };
-        let (nodes, mut exports) = (nodes(6), vec![large_base()]);
+        let nodes = nodes(6);
+        let mut exports = vec![large_base()];
         let step_ms = large.record_period_ms.div_ceil(4);
         let mut now_ms = 0;
         loop {
@@ -523,7 +531,8 @@ mod tests {
 
     #[test]
     fn an_increment_is_recorded_if_it_is_awaited_or_the_log_may_lose_its_entries() {
-        let (nodes, mut exports) = (nodes(6), vec![large_base()]);
+        let nodes = nodes(6);
+        let mut exports = vec![large_base()];
         exports.resize(1 + EXPORT_RECORD_BURST as usize, export(false, 9, 0, 6));
         let view = view(&exports, &nodes, 300_000);
         let after = |made_ms, bytes| LargeView { interim: Some(Interim { to: 12, made_ms, bytes }), ..LARGE };

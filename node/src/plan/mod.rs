@@ -131,7 +131,8 @@ impl Routes {
         if self.0.is_empty() {
             return place(false);
         }
-        let (routed, free) = (place(true), place(false));
+        let routed = place(true);
+        let free = place(false);
         if cost(&routed) <= cost(&free) { routed } else { free }
     }
 

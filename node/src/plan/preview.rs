@@ -82,7 +82,8 @@ impl PreviewScan {
         let by_id = |nodes: &[NodeRecord]| -> BTreeMap<NodeId, NodeRecord> {
             nodes.iter().map(|node| (node.id, node.clone())).collect()
         };
-        let (before, after) = (by_id(before), by_id(after));
+        let before = by_id(before);
+        let after = by_id(after);
         let lives = after.values().filter(|node| node.state.counts() && !node.is_witness());
         let stored = lives.map(|node| (node.id, (0, 0))).collect();
         let policies = BTreeMap::new();
@@ -162,7 +163,8 @@ impl PreviewScan {
     }
 
     fn count(&mut self, pack: &PackRecord, held: &[Option<NodeId>], then: &[Option<NodeId>]) {
-        let (bytes, scheme) = (pack.stripe.shard_len, pack.stripe.scheme);
+        let bytes = pack.stripe.shard_len;
+        let scheme = pack.stripe.scheme;
         for (from, to) in held.iter().zip(then) {
             if let Some(from) = from {
                 self.preview.stored.entry(*from).or_default().0 += bytes;
@@ -189,7 +191,9 @@ impl PreviewScan {
                 *self.preview.weakened.entry(pack.repo).or_default() += 1;
             }
         }
-        let (preview, before, after) = (&mut self.preview, &self.before, &self.after);
+        let preview = &mut self.preview;
+        let before = &self.before;
+        let after = &self.after;
         preview.packs += 1;
         preview.before.note(scheme, held, |id| before.get(&id).map(|node| &node.region));
         preview.after.note(scheme, then, |id| {

@@ -61,7 +61,8 @@ impl Fills {
             }
         }
         let imbalances = regions.into_iter().filter_map(|(region, fills)| {
-            let ((high, from), (low, to)) = (*fills.iter().max()?, *fills.iter().min()?);
+            let (high, from) = *fills.iter().max()?;
+            let (low, to) = *fills.iter().min()?;
             Some((high - low, Imbalance { from, to, region: region.clone() }))
         });
         let mut imbalances: Vec<_> = imbalances.filter(|(by, _)| *by > START_PERMILLE).collect();

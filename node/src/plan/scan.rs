@@ -59,7 +59,8 @@ impl RepairScan {
         }
         let condemned = condemned_of(view, &nodes, &packs)?;
         let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
-        let (routes, policies) = (Routes::of(&view.migrations()?), policies_of(view, &packs)?);
+        let routes = Routes::of(&view.migrations()?);
+        let policies = policies_of(view, &packs)?;
         Ok(Some(PlanView { nodes, packs, listed, condemned, routes, policies, room: BTreeMap::new() }))
     }
 
@@ -69,7 +70,8 @@ impl RepairScan {
         nodes: &[NodeRecord],
         found: Vec<PackNo>,
     ) -> Result<(Vec<PackRecord>, BTreeSet<PackNo>), CatalogueError> {
-        let (mut packs, mut listed) = (Vec::new(), BTreeSet::new());
+        let mut packs = Vec::new();
+        let mut listed = BTreeSet::new();
         for no in found {
             let is_listed = view.is_under_target(no)?;
             let Some(pack) = view.pack(no)? else { continue };
@@ -119,8 +121,10 @@ pub fn packs_of(
     from: PackNo,
     limit: usize,
 ) -> Result<(PlanView, Option<PackNo>), CatalogueError> {
-    let (nodes, page) = (view.nodes()?, view.packs_held_by(node, from, limit)?);
-    let (mut packs, mut listed) = (Vec::new(), BTreeSet::new());
+    let nodes = view.nodes()?;
+    let page = view.packs_held_by(node, from, limit)?;
+    let mut packs = Vec::new();
+    let mut listed = BTreeSet::new();
     for (no, _) in page.rows {
         if view.is_under_target(no)? {
             listed.insert(no);
@@ -128,7 +132,8 @@ pub fn packs_of(
         packs.extend(view.pack(no)?);
     }
     let condemned = condemned_of(view, &nodes, &packs)?;
-    let (routes, policies) = (Routes::of(&view.migrations()?), policies_of(view, &packs)?);
+    let routes = Routes::of(&view.migrations()?);
+    let policies = policies_of(view, &packs)?;
     let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
     Ok((PlanView { nodes, packs, listed, condemned, routes, policies, room: BTreeMap::new() }, page.next))
 }
@@ -143,7 +148,8 @@ pub fn view_of_pack(view: &View, pack: PackRecord) -> Result<PlanView, Catalogue
     let listed = view.is_under_target(pack.no)?.then_some(pack.no).into_iter().collect();
     let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
     let packs = vec![pack];
-    let (routes, policies) = (Routes::of(&view.migrations()?), policies_of(view, &packs)?);
+    let routes = Routes::of(&view.migrations()?);
+    let policies = policies_of(view, &packs)?;
     Ok(PlanView { nodes, packs, listed, condemned, routes, policies, room: BTreeMap::new() })
 }
 

@@ -261,7 +261,8 @@ impl WhatIfScan {
     /// Finishes the current repository.
     pub fn end_repo(&mut self, repo: RepoRecord) {
         *self.policies.entry(repo.policy).or_default() += 1;
-        let (packs, snapshots) = (std::mem::take(&mut self.packs), std::mem::take(&mut self.snapshots));
+        let packs = std::mem::take(&mut self.packs);
+        let snapshots = std::mem::take(&mut self.snapshots);
         self.unreadable = LiveSet::default();
         self.gone_for_good = LiveSet::default();
         self.sum.add(&packs, &snapshots);
@@ -370,7 +371,8 @@ fn try_write(policy: &Policy, nodes: &[NodeRecord]) -> Result<bool, String> {
     let absent = nodes.iter().filter(|node| !node.takes_shards()).map(|node| node.id).collect();
     let scheme = scheme_without(policy, nodes, &absent, scheme);
     // The stripe id decides which shards a node gets, but not how many.
-    let (stripe, per_node) = (StripeId([0; 16]), policy.per_node(scheme));
+    let stripe = StripeId([0; 16]);
+    let per_node = policy.per_node(scheme);
     let placed = assign(stripe, scheme, per_node, &candidates(nodes), &[], &|_, _| false);
     let shards: Vec<ShardRecord> =
         placed.nodes.iter().map(|node| ShardRecord { node: *node, hash: ShardHash([0; 32]) }).collect();

@@ -111,7 +111,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repositories_take_turns() {
-        let (admission, order) = (&Admission::new(), &Mutex::new(Vec::new()));
+        let admission = &Admission::new();
+        let order = &Mutex::new(Vec::new());
         let commit = |repo| async move {
             let _turn = admission.turn(load(repo, COMMIT_CHUNKS)).await;
             order.lock().unwrap().push(repo);

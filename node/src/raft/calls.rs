@@ -181,7 +181,8 @@ impl Consensus {
     /// commit, or an overloaded leader would apply only commands whose callers have given up.
     async fn wait_for_turn(&self, load: Load, deadline: Instant) -> Result<SemaphorePermit<'_>, Attempt> {
         let term = || self.inner.leadership.borrow().term;
-        let (before, reserve) = (term(), Duration::from_millis(self.inner.tuning.call_ms / 4));
+        let before = term();
+        let reserve = Duration::from_millis(self.inner.tuning.call_ms / 4);
         let wait = time_left(deadline).saturating_sub(reserve);
         let turn = tokio::time::timeout(wait, self.inner.admission.turn(load)).await;
         let busy = || ConsensusError::NoQuorum("too many large commands are waiting".into());

@@ -158,7 +158,9 @@ mod tests {
 
     #[test]
     fn a_single_clock_that_jumps_moves_nothing() {
-        let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
+        let three = voters(3);
+        let keeper = TimeKeeper::default();
+        let t0 = Instant::now();
         for node in [2, 3] {
             keeper.record(NodeId(node), 100 * DAY, t0);
         }
@@ -178,7 +180,9 @@ mod tests {
 
     #[test]
     fn a_report_from_before_a_suspend_does_not_back_a_slow_clock() {
-        let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
+        let three = voters(3);
+        let keeper = TimeKeeper::default();
+        let t0 = Instant::now();
         keeper.record(NodeId(2), 100 * DAY, t0);
         assert_eq!(keeper.ceiling(&ask(&three, 99 * DAY, 100 * DAY, t0)), Some(100 * DAY));
         let resumed = t0 + Duration::from_millis(5);
@@ -190,7 +194,9 @@ mod tests {
 
     #[test]
     fn without_other_clocks_time_follows_the_monotonic_clock() {
-        let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
+        let three = voters(3);
+        let keeper = TimeKeeper::default();
+        let t0 = Instant::now();
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, 0, t0)), None, "there is no time yet");
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, DAY, t0)), Some(DAY));
         // Feeding its own timestamps back must not make time drift.
@@ -207,7 +213,9 @@ mod tests {
     /// until the other clocks catch up.
     #[test]
     fn a_recovery_by_a_clock_far_ahead_is_recent_for_as_long_as_any_other() {
-        let (keeper, t0, reached) = (TimeKeeper::default(), Instant::now(), 9_000 * DAY);
+        let keeper = TimeKeeper::default();
+        let t0 = Instant::now();
+        let reached = 9_000 * DAY;
         let is_paused = |after: u64| {
             let now_ms = keeper.extrapolate(reached, t0 + Duration::from_millis(after));
             is_recent((reached / 1_000) as u32, now_ms, DAY)
@@ -226,12 +234,16 @@ mod tests {
         fn a_minority_of_wrong_clocks_is_never_believed(
             n in 1u64..8, wrong in proptest::collection::vec((any::<u64>(), 0u64..5_000), 1..40), pick: u64,
         ) {
-            let (voters, keeper, t0) = (voters(n), TimeKeeper::default(), Instant::now());
+            let voters = voters(n);
+            let keeper = TimeKeeper::default();
+            let t0 = Instant::now();
             let faulty: BTreeSet<u64> = (0..(n - 1) / 2).map(|i| (pick.wrapping_add(i)) % n + 1).collect();
-            let (mut reached, mut at) = (DAY, 0);
+            let mut reached = DAY;
+            let mut at = 0;
             for (value, pause) in wrong {
                 at += pause;
-                let (now, right) = (t0 + Duration::from_millis(at), DAY + at);
+                let now = t0 + Duration::from_millis(at);
+                let right = DAY + at;
                 let reported = |id: u64| if faulty.contains(&id) { value } else { right };
                 for id in 2..=n {
                     if value % (id + 1) != 0 {

@@ -20,7 +20,8 @@ const PAUSE_TIMEOUTS: u32 = 3;
 
 /// Runs until the replica is dropped. `election_timeout` is the longest one.
 pub(super) async fn run(replica: Replica, last_contact: LastContact, election_timeout: Duration) {
-    let (mut metrics, span) = (replica.metrics(), election_timeout * ISOLATED_TIMEOUTS);
+    let mut metrics = replica.metrics();
+    let span = election_timeout * ISOLATED_TIMEOUTS;
     while metrics.wait_for(|now| now.state == ServerState::Candidate).await.is_ok() {
         match timeout(span, metrics.wait_for(|now| now.state != ServerState::Candidate)).await {
             Ok(Ok(_)) => continue,

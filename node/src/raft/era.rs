@@ -108,7 +108,8 @@ mod tests {
         assert!(waiting.await.is_err(), "not yet");
         assert!(matches!(check(Some(3), Some(4), &superseded), Err(ApiError::Invalid(_))));
         assert!(superseded.wait().await.contains("era 4"));
-        let (own, status) = (Superseded::default(), Status::from(ApiError::LeftBehind(5)));
+        let own = Superseded::default();
+        let status = Status::from(ApiError::LeftBehind(5));
         own.observe_status(4, &status);
         assert!(own.wait().await.contains("era 5"));
     }

@@ -66,7 +66,8 @@ pub async fn inspect(
     // that has lost its replica from a new one.
     let marked = has_mark(disk.as_ref()).await.map_err(RaftStoreError::Io)?;
     if !marked && LogStore::holds_nothing(kv.clone())? {
-        let (applied, time_ms) = (catalogue.applied(), catalogue.time_ms());
+        let applied = catalogue.applied();
+        let time_ms = catalogue.time_ms();
         return Ok(ReplicaSummary { applied, time_ms, pristine: true, ..ReplicaSummary::default() });
     }
     let log = LogStore::open(kv, disk).await?;

@@ -439,10 +439,13 @@ impl LogReader {
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, RaftStoreError> {
-        let (mut next, to) = (from.max(bounds.first), to.min(bounds.next()));
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut next = from.max(bounds.first);
+        let to = to.min(bounds.next());
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while next < to && bytes < bytes_max {
-            let (limit, budget) = (PAGE.min((to - next) as usize), READ_BYTES_MAX.min(bytes_max - bytes));
+            let limit = PAGE.min((to - next) as usize);
+            let budget = READ_BYTES_MAX.min(bytes_max - bytes);
             let rows = self.records.scan_some(LOG, &key(next), &key(to), limit, budget)?;
             if rows.is_empty() {
                 return Err(RaftStoreError::Hole(next));

@@ -134,7 +134,8 @@ impl Machine {
         let mut rest = entries;
         while let Some(batch) = rest.split_off(..batch_len(rest)).filter(|batch| !batch.is_empty()) {
             let mut tx = self.catalogue.begin();
-            let (mut last, mut nodes) = (None, false);
+            let mut last = None;
+            let mut nodes = false;
             for entry in batch {
                 replies.push(
                     apply_one(&mut tx, entry, &mut nodes, &self.replies).map_err(|e| (entry.log_id, e))?,
@@ -174,7 +175,8 @@ impl Machine {
 
 /// How many entries from the front go into one transaction.
 fn batch_len(entries: &[Entry]) -> usize {
-    let (mut len, mut bytes) = (0, 0);
+    let mut len = 0;
+    let mut bytes = 0;
     while len < entries.len().min(TX_ENTRIES_MAX) && bytes < TX_BYTES_MAX {
         bytes += match &entries[len].payload {
             EntryPayload::Normal(payload) => payload.0.len(),

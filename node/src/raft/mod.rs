@@ -255,7 +255,8 @@ impl Consensus {
             log.get_log_state().await.map_err(|e| RaftStoreError::Start(e.to_string()))?.last_log_id;
         let last_contact = LastContact::default();
         let pause = Duration::from_millis(tuning.heartbeat_ms);
-        let (superseded, reachability) = (Superseded::default(), Reachability::default());
+        let superseded = Superseded::default();
+        let reachability = Reachability::default();
         let transfers = Transfers::default();
         let network = Network {
             transfers: transfers.clone(),
@@ -282,7 +283,8 @@ impl Consensus {
         };
         let replica = replica.map_err(|e| failed(e.to_string()))?;
         retention.start(reader.written());
-        let (metrics, keep_logs) = (replica.metrics(), tuning.keep_logs);
+        let metrics = replica.metrics();
+        let keep_logs = tuning.keep_logs;
         transfers.set_caught_up_check(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
         // openraft publishes its metrics only after its first write. Until then they show term 0.
         let has_vote = |now: &Metrics| now.vote.leader_id >= voted || now.running_state.is_err();
@@ -420,7 +422,8 @@ impl Consensus {
     /// it; `calls` says which ones have. It then stops sending appends for a while, so that they
     /// elect another leader.
     pub async fn yield_if_unreachable(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
-        let (reachability, mut quiet) = (&self.inner.reachability, self.status().voters);
+        let reachability = &self.inner.reachability;
+        let mut quiet = self.status().voters;
         // More than this many voters can elect a leader without this node.
         let half = quiet.len() / 2;
         quiet.retain(|node| *node != self.inner.own && !calls(*node));
@@ -490,7 +493,8 @@ impl Consensus {
     /// recovering node was far ahead, the span has to elapse while this process runs.
     pub fn was_recovered_within(&self, span_ms: u64) -> bool {
         let passed = self.inner.time.extrapolate(self.inner.catalogue.time_ms(), Instant::now());
-        let (era, now_ms) = (self.era().unwrap_or(0), self.time_ms().unwrap_or(0).max(passed));
+        let era = self.era().unwrap_or(0);
+        let now_ms = self.time_ms().unwrap_or(0).max(passed);
         // The era's number stays in the future when a wrong clock is corrected.
         let recorded = || self.inner.catalogue.view().and_then(|view| view.recovered_ms(era)).ok().flatten();
         era::is_recent(era, now_ms, span_ms)

@@ -125,9 +125,11 @@ impl Link {
     ) -> impl Future<Output = Result<Appended, Status>> + Send + 'static {
         let client = self.client();
         let call = self.identity.stamp(self.target, message(append.vote, append));
-        let (last_contact, superseded, target) =
-            (self.last_contact.clone(), self.superseded.clone(), self.target);
-        let (era, reachability) = (era_of(append.vote.leader_id.term), self.reachability.clone());
+        let last_contact = self.last_contact.clone();
+        let superseded = self.superseded.clone();
+        let target = self.target;
+        let era = era_of(append.vote.leader_id.term);
+        let reachability = self.reachability.clone();
         async move {
             let mut client = client?;
             if reachability.is_muted() {

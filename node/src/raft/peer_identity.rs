@@ -294,7 +294,9 @@ impl IdentityHeader {
             16 => u64::from_str_radix(part, 16).ok(),
             _ => None,
         });
-        let (formation, from, to) = (parts.next()??, parts.next()??, parts.next()??);
+        let formation = parts.next()??;
+        let from = parts.next()??;
+        let to = parts.next()??;
         parts.next().is_none().then_some(IdentityHeader { formation, from, to })
     }
 }

@@ -152,7 +152,8 @@ mod tests {
     /// make it count as reachable again.
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_node_stays_one_way_even_if_it_calls_rarely() {
-        let (reachability, node) = (Reachability::default(), NodeId(1));
+        let reachability = Reachability::default();
+        let node = NodeId(1);
         let mut refused = Status::unavailable("refused");
         refused.set_source(Arc::new(io::Error::from(io::ErrorKind::ConnectionRefused)));
         let failed: Result<(), Status> = Err(refused);

@@ -74,7 +74,8 @@ impl Retention {
     /// The delay of a compaction that begins now, if it has one.
     pub fn hold(&self, counts: &Counts) -> Option<Hold> {
         let written = self.0.written.get()?.clone();
-        let (bytes, budget) = (written.upgrade()?.load(Ordering::Relaxed), self.budget(counts));
+        let bytes = written.upgrade()?.load(Ordering::Relaxed);
+        let budget = self.budget(counts);
         let is_first = !self.0.has_compacted.swap(true, Ordering::Relaxed);
         let is_overdue = is_first && bytes > RESTARTED_LOG_BYTES_MAX;
         // The next recorded export reads the entries of a whole period.
@@ -110,7 +111,8 @@ mod tests {
     }
 
     fn started(bytes: u64) -> (Retention, Arc<AtomicU64>) {
-        let (retention, written) = (Retention::default(), Arc::new(AtomicU64::new(bytes)));
+        let retention = Retention::default();
+        let written = Arc::new(AtomicU64::new(bytes));
         retention.start(&written);
         (retention, written)
     }

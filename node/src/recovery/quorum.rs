@@ -198,7 +198,8 @@ mod tests {
 
     #[test]
     fn an_interrupted_recovery_of_the_only_voter_may_be_repeated() {
-        let (own, alone) = (NodeId(1), found(&[1], &[]));
+        let own = NodeId(1);
+        let alone = found(&[1], &[]);
         assert!(matches!(check_recoverable(&alone, None, own), Err(QuorumError::Alone)));
         assert!(check_recoverable(&alone, Some(Unfinished::Quorum), own).is_ok());
         assert!(check_recoverable(&found(&[1, 2, 3], &[]), None, own).is_ok());

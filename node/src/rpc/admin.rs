@@ -157,7 +157,8 @@ impl AdminService {
 
     /// Runs a scrub pass, which is cancelled if the caller disconnects.
     fn scrub(&self) -> ReplyStream<ScrubProgress> {
-        let (ctx, reports) = (self.ctx.clone(), self.reports.clone());
+        let ctx = self.ctx.clone();
+        let reports = self.reports.clone();
         spawn_stream(|sender| async move {
             let report = |progress| sender.progress(to_wire(progress));
             scrub_all(&ctx, &reports, report).await.map(to_wire).map_err(internal)
@@ -171,8 +172,9 @@ impl AdminService {
         {
             return answers;
         }
-        let (ctx, health, repairs) =
-            (self.ctx.clone(), self.sources.health.clone(), self.sources.repairs.clone());
+        let ctx = self.ctx.clone();
+        let health = self.sources.health.clone();
+        let repairs = self.sources.repairs.clone();
         spawn_stream(|sender| async move { what_if::analyse(&ctx, &health, &repairs, request, sender).await })
     }
 
@@ -187,13 +189,15 @@ impl AdminService {
         {
             return Ok(answers);
         }
-        let (ctx, id) = (self.ctx.clone(), common::node_id(request.node)?);
+        let ctx = self.ctx.clone();
+        let id = common::node_id(request.node)?;
         let view = ctx.view().map_err(internal)?;
         let node = view.node(id).map_err(internal)?;
         let node = node.ok_or_else(|| ApiError::Invalid(format!("there is no node {id}")))?;
         let levels = view.node_levels().map_err(internal)?;
         let feature_level = levels.get(&id).copied().unwrap_or(LEVEL_FIRST);
-        let (standing, time) = (ctx.consensus.status(), ctx.consensus.time_ms());
+        let standing = ctx.consensus.status();
+        let time = ctx.consensus.time_ms();
         let status = NodeStatus { feature_level, ..self.sources.node_status(node, &standing.voters, time) };
         Ok(spawn_stream(|sender| async move { explain::describe_node(&ctx, id, status, sender).await }))
     }
@@ -216,7 +220,8 @@ impl AdminService {
 
     /// Reports this node's scrub coverage.
     async fn scrub_status(&self) -> Result<ScrubStatusReply, ApiError> {
-        let (ctx, standing) = (&self.ctx, scrub_status(&self.ctx).await.map_err(internal)?);
+        let ctx = &self.ctx;
+        let standing = scrub_status(&self.ctx).await.map_err(internal)?;
         let now_ms = ctx.host.clock.now_ms();
         Ok(ScrubStatusReply {
             shards: standing.shards,
@@ -436,7 +441,8 @@ impl admin_server::Admin for AdminService {
         request: Request<CheckVerificationRequest>,
     ) -> Result<Response<Self::CheckVerificationStream>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        let (ctx, request) = (self.ctx.clone(), request.into_inner());
+        let ctx = self.ctx.clone();
+        let request = request.into_inner();
         Ok(Response::new(spawn_stream(|sender| async move {
             maintenance::check_verification(&ctx, request, sender).await
         })))

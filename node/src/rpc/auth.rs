@@ -137,7 +137,8 @@ pub struct Gate {
 impl Gate {
     /// Creates the gate of a node that has a catalogue replica.
     pub(crate) fn from_parts(ctx: &NodeContext, denials: Arc<Denials>) -> Self {
-        let (consensus, admins) = (Some(ctx.consensus.clone()), ctx.admins.clone());
+        let consensus = Some(ctx.consensus.clone());
+        let admins = ctx.admins.clone();
         Gate { consensus, admins, denials, confirming: Mutex::default() }
     }
 
@@ -317,7 +318,8 @@ mod tests {
         let gate = Gate::without_catalogue(&[]);
         let may =
             async |caller: Caller, route: &str| gate.authorise(&caller, route, Reach::Cluster).await.is_ok();
-        let (node, client) = (|| Caller::Node(NodeId(1)), || Caller::Client("c".into()));
+        let node = || Caller::Node(NodeId(1));
+        let client = || Caller::Client("c".into());
         for (route, who) in RULES {
             assert_eq!(may(node(), route).await, matches!(who, Nodes | Both(_)), "{route}");
             assert_eq!(may(client(), route).await, *who != Nodes, "{route}");

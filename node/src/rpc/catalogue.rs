@@ -566,7 +566,8 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::GetSettingsRequest>,
     ) -> Result<Response<wire::RepositorySettings>, Status> {
         let caller = self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let (stale, request) = (allows_stale(&request), request.into_inner());
+        let stale = allows_stale(&request);
+        let request = request.into_inner();
         let repo = repo_id(&request.repo)?;
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.get_settings(request).await };
         if !stale && let Some(settings) = self.ask_leader(&caller, ask).await {
@@ -603,7 +604,8 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::UseDefaultPolicyRequest>,
     ) -> Result<Response<wire::UseDefaultPolicyReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        let (repo, view) = (repo_id(&request.get_ref().repo)?, self.read().await?);
+        let repo = repo_id(&request.get_ref().repo)?;
+        let view = self.read().await?;
         let regions =
             member_regions(&view.nodes().map_err(internal)?, &view.intent().map_err(internal)?.leaving);
         let reply = self.operate(caller, Operation::UseDefaultPolicy { repo, regions }).await;
@@ -655,7 +657,8 @@ impl catalogue_server::Catalogue for CatalogueService {
         let repo = &request.get_ref().repo;
         let repo = if repo.is_empty() { None } else { Some(repo_id(repo)?) };
         let caller = self.gate.allow(&request, repo.map_or(Reach::Cluster, Reach::Repo)).await?;
-        let (stale, request) = (allows_stale(&request), request.into_inner());
+        let stale = allows_stale(&request);
+        let request = request.into_inner();
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.list_jobs(request).await };
         if !stale && let Some(jobs) = self.ask_leader(&caller, ask).await {
             return answer(Ok(jobs));
@@ -678,7 +681,8 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::ListStoreRequest>,
     ) -> Result<Response<wire::ListStoreReply>, Status> {
         self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let (stale, request) = (allows_stale(&request), request.into_inner());
+        let stale = allows_stale(&request);
+        let request = request.into_inner();
         answer(self.list_store(repo_id(&request.repo)?, PackNo(request.from), stale).await)
     }
 

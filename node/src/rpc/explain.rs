@@ -44,7 +44,9 @@ pub(crate) async fn describe_node(
     let view = ctx.view().map_err(internal)?;
     let nodes = view.nodes().map_err(internal)?;
     let routes = Routes::of(&view.migrations().map_err(internal)?);
-    let (mut scan, mut looked, mut from) = (NodeScan::begin(id), 0, Some(PackNo(0)));
+    let mut scan = NodeScan::begin(id);
+    let mut looked = 0;
+    let mut from = Some(PackNo(0));
     while let Some(start) = from {
         let page = view.packs_held_by(id, start, QUERY_BATCH_PACKS).map_err(internal)?;
         let mut packs = Vec::with_capacity(page.rows.len());
@@ -55,7 +57,8 @@ pub(crate) async fn describe_node(
         sender.progress(ExplainNodeProgress { looked, found: None });
         let condemned = condemned_of(&view, &nodes, &packs).map_err(internal)?;
         let by_id = nodes.iter().map(|node| (node.id, node.clone())).collect();
-        let (routes, policies) = (routes.clone(), policies_of(&view, &packs).map_err(internal)?);
+        let routes = routes.clone();
+        let policies = policies_of(&view, &packs).map_err(internal)?;
         let seen = PlanView { nodes: by_id, packs, condemned, routes, policies, ..PlanView::default() };
         scan = compute(ctx.host.compute.as_ref(), move || {
             scan.feed(&seen);
@@ -98,7 +101,8 @@ pub(crate) async fn describe_node(
 async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<NodeState>)>, ApiError> {
     let head = view.audit_head().map_err(internal)?.seq;
     let least = head.saturating_sub(AUDIT_SCANNED_MAX) + 1;
-    let (mut end, mut placed) = (head + 1, None);
+    let mut end = head + 1;
+    let mut placed = None;
     while end > least {
         let from = end.saturating_sub(PAGE_ROWS_MAX as u64).max(least);
         let rows = view.audit(from, (end - from) as usize).map_err(internal)?;
@@ -161,7 +165,8 @@ async fn find(view: &View, prefix: &str) -> Result<Vec<PackRecord>, ApiError> {
         // The prefix is longer than a stripe id.
         None => Vec::new(),
     };
-    let (mut after, mut more) = (None, true);
+    let mut after = None;
+    let mut more = true;
     while more && numbers.len() < limit {
         let page = view.repos(after, PAGE_ROWS_MAX).map_err(internal)?;
         for repo in page.rows {
@@ -187,7 +192,8 @@ fn bounds<const N: usize>(prefix: &str) -> Option<([u8; N], [u8; N])> {
     if prefix.is_empty() || prefix.len() > 2 * N {
         return None;
     }
-    let (mut first, mut last) = ([0; N], [0xff; N]);
+    let mut first = [0; N];
+    let mut last = [0xff; N];
     for (at, digit) in prefix.chars().enumerate() {
         let digit = digit.to_digit(16)? as u8;
         let (shift, keep) = if at % 2 == 0 { (4, 0x0f) } else { (0, 0xf0) };

@@ -27,7 +27,8 @@ pub(super) struct HistoryService {
 
 impl HistoryService {
     fn get(&self) -> Result<GetHistoryReply, ApiError> {
-        let (standing, mut reply) = (self.ctx.store.standing(), GetHistoryReply::default());
+        let standing = self.ctx.store.standing();
+        let mut reply = GetHistoryReply::default();
         reply.current = standing == Standing::Current;
         reply.detached = !self.ctx.store.is_attached();
         reply.others = standing.forks().iter().cloned().map(to_wire).collect();

@@ -25,8 +25,8 @@ pub(super) async fn offered(
     if view.level() < LEVEL_DUPLICATES || defect(Defect::ReuseUnreadable) {
         return waiting(compute, move || view.offered(repo, &ids)).await;
     }
-    let (absent, draining) =
-        (uncounted(&view, repo, only_readable)?, view.node_ids(|node| node.state == NodeState::Draining)?);
+    let absent = uncounted(&view, repo, only_readable)?;
+    let draining = view.node_ids(|node| node.state == NodeState::Draining)?;
     let query = Arc::new(move |more: BTreeSet<NodeId>| view.offered_without(repo, &ids, &(&absent | &more)));
     let without = |more: BTreeSet<NodeId>| {
         let query = query.clone();
@@ -42,7 +42,8 @@ pub(super) async fn offered(
 
 /// The absent nodes that a backup does not count on.
 fn uncounted(view: &View, repo: RepoId, only_readable: bool) -> Result<BTreeSet<NodeId>, CatalogueError> {
-    let (mut absent, given_up) = (view.nodes()?, view.intent()?.leaving);
+    let mut absent = view.nodes()?;
+    let given_up = view.intent()?.leaving;
     absent.retain(|node| !node.state.answers() && node.state != NodeState::Retired && !node.is_witness());
     let awaited = absent.iter().filter(|node| !given_up.contains(&node.id)).map(|node| &node.region);
     // It holds if one of them is left after the worst loss that the policy names.

@@ -35,7 +35,8 @@ pub async fn set_settings(
 pub async fn list_verifications(ctx: &NodeContext) -> Result<wire::ListVerificationsReply, ApiError> {
     ctx.consensus.read_index().await?;
     let view = ctx.view().map_err(internal)?;
-    let (mut records, mut waiting) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut waiting = Vec::new();
     for (number, row) in view.verifications().map_err(internal)? {
         records.push(record(&view, number, &row)?);
     }
@@ -86,7 +87,8 @@ pub async fn check_verification(
     let (_, row) = known.ok_or_else(|| ApiError::NotFound(format!("there is no record {number}")))?;
     let mut found = wire::VerificationCheck { read: request.read, ..Default::default() };
     found.record = Some(record(&view, number, &row)?);
-    let (mut after, mut looked) = (None, 0);
+    let mut after = None;
+    let mut looked = 0;
     loop {
         // Use a new view for each page, because reading may take long.
         let view = ctx.view().map_err(internal)?;

@@ -130,7 +130,8 @@ pub(crate) fn shard_service(shared: &Shared) -> shard::ShardService {
 }
 
 pub(crate) fn catalogue_service(shared: &Arc<Shared>) -> catalogue::CatalogueService {
-    let (denials, leases) = (shared.refused.clone(), shared.leases.clone());
+    let denials = shared.refused.clone();
+    let leases = shared.leases.clone();
     catalogue::CatalogueService::from_parts(
         shared.context(),
         denials,
@@ -149,7 +150,8 @@ pub(crate) fn admin_service(shared: &Arc<Shared>) -> admin::AdminService {
         repairs: shared.repairs.clone(),
         exports: shared.exports.clone(),
     };
-    let (denials, reports) = (shared.refused.clone(), shared.reports.clone());
+    let denials = shared.refused.clone();
+    let reports = shared.reports.clone();
     admin::AdminService::from_parts(sources, denials, reports, shared.collecting.clone())
 }
 

@@ -31,7 +31,8 @@ impl RunningNodes<'_> {
         };
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         let replies = join_all(ids.into_iter().map(call)).await;
-        let (mut answering, mut silent) = (Vec::new(), 0);
+        let mut answering = Vec::new();
+        let mut silent = 0;
         for (node, reply) in nodes.iter().zip(replies) {
             match reply {
                 Some(Ok(reply)) if !reply.get_ref().detached => answering.push(node.id),

@@ -86,7 +86,8 @@ impl ShardService {
         reports: Arc<Reports>,
         gate: Gate,
     ) -> Self {
-        let (puts, callers) = (Semaphore::new(PUTS_IN_FLIGHT_MAX), Mutex::default());
+        let puts = Semaphore::new(PUTS_IN_FLIGHT_MAX);
+        let callers = Mutex::default();
         let uncommitted = Arc::default();
         ShardService { cluster, store, reports, gate, puts, callers, uncommitted, writer: None, side: None }
     }
@@ -144,7 +145,8 @@ impl ShardService {
             Caller::Node(_) => None,
         };
         let _served = self.served(&caller);
-        let (id, len) = (header.id, header.payload_len);
+        let id = header.id;
+        let len = header.payload_len;
         let mut put =
             self.track(&caller, id, 0).follow(self.store.begin_put(header, session)).await.map_err(to_api)?;
         let late = |_| ApiError::Unreachable("the upload timed out: it is too slow".into());
@@ -262,7 +264,9 @@ impl ShardService {
     /// Starts a rebuild, which is cancelled if the caller disconnects.
     fn build(&self, request: BuildRequest) -> Result<ReplyStream<BuildReply>, ApiError> {
         let Writer { ctx, builder, .. } = self.writer()?;
-        let (ctx, builder, order) = (ctx.clone(), builder.clone(), BuildOrder::try_from(request)?);
+        let ctx = ctx.clone();
+        let builder = builder.clone();
+        let order = BuildOrder::try_from(request)?;
         Ok(spawn_stream(|sender| async move {
             let made = |bytes| sender.progress(progress(build_reply::Part::Made(bytes)));
             let view = ctx.view();

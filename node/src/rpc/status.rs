@@ -132,7 +132,8 @@ impl StatusSources {
     }
 
     fn repair_status(&self) -> RepairStatus {
-        let (state, now) = (self.repairs.get(), Instant::now());
+        let state = self.repairs.get();
+        let now = Instant::now();
         let recent = state.speed.recent(now);
         RepairStatus {
             queued: state.queued,

@@ -134,7 +134,9 @@ mod tests {
 
     #[test]
     fn who_commits_nothing_is_refused_and_who_commits_is_not() {
-        let (uploads, thief, honest) = (Uncommitted::default(), client("thief"), client("honest"));
+        let uploads = Uncommitted::default();
+        let thief = client("thief");
+        let honest = client("honest");
         // The thief's shards have index 1 and are never committed.
         let swept = Cell::new(false);
         let is_orphan = |shard: ShardId| Ok(shard.index == 1 && !swept.get());

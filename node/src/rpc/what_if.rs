@@ -46,7 +46,8 @@ pub async fn analyse(
     }
     let total = view.counts().packs;
     let mut scan = WhatIfScan::begin(&nodes, &gone).with_policies(view.policies().map_err(internal)?);
-    let (mut looked, mut after) = (0, None);
+    let mut looked = 0;
+    let mut after = None;
     loop {
         let page = view.repos(after, PAGE_ROWS_MAX).map_err(internal)?;
         for repo in page.rows {
@@ -121,7 +122,8 @@ async fn scan_packs(
 /// Feeds the snapshots to the scan. Live sets are read only if some chunks would be unreadable.
 async fn scan_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -> Result<(), ApiError> {
     let with_live = scan.has_holes();
-    let (mut after, mut more) = (None, true);
+    let mut after = None;
+    let mut more = true;
     while more {
         let page = view.snapshots(repo.id, after, QUERY_BATCH_PACKS, with_live).map_err(internal)?;
         for snapshot in &page.rows {
@@ -222,8 +224,10 @@ fn write(of: Write) -> WriteFate {
         Ok(full) => (full, String::new()),
         Err(why) => (false, why),
     };
-    let ((away_full, away_why), (lost_full, lost_why)) = (split(of.away), split(of.lost));
-    let (survive, repositories) = (of.policy.to_string(), of.repositories);
+    let (away_full, away_why) = split(of.away);
+    let (lost_full, lost_why) = split(of.lost);
+    let survive = of.policy.to_string();
+    let repositories = of.repositories;
     WriteFate { survive, repositories, away_why, away_full, lost_why, lost_full }
 }
 

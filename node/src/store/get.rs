@@ -292,7 +292,8 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StoreError> {
         let Some(run) = self.runs.front_mut() else { return Ok(None) };
         let first = run.start;
-        let (piece, rest) = (first..run.end.min(first + BLOCKS_PER_PIECE), first..run.end);
+        let piece = first..run.end.min(first + BLOCKS_PER_PIECE);
+        let rest = first..run.end;
         run.start = piece.end;
         if run.is_empty() {
             self.runs.pop_front();

@@ -46,7 +46,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn latency_is_the_median_of_recent_calls() {
-        let (latency, ms) = (DiskLatency::default(), |ms| Some(Duration::from_millis(ms)));
+        let latency = DiskLatency::default();
+        let ms = |ms| Some(Duration::from_millis(ms));
         for _ in 1..DISK_LATENCY_SAMPLES_MIN {
             call(&latency, 100, 10).await;
         }

@@ -76,7 +76,8 @@ impl OrphanNotes {
         notes: &[(ShardId, OrphanNote)],
     ) -> Result<bool, StoreError> {
         let beyond = |shard| [key(shard), vec![0]].concat();
-        let (from, to) = (after.map_or(NOTE_PREFIX.into(), beyond), last.map_or(NOTES_END.into(), beyond));
+        let from = after.map_or(NOTE_PREFIX.into(), beyond);
+        let to = last.map_or(NOTES_END.into(), beyond);
         let mut new: BTreeMap<_, _> = notes.iter().map(|(shard, note)| (key(*shard), encode(note))).collect();
         let mut batch = Vec::new();
         for row in self.records.scan(TABLE, &from, &to, PAGE_ROWS_MAX)? {

@@ -99,8 +99,8 @@ async fn read(disk: &dyn Disk, name: &str) -> io::Result<Option<Marker>> {
 /// Whether the shards below `prefix` in `store` are those of the node with this data directory.
 /// `None` if that node has never used a store.
 pub async fn is_store_of(data_dir: &dyn Disk, store: &dyn Disk, prefix: &str) -> io::Result<Option<bool>> {
-    let (own, here) =
-        (read(data_dir, PLACE_FILE).await?, read(store, &format!("{prefix}{HERE_FILE}")).await?);
+    let own = read(data_dir, PLACE_FILE).await?;
+    let here = read(store, &format!("{prefix}{HERE_FILE}")).await?;
     Ok(own.map(|own| here.is_some_and(|here| here.token == own.token)))
 }
 
@@ -140,7 +140,8 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
         None => disk.len(HERE_FILE).await?.is_some_and(|len| len != HERE.len() as u64),
     };
     if !is_ours {
-        let (known, mut found) = (index.list(None, SAMPLED_SHARDS)?, 0);
+        let known = index.list(None, SAMPLED_SHARDS)?;
+        let mut found = 0;
         for (id, _) in &known {
             found += usize::from(disk.len(&file_name(*id)).await?.is_some());
         }
@@ -264,7 +265,8 @@ impl Lease {
             drop(has_advanced);
             return self.check(host).await;
         }
-        let (now_ms, markers) = (host.clock.now_ms(), Markers::read(host.disk.as_ref()).await?);
+        let now_ms = host.clock.now_ms();
+        let markers = Markers::read(host.disk.as_ref()).await?;
         if markers.lead() > 0 {
             return Err(StoreError::Strange);
         }
@@ -312,7 +314,8 @@ mod tests {
 
     #[test]
     fn the_marker_fixture_decodes_and_every_flipped_byte_is_noticed() {
-        let (marker, mut fixtures) = (Marker { token: [7; 16], count: 9 }, Fixtures::of("place"));
+        let marker = Marker { token: [7; 16], count: 9 };
+        let mut fixtures = Fixtures::of("place");
         let bytes = fixtures.kept("mark", &marker.encode());
         fixtures.end();
         assert_eq!((Marker::decode(&bytes), bytes.len()), (Some(marker), MARKER_BYTES));

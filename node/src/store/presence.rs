@@ -81,7 +81,8 @@ mod tests {
     async fn a_directory_is_checked_in_full_and_a_bucket_once_its_sample_has_a_gap() {
         for backend in [Backend::Directory, Backend::Bucket] {
             let bench = Bench::new(&backend).await;
-            let ((store, _), mut ids) = (bench.open().await, Vec::new());
+            let (store, _) = bench.open().await;
+            let mut ids = Vec::new();
             for (header, payload) in (0..=PROBE_SAMPLE_SHARDS).map(|seed| shard(seed as u8, 60, 1)) {
                 put(&store, &header, &payload).await.unwrap();
                 ids.push(header.id);

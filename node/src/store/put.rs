@@ -49,7 +49,8 @@ impl Drop for Temp {
         if tokio::runtime::Handle::try_current().is_err() {
             return;
         }
-        let (host, name) = (self.host.clone(), std::mem::take(&mut self.name));
+        let host = self.host.clone();
+        let name = std::mem::take(&mut self.name);
         task::spawn(async move {
             if let Err(why) = host.disk.remove(&name).await {
                 tracing::warn!(%why, name, "cannot remove a temp file; the next start removes it");
@@ -185,7 +186,8 @@ impl Put {
     /// Cancel-safe: the work runs to completion.
     pub async fn finish(self) -> Result<ShardHash, StoreError> {
         if self.received != self.header.payload_len {
-            let (have, need) = (self.received, self.header.payload_len);
+            let have = self.received;
+            let need = self.header.payload_len;
             return Err(StoreError::Refused(format!("received {have} of the {need} announced bytes")));
         }
         run_to_completion(self.tracker.clone().follow(async move {

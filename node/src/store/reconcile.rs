@@ -94,15 +94,19 @@ pub(super) async fn reconcile(
 ) -> Result<ReconcileReport, StoreError> {
     let mut report = ReconcileReport::default();
     remove_temps(host, &mut report).await?;
-    let (began_ms, mut listed) = (host.clock.now_ms(), list_at_once(host).await?);
+    let began_ms = host.clock.now_ms();
+    let mut listed = list_at_once(host).await?;
     let filled = if listed.is_some() { None } else { host.disk.filled(SHARDS_DIR).await? };
     let is_empty = |first: u8| filled.as_ref().is_some_and(|dirs| !dirs.contains(&format!("{first:02x}/")));
     let dirs = (0..=u8::MAX).map(|first| {
         let names = listed.as_mut().map(|dirs| dirs.remove(&shard_dir(first)).unwrap_or_default());
-        let (host, index, names) = (host.clone(), index.clone(), names.or(is_empty(first).then(Vec::new)));
+        let host = host.clone();
+        let index = index.clone();
+        let names = names.or(is_empty(first).then(Vec::new));
         run_to_completion(async move { reconcile_dir(&host, cluster, &index, first, names).await })
     });
-    let (mut parts, mut failed) = (stream::iter(dirs).buffered(DIRS_IN_FLIGHT), Ok(()));
+    let mut parts = stream::iter(dirs).buffered(DIRS_IN_FLIGHT);
+    let mut failed = Ok(());
     // Drain the stream even after an error: the index cannot be discarded while a task uses it.
     while let Some(part) = parts.next().await {
         let _unobserved = PROGRESS.try_with(|progress| progress.0.fetch_add(1, Ordering::Relaxed));

@@ -13,8 +13,8 @@ pub(crate) struct Trackers(Mutex<BTreeMap<Call, Weak<Tracker>>>);
 
 impl Trackers {
     pub fn add(&self, call: Call, is_foreground: bool) -> Arc<Tracker> {
-        let (mut all, tracker) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), Tracker::new(is_foreground));
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tracker = Tracker::new(is_foreground);
         all.retain(|_, tracker| tracker.strong_count() > 0);
         all.insert(call, Arc::downgrade(&tracker));
         tracker

@@ -49,7 +49,8 @@ fn refused<T>(answer: Result<T, Status>) -> bool {
 
 /// Repository changes, which need different rights. Destructive ones come last.
 fn changes() -> Vec<(&'static str, RepoChange)> {
-    let (snapshot, snapshots) = (SnapshotId([3; 32]), vec![SnapshotId([3; 32])]);
+    let snapshot = SnapshotId([3; 32]);
+    let snapshots = vec![SnapshotId([3; 32])];
     let lock = Lock { mode: LockMode::Governance, until_ms: 1 };
     let for_good = Lock { mode: LockMode::Compliance, ..lock };
     let policy = Policy { regions: 1, nodes: 0, providers: 0, floor_nodes: 1 };
@@ -80,11 +81,14 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
 async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let Client { mut catalogue, mut admin, mut raft, connection, .. } = client.again();
     let mut observer = channel::observer(connection.clone());
-    let (mut rewrite, mut erasure) = (channel::rewrite(connection.clone()), wire::ErasureRequest::default());
+    let mut rewrite = channel::rewrite(connection.clone());
+    let mut erasure = wire::ErasureRequest::default();
     erasure.repo = raw(world.repo.as_bytes());
     let mut history = channel::history(connection.clone());
-    let (mut shards, mut access) = (channel::shards(connection.clone()), channel::access(connection));
-    let (repo, session) = (raw(world.repo.as_bytes()), raw(&[77; 16]));
+    let mut shards = channel::shards(connection.clone());
+    let mut access = channel::access(connection);
+    let repo = raw(world.repo.as_bytes());
+    let session = raw(&[77; 16]);
     let message = wire::RaftMessage::default;
     if let Some(what) = call.strip_prefix("Catalogue/ChangeRepository: ") {
         let (_, change) = changes().into_iter().find(|(name, _)| *name == what).unwrap();
@@ -102,7 +106,8 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         }
         "Catalogue/CreateRepository" => {
             let policy = Policy::default();
-            let (id, name) = (RepoId([55; 16]), "another".parse().unwrap());
+            let id = RepoId([55; 16]);
+            let name = "another".parse().unwrap();
             let record = RepoRecord { id, name, policy, sealed_config: vec![], key_slots: vec![] };
             let request = wire::CreateRepositoryRequest { repo: Some(record.into()) };
             refused(catalogue.create_repository(request).await)
@@ -157,7 +162,9 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         }
         "Catalogue/ListJobs" => refused(catalogue.list_jobs(wire::ListJobsRequest { repo }).await),
         "Shards/Put" => {
-            let (cluster, repo, pack) = (world.cluster, world.repo, PackId([6; 32]));
+            let cluster = world.cluster;
+            let repo = world.repo;
+            let pack = PackId([6; 32]);
             let info = PackInfo { cluster, repo, pack, pack_len: 100, scheme: scheme() };
             let header = raw(&info.header(0, ShardHash([6; 32])).encode());
             let open = wire::put_request::Part::Open(wire::PutOpen { header, session });
@@ -350,7 +357,8 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_administrator_of_one_repository_has_no_rights_in_another() {
     let (cluster, operator, world) = world().await;
-    let (id, name) = (RepoId([8; 16]), "other".parse().unwrap());
+    let id = RepoId([8; 16]);
+    let name = "other".parse().unwrap();
     let record = RepoRecord { id, name, policy: Policy::default(), sealed_config: vec![], key_slots: vec![] };
     let request = wire::CreateRepositoryRequest { repo: Some(record.into()) };
     operator.again().catalogue.create_repository(request).await.unwrap();

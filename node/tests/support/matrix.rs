@@ -46,7 +46,8 @@ const KINDS: [(&str, Damage); 8] = [
         })
     }),
     ("swapped files", |file, other| {
-        let (one, two) = (fs::read(file).unwrap(), fs::read(other).unwrap());
+        let one = fs::read(file).unwrap();
+        let two = fs::read(other).unwrap();
         fs::write(file, two).unwrap();
         fs::write(other, one).unwrap();
     }),
@@ -123,7 +124,8 @@ async fn damage(
     repo: RepoId,
     kinds: &[&str],
 ) -> Vec<(PackRecord, u8, &'static str)> {
-    let (mut damaged, dir) = (Vec::new(), cluster.dir(VICTIM));
+    let mut damaged = Vec::new();
+    let dir = cluster.dir(VICTIM);
     for (tag, (kind, how)) in tags().zip(KINDS).filter(|(_, (kind, _))| kinds.contains(kind)) {
         let (pack, index) = held(cluster, client, repo, tag).await.expect("the victim holds a shard of it");
         let (other, at) = held(cluster, client, repo, other_of(tag)).await.expect("and of the other");

@@ -12,7 +12,9 @@ use farshore_core::topology::{Change, NodeRecord, NodeState};
 
 impl From<Scheme> for wire::Scheme {
     fn from(scheme: Scheme) -> Self {
-        let (k, m, spread) = (scheme.k() as u32, scheme.m() as u32, scheme.spread().into());
+        let k = scheme.k() as u32;
+        let m = scheme.m() as u32;
+        let spread = scheme.spread().into();
         wire::Scheme { k, m, spread, provider_spread: scheme.provider_spread().map_or(0, u32::from) }
     }
 }

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn jobs_and_reports_come_back() {
-        let (run, snapshot) = ([3; 16], SnapshotId([4; 32]));
+        let run = [3; 16];
+        let snapshot = SnapshotId([4; 32]);
         for report in [
             JobReport::Begin { run, for_ms: 5, promised_ms: None },
             JobReport::Saved { run, snapshot },

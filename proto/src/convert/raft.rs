@@ -55,11 +55,17 @@ impl TryFrom<wire::HeartbeatRequest> for Heartbeat {
     type Error = ApiError;
     fn try_from(beat: wire::HeartbeatRequest) -> Result<Self, ApiError> {
         let node = required(beat.node, "node")?.try_into()?;
-        let (used, free, shards, bad_found) = (beat.used, beat.free, beat.shards, beat.bad_found);
+        let used = beat.used;
+        let free = beat.free;
+        let shards = beat.shards;
+        let bad_found = beat.bad_found;
         let era = era_from_wire(beat.era_plus_one);
         // A release that sends no level supports only the first.
-        let (incarnation, level) = (beat.incarnation, beat.feature_level.max(LEVEL_FIRST));
-        let (clock_ms, rtt_us, disk_us) = (beat.clock_ms, beat.rtt_us, beat.disk_us);
+        let incarnation = beat.incarnation;
+        let level = beat.feature_level.max(LEVEL_FIRST);
+        let clock_ms = beat.clock_ms;
+        let rtt_us = beat.rtt_us;
+        let disk_us = beat.disk_us;
         Ok(Heartbeat {
             node,
             used,

@@ -222,7 +222,10 @@ proptest! {
         trip::<wire::Range, _>(&ShardRange { offset: offset.into(), len: len.into() });
         let ordinals = ordinals.into_iter().map(Ordinal).collect();
         trip::<wire::PackCommitted, _>(&PackCommitted { id: pack.id, no: pack.no, ordinals });
-        let (incarnation, level, era, clock_ms) = (5, 6, Some(0), 7);
+        let incarnation = 5;
+        let level = 6;
+        let era = Some(0);
+        let clock_ms = 7;
         let beat = raft::Heartbeat {
             node, used: 1, free: 2, shards: 3, bad_found: 4, incarnation, level, era, clock_ms, rtt_us: 8, disk_us: 9,
         };

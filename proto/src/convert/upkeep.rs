@@ -18,7 +18,8 @@ impl TryFrom<wire::Migration> for Migration {
     type Error = ApiError;
     fn try_from(wire: wire::Migration) -> Result<Self, ApiError> {
         let nodes = list(wire.nodes, NODES_LISTED_MAX, "nodes", |id| Ok(NodeId(id)))?;
-        let (from, to) = (wire.from.parse()?, wire.to.parse()?);
+        let from = wire.from.parse()?;
+        let to = wire.to.parse()?;
         Ok(Migration {
             from,
             to,
@@ -48,7 +49,8 @@ impl TryFrom<wire::Upkeep> for Upkeep {
     fn try_from(wire: wire::Upkeep) -> Result<Self, ApiError> {
         let wire::Upkeep { scrub_paused, scrub_every_ms, node_bytes_s, links, spend_micros_day } = wire;
         let link = |wire::LinkBudget { from, to, bytes_s, bytes_day, micros_gib }| {
-            let (from, to) = (from.parse()?, to.parse()?);
+            let from = from.parse()?;
+            let to = to.parse()?;
             Ok(LinkBudget { from, to, bytes_s, bytes_day, micros_gib })
         };
         let links = list(links, LINK_BUDGETS_MAX, "links", link)?;

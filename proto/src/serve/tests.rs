@@ -31,7 +31,8 @@ async fn call(channel: &Channel) -> Result<(), ApiError> {
 
 #[tokio::test]
 async fn every_request_says_who_calls() {
-    let (world, store) = (World::new(1), Store::with(Behaviour::Honest));
+    let world = World::new(1);
+    let store = Store::with(Behaviour::Honest);
     let (id, node) = world.node();
     let _served = world.serve(ADDR, node, store.clone()).await;
     let (other_id, other) = world.node();
@@ -42,14 +43,17 @@ async fn every_request_says_who_calls() {
     assert_eq!(callers, [Some(Caller::Node(other_id)), Some(Caller::Client("laptop".into()))]);
 
     // The client also learns which node answered.
-    let (net, tls, answering) = (world.net.clone(), world.client("laptop"), Answering::default());
+    let net = world.net.clone();
+    let tls = world.client("laptop");
+    let answering = Answering::default();
     call(&connect_tracked(net, tls, ADDR.into(), Expect::AnyNode, answering.clone())).await.unwrap();
     assert_eq!(*answering.lock().unwrap(), Some(id));
 }
 
 #[tokio::test]
 async fn wrong_credentials_are_distinguished_from_broken_connections() {
-    let (world, foreign) = (World::new(1), World::new(2));
+    let world = World::new(1);
+    let foreign = World::new(2);
     let (id, node) = world.node();
     let served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
     let denied = call(&dial(&world, foreign.client("laptop"), Expect::AnyNode)).await;
@@ -147,7 +151,8 @@ async fn a_client_among_many_gets_a_small_window() {
 
 #[tokio::test]
 async fn errors_keep_their_meaning_on_the_way() {
-    let (world, store) = (World::new(1), Store::with(Behaviour::Honest));
+    let world = World::new(1);
+    let store = Store::with(Behaviour::Honest);
     let (id, node) = world.node();
     let _served = world.serve(ADDR, node, store.clone()).await;
     let channel = dial(&world, world.client("laptop"), Expect::Node(id));
@@ -183,7 +188,8 @@ async fn stopping_ends_connections_and_a_restarted_node_is_found_again() {
 #[tokio::test]
 async fn peers_follow_a_node_to_its_new_address() {
     let world = World::new(1);
-    let ((id, node), (_, own)) = (world.node(), world.node());
+    let (id, node) = world.node();
+    let (_, own) = world.node();
     let peers = Peers::new(world.net.clone(), own);
     assert!(peers.channel(id).is_none());
     peers.set(id, "old:1");

@@ -78,8 +78,10 @@ impl GrpcShards {
 
     /// Sends a shard, through a side channel if there is one.
     async fn send(&self, at: At, shard: ShardPut) -> Result<PutReply, ShardError> {
-        let (mut client, mut request) = (self.client(at.node)?, Request::new(()));
-        let (call, len) = (self.call(at), shard.payload.len() as u64);
+        let mut client = self.client(at.node)?;
+        let mut request = Request::new(());
+        let call = self.call(at);
+        let len = shard.payload.len() as u64;
         let queue = self.uploads.queue(&at.node.to_string(), usize::MAX);
         let is_export = shard.header.repo == EXPORT_REPO;
         let slot = queue
@@ -123,7 +125,8 @@ impl GrpcShards {
         ranges: &[ShardRange],
         request: Request<GetRequest>,
     ) -> Result<(Ranges, Streaming<GetReply>), ShardError> {
-        let (at, mut client) = (call.at, self.client(call.at.node)?);
+        let at = call.at;
+        let mut client = self.client(call.at.node)?;
         // The request may queue for the node's disk.
         let mut parts = call.within(FRAME_MS, client.get(call.label(request))).await?.into_inner();
         let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, call).await? else {
@@ -145,7 +148,8 @@ impl GrpcShards {
         shard: ShardRef,
         ranges: &[ShardRange],
     ) -> Result<Option<Vec<Bytes>>, ShardError> {
-        let (len, mut request) = (total(ranges.iter().map(|range| range.len)), Request::new(()));
+        let len = total(ranges.iter().map(|range| range.len));
+        let mut request = Request::new(());
         let Some(side) = self.side_channel(call.at.node, len, &mut request).await else { return Ok(None) };
         let (wanted, mut parts) =
             self.begin_get(call, shard, ranges, request.map(|()| get_request(shard, ranges))).await?;
@@ -224,7 +228,8 @@ impl SumIo for GrpcShards {
         };
         let at = At { node: relay, shard: first.shard.id };
         let request = SumRequest { terms: terms.iter().copied().map(Into::into).collect() };
-        let (call, mut client) = (self.call(at), self.client(relay)?);
+        let call = self.call(at);
+        let mut client = self.client(relay)?;
         let parts = call.within(SHARD_STALL_MS, client.sum(request)).await?.into_inner();
         let limit_ms = piece_ms(first.shard.payload_len);
         let pieces = stream::try_unfold((parts, call), move |(mut parts, call)| async move {
@@ -248,7 +253,8 @@ impl GrpcShards {
         let shard = ShardId { stripe: order.pack.stripe.id, index: order.index };
         let at = At { node: builder, shard };
         let expected = order.pack.stripe.shards.get(usize::from(order.index)).map(|shard| shard.hash);
-        let (call, mut client) = (self.call(at), self.client(builder)?);
+        let call = self.call(at);
+        let mut client = self.client(builder)?;
         // The builder reports after each piece. A piece may wait for one stalled source, and then
         // queue.
         let limit_ms = piece_ms(order.pack.stripe.shard_len).max(FRAME_MS) + FRAME_MS + SHARD_STALL_MS;

@@ -177,7 +177,8 @@ mod tests {
             let mut wanted = Ranges::new(sums(&payload), &asked).unwrap();
             answer(&mut wanted, &payload, frame).unwrap();
             for (range, got) in asked.iter().zip(wanted.finish().unwrap()) {
-                let (from, to) = (range.offset as usize, (range.offset + range.len) as usize);
+                let from = range.offset as usize;
+                let to = (range.offset + range.len) as usize;
                 prop_assert_eq!(got, payload.slice(from..to));
             }
         }

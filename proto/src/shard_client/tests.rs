@@ -149,7 +149,8 @@ async fn a_sum_comes_piece_by_piece() {
 #[tokio::test]
 async fn a_node_of_an_older_release_is_known_by_its_answer() {
     let f = Fixture::new(Behaviour::Honest).await;
-    let (header, scheme) = (&f.put.header, f.put.header.scheme);
+    let header = &f.put.header;
+    let scheme = f.put.header.scheme;
     let shard = ShardRecord { node: Some(f.node), hash: header.hash };
     let stripe = StripeRecord {
         id: header.id.stripe,

@@ -31,7 +31,8 @@ fn is_rejected<T>(result: Result<T, TlsError>) -> bool {
 #[tokio::test]
 async fn members_know_each_other() {
     let world = World::new(1);
-    let ((a_id, a), (b_id, b)) = (world.node(), world.node());
+    let (a_id, a) = world.node();
+    let (b_id, b) = world.node();
     assert_ne!(a_id, b_id);
     assert_eq!((a.own_id(), b.own_id()), (Some(a_id), Some(b_id)));
     let laptop = world.client("laptop");
@@ -49,8 +50,10 @@ async fn members_know_each_other() {
 
 #[tokio::test]
 async fn another_cluster_is_refused_by_both_sides() {
-    let (ours, theirs) = (World::new(1), World::new(2));
-    let ((id, node), outsider) = (ours.node(), theirs.client("laptop"));
+    let ours = World::new(1);
+    let theirs = World::new(2);
+    let (id, node) = ours.node();
+    let outsider = theirs.client("laptop");
     assert!(is_rejected(handshake(&outsider, &node, Expect::Node(id)).await.0));
     let (_, their_node) = theirs.node();
     assert!(is_rejected(handshake(&ours.client("laptop"), &their_node, Expect::AnyNode).await.0));
@@ -76,7 +79,9 @@ async fn another_cluster_is_refused_by_both_sides() {
 #[tokio::test]
 async fn another_node_at_the_address_is_refused_but_may_move_away() {
     let world = World::new(1);
-    let ((_, a), (b_id, b), (c_id, _)) = (world.node(), world.node(), world.node());
+    let (_, a) = world.node();
+    let (b_id, b) = world.node();
+    let (c_id, _) = world.node();
     assert!(matches!(handshake(&a, &b, Expect::Node(c_id)).await.0, Err(TlsError::Handshake(_))));
     assert_eq!(handshake(&a, &b, Expect::Node(b_id)).await.0, Ok(b_id));
 }
@@ -84,7 +89,8 @@ async fn another_node_at_the_address_is_refused_but_may_move_away() {
 #[tokio::test]
 async fn a_client_cannot_pose_as_a_node() {
     let world = World::new(1);
-    let ((id, node), client) = (world.node(), world.client("laptop"));
+    let (id, node) = world.node();
+    let client = world.client("laptop");
     assert!(handshake(&node, &client, Expect::AnyNode).await.0.is_err());
     assert!(handshake(&node, &client, Expect::Node(id)).await.0.is_err());
 }
@@ -109,7 +115,8 @@ async fn certificates_expire_by_the_host_clock() {
 #[test]
 fn an_authority_lives_on_in_its_files() {
     let created = Authority::create(ClusterId([3; 16]), Validity::ten_years(NOW_MS)).unwrap();
-    let (cert, key) = (created.ca_cert_pem().to_string(), created.ca_key_pem());
+    let cert = created.ca_cert_pem().to_string();
+    let key = created.ca_key_pem();
     let loaded = Authority::load(&cert, &key).unwrap();
     assert_eq!(loaded.cluster(), created.cluster());
 
@@ -137,7 +144,8 @@ async fn what_a_loaded_authority_signs_is_accepted() {
 
 #[test]
 fn unusable_credentials_are_named() {
-    let (world, other) = (World::new(1), World::new(2));
+    let world = World::new(1);
+    let other = World::new(2);
     let issued = world.authority.issue_node(Validity::ten_years(NOW_MS)).unwrap();
     let second = world.authority.issue_node(Validity::ten_years(NOW_MS)).unwrap();
     let good = Credentials {
@@ -162,7 +170,8 @@ fn unusable_credentials_are_named() {
 #[test]
 fn days_left_counts_whole_days_of_a_valid_certificate() {
     const DAY_MS: u64 = 86_400_000;
-    let (world, other) = (World::new(1), World::new(1));
+    let world = World::new(1);
+    let other = World::new(1);
     let left = |ca: &World, lifetime_days: u64, now_ms: u64| {
         let issued = world.authority.issue_node(Validity::days(NOW_MS, lifetime_days)).unwrap();
         let credentials = Credentials {
@@ -184,7 +193,8 @@ fn days_left_counts_whole_days_of_a_valid_certificate() {
 
 #[tokio::test]
 async fn the_earlier_date_of_a_certificate_and_its_authority_counts() {
-    let (cluster, days) = (ClusterId([1; 16]), |days| Validity::days(NOW_MS, days));
+    let cluster = ClusterId([1; 16]);
+    let days = |days| Validity::days(NOW_MS, days);
     let authority = Authority::create(cluster, days(50)).unwrap();
     let with =
         |ca_pem: &str, cert_pem, key_pem| Credentials { cluster, ca_pem: ca_pem.into(), cert_pem, key_pem };

@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn certificates_are_reported_months_ahead() {
-        let (status, mut details, mut facts) = (sample(), StatusDetails::default(), NodeFacts::default());
+        let status = sample();
+        let mut details = StatusDetails::default();
+        let mut facts = NodeFacts::default();
         (facts.certificate_ends_ms, facts.authority_ends_ms) = (Some(200 * DAY_MS), Some(400 * DAY_MS));
         facts.expiring_clients = [("web".into(), 250 * DAY_MS), ("db".into(), 400 * DAY_MS)].into();
         details.facts.insert(status.nodes[0].node.id, facts);

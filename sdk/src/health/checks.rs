@@ -152,7 +152,8 @@ fn check_refusal(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> 
 
 /// A node in flap hold-down is reachable again, so `check_flapping` reports it instead.
 fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
-    let (label, elapsed) = (label(node), period(node.silent_ms));
+    let label = label(node);
+    let elapsed = period(node.silent_ms);
     match node.node.state {
         _ if status.stale && node.node.id == status.answering => None,
         NodeState::Suspect | NodeState::Down if status.stale => {
@@ -316,7 +317,8 @@ fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
     if status.stale || !node.node.state.answers() || skew.unsigned_abs() <= SKEW_MS {
         return None;
     }
-    let (amount, side) = (period(skew.unsigned_abs()), if skew > 0 { "ahead of" } else { "behind" });
+    let amount = period(skew.unsigned_abs());
+    let side = if skew > 0 { "ahead of" } else { "behind" };
     let text = format!("the clock of node {} is {amount} {side} catalogue time", node.node.name);
     let next = if skew < 0 && is_catalogue_time_ahead(status) {
         "leave it: most clocks are behind, so catalogue time is ahead and waits for them"

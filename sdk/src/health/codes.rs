@@ -153,7 +153,8 @@ impl Code {
     /// Every code, in the order of the documentation.
     #[doc(hidden)]
     pub const ALL: [Code; 48] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 48], 0);
+        let mut all = [Code::NoQuorum; 48];
+        let mut index = 0;
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");

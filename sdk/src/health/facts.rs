@@ -26,7 +26,7 @@ pub fn describe_unexplained(stores: &[Option<&NodeFacts>]) -> Option<String> {
     let sum = |of: fn(&NodeFacts) -> u64| {
         stores.iter().flatten().map(|facts| of(facts)).fold(0, u64::saturating_add)
     };
-    let (shards, bytes) =
-        (sum(|facts| facts.unexplained_shards), Bytes(sum(|facts| facts.unexplained_bytes)));
+    let shards = sum(|facts| facts.unexplained_shards);
+    let bytes = Bytes(sum(|facts| facts.unexplained_bytes));
     (shards > 0).then(|| format!("{} ({bytes}), kept for 30 days", count(shards, "unexplained shard")))
 }

@@ -54,7 +54,8 @@ impl Finding {
     /// A finding about the whole cluster.
     #[doc(hidden)]
     pub fn new(code: Code, text: impl Into<String>, next: impl Into<String>) -> Self {
-        let (subject, instance) = (Subject::Cluster, String::new());
+        let subject = Subject::Cluster;
+        let instance = String::new();
         Finding { code, subject, text: text.into(), next: next.into(), instance, is_intermittent: false }
     }
 

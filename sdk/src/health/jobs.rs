@@ -36,7 +36,8 @@ pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup
 
 /// The finding of a last run that failed or was incomplete.
 pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
-    let (subject, code) = (Subject::job(&job.job, &job.repo), job.failed?);
+    let subject = Subject::job(&job.job, &job.repo);
+    let code = job.failed?;
     let (health, what) = match is_failure(code) {
         // The stores have findings of their own.
         _ if code == u32::from(BACKUPS_UNREADABLE) => return None,

@@ -130,7 +130,9 @@ impl Report {
 
     /// `None` if a store's own problems cover the finding.
     fn restate(&self, finding: &Finding) -> Option<Finding> {
-        let (text, next, machine) = (finding.text.clone(), finding.next.clone(), self.machine());
+        let text = finding.text.clone();
+        let next = finding.next.clone();
+        let machine = self.machine();
         let unless_down = |next: &str| {
             if self.has_store_down() || self.has(Code::StoreRefusing) { String::new() } else { next.into() }
         };

@@ -42,7 +42,8 @@ impl Report {
     /// Like [`Report::verdict`], with findings that the cluster does not have. It says "safe" only if the
     /// stores are sound and every job has a good, recent backup.
     pub(crate) fn verdict_with(&self, more: &[Finding]) -> (Verdict, Severity, String) {
-        let (status, all) = (self.status(), || self.findings().iter().chain(more));
+        let status = self.status();
+        let all = || self.findings().iter().chain(more);
         let is_behind = all().any(|finding| {
             finding.is_of_job() || matches!(finding.code, Code::ConfigInvalid | Code::BackupForgotten)
         });

@@ -37,7 +37,8 @@ pub fn dir(profile: Option<&Path>) -> Option<PathBuf> {
 
 fn dir_of(path: &Path) -> Option<PathBuf> {
     let path = path.canonicalize().ok().filter(|path| path.is_file())?;
-    let (cluster, named) = (local::profile(&path).ok()?.cluster, up_dir(&read_text(&path).ok()?));
+    let cluster = local::profile(&path).ok()?.cluster;
+    let named = up_dir(&read_text(&path).ok()?);
     let is_cluster = |dir: &&Path| {
         [UP_FILE, "nodes.json"].iter().any(|name| dir.join(name).exists())
             && local::profile(&dir.join("profile.toml")).is_ok_and(|own| own.cluster == cluster)
@@ -193,8 +194,8 @@ fn describe(dir: &Path) -> Option<Machine> {
         failed.flat_map(|node| [node.port, node.http_port]).find(|port| is_busy(*port))
     };
     let info = |Member { label, store, nodes, .. }| {
-        let (absence, seen_ms) =
-            (store.absence(), known.get(&store.address()).and_then(|store| store.seen_ms));
+        let absence = store.absence();
+        let seen_ms = known.get(&store.address()).and_then(|store| store.seen_ms);
         StoreInfo {
             // A disk that is mounted and fails is not away.
             away: store.away().filter(|_| absence.is_some() || !store.is_directory()),

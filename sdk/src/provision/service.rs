@@ -136,7 +136,8 @@ pub async fn serve(
 /// Returns `None` if the node is retired.
 async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Option<Started>, Error> {
     let mut prepared = prepare_local(path)?;
-    let (owner, config) = (prepared.owner()?, prepared.config.clone());
+    let owner = prepared.owner()?;
+    let config = prepared.config.clone();
     let connections = if let Hosting::Shared { connections, .. } = hosting { *connections } else { None };
     let bucket = read_store(path)?.map(|remote| {
         Arc::new(Bucket {

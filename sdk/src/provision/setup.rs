@@ -61,7 +61,8 @@ pub fn write_members(
     layout: &Layout<'_>,
 ) -> Result<Vec<NodeId>, Error> {
     check(nodes)?;
-    let (authority, validity) = (write_authority(dir, cluster, "")?, validity());
+    let authority = write_authority(dir, cluster, "")?;
+    let validity = validity();
     let mut ids = Vec::new();
     for node in nodes {
         ids.push(write_keys(&node_dir(dir, &node.name), &authority, validity)?);
@@ -78,7 +79,9 @@ pub fn write_members(
 /// Creates a CA in `dir/pki`. The CA certificates in `older` stay trusted.
 pub fn write_authority(dir: &Path, cluster: ClusterId, older: &str) -> Result<Authority, Error> {
     let new = Authority::create(cluster, validity()).map_err(Error::failure)?;
-    let (pki, trusted, key) = (dir.join("pki"), format!("{}{older}", new.ca_cert_pem()), new.ca_key_pem());
+    let pki = dir.join("pki");
+    let trusted = format!("{}{older}", new.ca_cert_pem());
+    let key = new.ca_key_pem();
     make_dir(&pki)?;
     write(&pki.join("ca.pem"), &trusted, false)?;
     write(&pki.join("ca.key"), &key, true)?;
@@ -94,7 +97,8 @@ pub fn write_profile(
 ) -> Result<Profile, Error> {
     let name: Name = name.parse().map_err(Error::failure)?;
     let issued = authority.issue_client(&name, authority.limit(validity())).map_err(Error::failure)?;
-    let (cluster, ca_cert) = (authority.cluster(), authority.ca_cert_pem().into());
+    let cluster = authority.cluster();
+    let ca_cert = authority.ca_cert_pem().into();
     let profile = Profile { cluster, endpoints, ca_cert, cert: issued.cert_pem, key: issued.key_pem };
     write(&dir.join("profile.toml"), &profile.to_toml(), true).map(|()| profile)
 }
@@ -238,7 +242,8 @@ mod tests {
         let tmp = tempfile::tempdir().unwrap();
         let open_to = |mode| fs::set_permissions(tmp.path(), fs::Permissions::from_mode(mode)).unwrap();
         open_to(0o1777);
-        let (dir, inner) = (tmp.path().join("restored"), tmp.path().join("restored/inner/"));
+        let dir = tmp.path().join("restored");
+        let inner = tmp.path().join("restored/inner/");
         own_dir(&inner).unwrap();
         if std::os::unix::fs::chown(&dir, Some(1), None).is_err() {
             return farshore_client::testing::skip("only root can give directories away");

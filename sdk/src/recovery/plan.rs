@@ -317,7 +317,8 @@ fn assess(
         }
         warn(&advice);
     }
-    let (cluster, repositories) = (stored.offline.cluster, stored.repositories().join(", "));
+    let cluster = stored.offline.cluster;
+    let repositories = stored.repositories().join(", ");
     (request.inform)(&format!("Found cluster {cluster}, with these repositories: {repositories}"));
     Ok(state::Recovery {
         cluster: cluster.to_string(),

@@ -46,7 +46,8 @@ pub async fn open_reachable(
     stores: &[Store],
     at_ms: Option<u64>,
 ) -> Result<(Vec<usize>, Vec<PastStore>), Error> {
-    let (mut reachable, mut failures) = (Vec::new(), Vec::new());
+    let mut reachable = Vec::new();
+    let mut failures = Vec::new();
     for (at, opened) in join_all(stores.iter().map(|store| open(store, at_ms))).await.into_iter().enumerate()
     {
         match opened {

@@ -63,7 +63,8 @@ fn needs_cluster<T>() -> Result<T> {
 #[async_trait]
 impl CatalogueApi for ExportedCatalogue {
     async fn topology(&self) -> Result<Topology> {
-        let (nodes, applied) = (self.view.nodes().map_err(corrupt)?, self.view.applied());
+        let nodes = self.view.nodes().map_err(corrupt)?;
+        let applied = self.view.applied();
         Ok(Topology { cluster: self.cluster, nodes, leader: None, applied, slow: Vec::new() })
     }
 
@@ -78,7 +79,8 @@ impl CatalogueApi for ExportedCatalogue {
         after: Option<SnapshotId>,
         trash: bool,
     ) -> Result<SnapshotPage> {
-        let (mut rows, mut ends) = (BTreeMap::new(), BTreeSet::new());
+        let mut rows = BTreeMap::new();
+        let mut ends = BTreeSet::new();
         for view in self.views() {
             let page = if trash {
                 view.trash(repo, after, PAGE_ROWS_MAX)

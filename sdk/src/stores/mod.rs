@@ -78,7 +78,8 @@ impl Stores {
     /// Opens a repository for reading, with a passphrase or another [`Secret`]. If too few stores work,
     /// the error says which others would help.
     pub async fn open(&self, name: &str, secret: impl Into<Secret>) -> Result<Repository> {
-        let (secret, (client, _)) = (secret.into(), self.connect(Some(name), Need::Data).await?);
+        let secret = secret.into();
+        let (client, _) = self.connect(Some(name), Need::Data).await?;
         Ok(client.unlock_with(client.find_repository(name).await?, secret).await?)
     }
 
@@ -127,7 +128,8 @@ impl Stores {
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
     #[doc(hidden)]
     pub async fn labels(&self) -> Result<Vec<Option<Region>>> {
-        let ((stored, sources), mut labels) = (self.load().await?, vec![None; self.stores.len()]);
+        let (stored, sources) = self.load().await?;
+        let mut labels = vec![None; self.stores.len()];
         for (dir, label) in stored.labels()? {
             labels[sources[dir]] = Some(label);
         }
@@ -146,7 +148,8 @@ impl Stores {
 
     /// Loads the catalogue. Also returns the position of the store of each node directory.
     async fn load(&self) -> Result<(StoredCluster, Vec<usize>)> {
-        let (stores, history) = (&self.stores, self.history.clone());
+        let stores = &self.stores;
+        let history = self.history.clone();
         if self.as_of_ms.is_none() {
             let (nodes, sources) = survey::reachable_nodes(stores).await?.into_iter().unzip();
             return Ok((StoredCluster::load(self.loader.clone(), nodes, history).await?, sources));

@@ -19,7 +19,8 @@ async fn warn_of_wait(store: &Store) -> std::convert::Infallible {
 /// The nodes of the stores that can be read, each with the position of its store. The others get a warning, since
 /// the rest may suffice.
 pub(super) async fn reachable_nodes(stores: &[Store]) -> Result<Vec<(NodeDir, usize)>, Error> {
-    let (mut nodes, mut failures) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut failures = Vec::new();
     let surveys = stores.iter().map(|store| async move {
         let disk = store.open().await?;
         let survey = tokio::select! {

@@ -153,7 +153,8 @@ impl State {
             let all = (1..).map(|number| format!("node{number}/"));
             prefixes = all.filter(|prefix| before().all(|node| node.prefix != *prefix)).take(count).collect();
         }
-        let (stem, at) = (label.as_str().replace('/', "-"), self.stores.len());
+        let stem = label.as_str().replace('/', "-");
+        let at = self.stores.len();
         self.stores.push(Member { label, leaving: false, store, nodes: Vec::new() });
         for prefix in prefixes {
             let node = self.new_node(&stem, prefix)?;

@@ -24,7 +24,8 @@ const UNKNOWN_REGION: &str = "default";
 
 /// The label of a bucket at a provider that can be told.
 pub fn of_bucket(store: &Store) -> Option<Region> {
-    let (env, endpoint) = (store.environment().unwrap_or_default(), store.server().0);
+    let env = store.environment().unwrap_or_default();
+    let endpoint = store.server().0;
     let stated = store.region.as_deref().or(env.get("AWS_REGION")).or(env.get("AWS_DEFAULT_REGION"));
     let (provider, region) = match (store.url()?.provider, endpoint.as_deref()) {
         (Provider::S3, None) => ("aws", stated),

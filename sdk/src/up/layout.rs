@@ -127,7 +127,8 @@ fn link_shards(dir: &Path, member: &Member, node: &Node) -> Result<(), Error> {
     if !member.store.is_directory() {
         return Ok(());
     }
-    let (data, target) = (data_dir(dir, &node.name), shards_dir(member, node));
+    let data = data_dir(dir, &node.name);
+    let target = shards_dir(member, node);
     make_dir(&target)?;
     make_dir(&data)?;
     link(&data, &target)
@@ -140,7 +141,8 @@ fn shards_dir(member: &Member, node: &Node) -> PathBuf {
 /// Makes sure that a node's shards are in its store. A copy of the cluster's directory may have
 /// lost the link or followed it, and backups would then go to this machine's disk.
 fn check_link(dir: &Path, member: &Member, node: &Node) -> Result<(), Error> {
-    let (data, target) = (data_dir(dir, &node.name), shards_dir(member, node));
+    let data = data_dir(dir, &node.name);
+    let target = shards_dir(member, node);
     let path = data.join(SHARDS_DIR);
     if !member.store.is_directory() || path.read_link().is_ok_and(|linked| linked == target) {
         return Ok(());

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 pub fn shared_devices(state: &State) -> Vec<String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for member in state.staying() {
-        let (store, path) = (&member.store, PathBuf::from(&member.store.location));
+        let store = &member.store;
+        let path = PathBuf::from(&member.store.location);
         let shared = match (store.url(), store.rclone().and_then(|path| path.rsplit_once(':'))) {
             (Some(url), _) => {
                 Some(("in one bucket", format!("{:?}", (url.provider, url.bucket, store.server()))))

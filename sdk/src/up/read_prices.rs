@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 /// Replaces the links to [`Upkeep::ANY_READER`] of this machine's stores. Other budgets stay.
 pub async fn publish(state: &State, client: &Client) -> Result<(), Error> {
-    let (operator, to) = (client.operator()?, Upkeep::ANY_READER.parse::<Region>().map_err(Error::failure)?);
+    let operator = client.operator()?;
+    let to = Upkeep::ANY_READER.parse::<Region>().map_err(Error::failure)?;
     let prices: BTreeMap<&Region, u64> =
         state.staying().map(|member| (&member.label, member.store.read_price())).collect();
     let mut upkeep = operator.upkeep().await?;

@@ -60,7 +60,8 @@ pub fn environment_of(store: Option<&Store>) -> Result<Environment, Error> {
 
 /// Starts the nodes of `state`.
 pub fn start(dir: &Path, state: &State, services: Services) -> Result<Supervisor, Error> {
-    let (new_nodes, mut nodes) = (layout::new_nodes(state)?, Vec::new());
+    let new_nodes = layout::new_nodes(state)?;
+    let mut nodes = Vec::new();
     let net =
         Arc::new(LocalNet::new(dir, new_nodes.iter().map(|new| (new.advertise.clone(), new.listen.clone()))));
     for ((member, node), new) in state.nodes().zip(new_nodes) {
@@ -132,7 +133,8 @@ pub async fn stalled(supervisor: &Supervisor) -> String {
             () = founder_fails(supervisor) => {}
         }
         let failed = BTreeMap::from_iter(supervisor.nodes().iter().filter_map(|node| {
-            let (store, error) = (node.launcher.store.as_ref()?, node.error()?);
+            let store = node.launcher.store.as_ref()?;
+            let error = node.error()?;
             Some((store.address(), store.absence().map_or(error, String::from)))
         }));
         let failed =
@@ -159,8 +161,8 @@ async fn founder_fails(supervisor: &Supervisor) {
 /// The stores that the running nodes cannot use, by address, with the cause.
 pub fn absent_stores(supervisor: &Supervisor) -> BTreeMap<String, String> {
     BTreeMap::from_iter(supervisor.nodes().iter().filter_map(|node| {
-        let (store, error) =
-            (node.launcher.store.as_ref()?, supervisor.cohort().store_error(node.launcher.id)?);
+        let store = node.launcher.store.as_ref()?;
+        let error = supervisor.cohort().store_error(node.launcher.id)?;
         Some((store.address(), error))
     }))
 }

@@ -97,7 +97,8 @@ async fn check_complete(member: &Member, moved: &Store) -> Result<(), Error> {
 
 /// The names and lengths of the shard files.
 async fn shards_in(member: &Member, store: &Store) -> Result<BTreeSet<(String, Option<u64>)>, Error> {
-    let (disk, mut shards) = (store.open().await?, BTreeSet::new());
+    let disk = store.open().await?;
+    let mut shards = BTreeSet::new();
     for node in &member.nodes {
         for dir in shard_dirs(disk.as_ref(), &node.prefix).await.map_err(Error::failure)? {
             let names = disk.list_sized(&dir).await.map_err(Error::failure)?;
@@ -142,7 +143,8 @@ async fn test(dir: &Path, member: &Member, store: &Store) -> Result<(), Error> {
 
 /// Whether `store` has the ownership markers of the member's nodes. `None` if they have never run.
 pub(super) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
-    let (disk, mut found) = (store.open().await?, Vec::new());
+    let disk = store.open().await?;
+    let mut found = Vec::new();
     for node in &member.nodes {
         let data_dir = RealDisk::new(layout::data_dir(dir, &node.name));
         found.extend(is_store_of(&data_dir, disk.as_ref(), &node.prefix).await.map_err(Error::failure)?);

@@ -143,7 +143,8 @@ impl Cluster {
 
     /// Flips a bit in a recorded shard.
     pub fn rot(&self, at: usize) -> Result<(), Violation> {
-        let (recorded, machine) = (self.recorded()?, &self.machines[at]);
+        let recorded = self.recorded()?;
+        let machine = &self.machines[at];
         machine.disk.rot(|name| recorded.contains(&(machine.label, file_of(name).to_string())));
         Ok(())
     }
@@ -190,7 +191,8 @@ pub fn too_wide(view: &View, pack: &PackRecord) -> bool {
 pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &PackRecord) -> bool {
     let mut in_region = BTreeMap::<&Region, usize>::new();
     nodes.for_each(|node| *in_region.entry(&node.region).or_default() += 1);
-    let (scheme, mut at_provider) = (pack.stripe.scheme, BTreeMap::<&str, usize>::new());
+    let scheme = pack.stripe.scheme;
+    let mut at_provider = BTreeMap::<&str, usize>::new();
     for (region, nodes) in in_region {
         *at_provider.entry(region.provider()).or_default() += nodes.min(scheme.spread().into());
     }
@@ -200,7 +202,8 @@ pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &Pack
 
 /// All packs in a replica's catalogue.
 pub fn packs_of(view: &View) -> Result<Vec<PackRecord>, Violation> {
-    let (mut packs, mut from) = (Vec::new(), Some(PackNo(0)));
+    let mut packs = Vec::new();
+    let mut from = Some(PackNo(0));
     while let Some(start) = from {
         let page = view.all_packs(start, PAGE_ROWS_MAX).map_err(|e| e.to_string())?;
         packs.extend(page.rows);

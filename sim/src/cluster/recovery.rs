@@ -112,7 +112,9 @@ impl Cluster {
             entropy: Arc::new(SimEntropy::new(Rng::new(seed, 0x454e))),
             compute: Arc::new(Inline),
         };
-        let (node, config, credentials) = (machine.id, machine.config.clone(), machine.credentials.clone());
+        let node = machine.id;
+        let config = machine.config.clone();
+        let credentials = machine.credentials.clone();
         let started = scope.spawn(seed, async move {
             if new_key {
                 take_over(&host, Identity { cluster: config.cluster, node }).await?;

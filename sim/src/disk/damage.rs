@@ -118,7 +118,8 @@ impl SimDisk {
         let (one, first) = self.pick(&mut guard, &which, 0)?;
         let (two, second) = self.pick(&mut guard, |name| name != first && which(name), 0)?;
         let files = &mut guard.files;
-        let (a, b) = (files.inodes.remove(&one)?, files.inodes.remove(&two)?);
+        let a = files.inodes.remove(&one)?;
+        let b = files.inodes.remove(&two)?;
         files.inodes.insert(one, b);
         files.inodes.insert(two, a);
         drop(guard);

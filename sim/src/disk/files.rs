@@ -116,7 +116,8 @@ impl Files {
     pub(super) fn crash(&mut self, rng: &mut Rng) -> u64 {
         let touched: BTreeSet<String> = self.names.keys().chain(self.durable_names.keys()).cloned().collect();
         for name in touched {
-            let (visible, durable) = (self.names.get(&name).copied(), self.durable_names.get(&name).copied());
+            let visible = self.names.get(&name).copied();
+            let durable = self.durable_names.get(&name).copied();
             // An unsynced entry may still have reached the disk.
             if visible != durable && rng.one_in(2) {
                 match visible {
@@ -155,8 +156,8 @@ impl Inode {
     /// Tears unsynced data as a power loss does. Each page is old or new, and the length lies
     /// between the old and the new length.
     fn tear(&mut self, rng: &mut Rng) {
-        let (short, long) =
-            (self.synced.len().min(self.bytes.len()), self.synced.len().max(self.bytes.len()));
+        let short = self.synced.len().min(self.bytes.len());
+        let long = self.synced.len().max(self.bytes.len());
         let len = rng.range(short as u64, long as u64) as usize;
         let mut after = vec![0u8; len];
         for start in (0..len).step_by(PAGE_BYTES) {

@@ -198,21 +198,24 @@ impl Run {
     /// Requests migration of the target's region into the new one. It is cold, because no client
     /// writes meanwhile.
     fn order_migrate(&mut self) -> Result<Option<Attempt>, Violation> {
-        let (view, target) = (self.stage.view()?, self.stage.cluster.machines[self.target].id);
+        let view = self.stage.view()?;
+        let target = self.stage.cluster.machines[self.target].id;
         let node = view.node(target).map_err(|e| e.to_string())?.ok_or("the machine is not known")?;
         if matches!(node.state, NodeState::Draining | NodeState::Retired) {
             return Ok(None);
         }
-        let (from, to) =
-            (node.region, self.stage.cluster.machines.last().ok_or("no machine")?.region.clone());
-        let (request, epoch) = ([self.attempts as u8; 16], view.intent().map_err(|e| e.to_string())?.epoch);
+        let from = node.region;
+        let to = self.stage.cluster.machines.last().ok_or("no machine")?.region.clone();
+        let request = [self.attempts as u8; 16];
+        let epoch = view.intent().map_err(|e| e.to_string())?.epoch;
         Ok(self.order(Command::Migrate { request, epoch, from, to, cold: true }))
     }
 
     /// Whether the migration is complete: the node is retired, and its verification record is
     /// closed and shows no missing shards.
     fn has_migrated(&mut self) -> Result<bool, Violation> {
-        let (view, target) = (self.stage.view()?, self.stage.cluster.machines[self.target].id);
+        let view = self.stage.view()?;
+        let target = self.stage.cluster.machines[self.target].id;
         let known = view.node(target).map_err(|e| e.to_string())?;
         if known.is_none_or(|node| node.state != NodeState::Retired) {
             return Ok(false);
@@ -232,7 +235,8 @@ impl Run {
     fn order_recode(&mut self) -> Result<Option<Attempt>, Violation> {
         let view = self.stage.view()?;
         let repos = view.repos(None, 1).map_err(|e| e.to_string())?.rows;
-        let (repo, policy) = (repos.first().ok_or("there is no repository")?, new_policy());
+        let repo = repos.first().ok_or("there is no repository")?;
+        let policy = new_policy();
         if repo.policy == policy {
             return Ok(None);
         }

@@ -86,7 +86,8 @@ impl FromStr for Point {
         };
         let mut parts = text.split(':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
-        let (label, number) = (number()?, number()?);
+        let label = number()?;
+        let number = number()?;
         let moment = match parts.next() {
             Some("before") => Moment::Before,
             Some("after") => Moment::After,
@@ -114,7 +115,9 @@ impl Span {
     /// The crash points: before every call, and after every call that has an effect.
     pub fn points(&self) -> impl Iterator<Item = (Point, Call)> {
         self.calls.iter().flat_map(|(number, call)| {
-            let (label, number, call) = (self.label, *number, *call);
+            let label = self.label;
+            let number = *number;
+            let call = *call;
             let moments: &[Moment] =
                 if call.has_effect() { &[Moment::Before, Moment::After] } else { &[Moment::Before] };
             moments.iter().map(move |moment| (Point { label, number, moment: *moment, power: true }, call))
@@ -160,7 +163,8 @@ pub fn run(
             event!(world, 0, "violation: {violation}");
         }
         let flow::Seen { spans, reached, orphans } = seen;
-        let (digest, virtual_seconds) = (world.digest(), world.now_us() as f64 / 1e6);
+        let digest = world.digest();
+        let virtual_seconds = world.now_us() as f64 / 1e6;
         Outcome { violation, reached, orphans, spans, digest, virtual_seconds, recent: world.recent() }
     });
     set_strict(false);

@@ -65,7 +65,8 @@ impl Stage {
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
         let agent = Agent::create(&mut cluster, layout.nodes(), READY_TIMEOUT).await?;
         let rng = Rng::new(world.seed(), 0x656e);
-        let (world, tree) = (world.clone(), Tree::new());
+        let world = world.clone();
+        let tree = Tree::new();
         let mut stage = Stage {
             world,
             cluster,
@@ -89,7 +90,8 @@ impl Stage {
         // The time is old enough for change detection to trust it, and differs on each call.
         let time = FileTime { secs: secs - 5, nanos: self.rng.below(1_000_000_000) as u32 };
         let entry = |ino, mode, kind, bytes| {
-            let (mtime, ctime) = (time, time);
+            let mtime = time;
+            let ctime = time;
             let meta = Meta { mode, mtime, ctime, ino, dev: 7, nlink: 1, ..Meta::default() };
             Entry { stat: Stat { kind, meta }, bytes }
         };
@@ -106,7 +108,8 @@ impl Stage {
     pub(super) async fn add(&mut self, region: usize) -> Result<(), Violation> {
         let at = self.cluster.add(region)?;
         self.cluster.start(at);
-        let (id, deadline) = (self.cluster.machines[at].id, Instant::now() + READY_TIMEOUT);
+        let id = self.cluster.machines[at].id;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while self.view()?.node(id).map_err(|e| e.to_string())?.is_none() {
             if Instant::now() > deadline {
                 return Err("live: a new machine does not become known".into());
@@ -180,7 +183,8 @@ impl Stage {
     /// Counts the recorded shards of a pack that would survive a cluster-wide power loss now. Also
     /// names one that would not.
     fn survivors(&self, pack: &PackRecord) -> (usize, Option<String>) {
-        let (mut good, mut bad) = (0, None);
+        let mut good = 0;
+        let mut bad = None;
         for (at, file) in self.recorded(pack) {
             if self.is_whole(at, &file, pack) {
                 good += 1;
@@ -205,7 +209,8 @@ impl Stage {
     /// Checks that every pack has enough durable shards to be read.
     pub(super) fn check_durable(&self) -> Result<(), Violation> {
         for pack in self.packs()? {
-            let ((good, bad), k) = (self.survivors(&pack), pack.stripe.scheme.k());
+            let (good, bad) = self.survivors(&pack);
+            let k = pack.stripe.scheme.k();
             if good < k {
                 let bad = bad.unwrap_or_default();
                 return Err(format!(
@@ -263,7 +268,8 @@ impl Stage {
     /// once recorded, and the number of orphans.
     pub(super) fn unrecorded(&self) -> Result<(Vec<String>, u64), Violation> {
         let recorded: BTreeSet<_> = self.packs()?.iter().flat_map(|pack| self.recorded(pack)).collect();
-        let (mut forgotten, mut orphans) = (Vec::new(), 0);
+        let mut forgotten = Vec::new();
+        let mut orphans = 0;
         for (at, machine) in self.cluster.machines.iter().enumerate() {
             let files = machine.disk.names("shards/").into_iter().filter(|name| is_shard(name));
             for file in files.map(|name| (at, name)).filter(|file| !recorded.contains(file)) {

@@ -85,7 +85,8 @@ pub fn memoryless(
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let exact = RegionModel::new(grid, rates)?.lost_by(years)?;
     let spec = chain_like(&names, grid, rates, 8)?;
-    let (name, effort) = (name.to_string(), if rare { 8_000 } else { 500 });
+    let name = name.to_string();
+    let effort = if rare { 8_000 } else { 500 };
     Ok(Case { name, rates: rates_name, spec, exact, years, rare, holds: true, effort })
 }
 
@@ -108,7 +109,8 @@ fn providers() -> Result<Vec<Case>, BadFleet> {
     // region.
     let blind = Rates { region_loss: rates.region_loss + rates.provider_loss, ..Rates::NOMINAL };
     let case = |name: &str, exact, holds| {
-        let (name, rates) = (name.to_string(), "nominal");
+        let name = name.to_string();
+        let rates = "nominal";
         Case { name, rates, spec: spec.clone(), exact, years: 1.0, rare: true, holds, effort: 8_000 }
     };
     let knows = RegionModel::with_providers(grid, &rates, &[2, 1, 1])?.lost_by(1.0)?;
@@ -185,7 +187,8 @@ mod tests {
 
     fn agrees(case: Case, trials: u64) {
         let row = run(case, trials, 7).unwrap();
-        let (exact, found) = (row.case.exact, row.found);
+        let exact = row.case.exact;
+        let found = row.found;
         assert!(row.ok(), "{} {}: {exact:e} is not {found:?}", row.case.name, row.case.rates);
         assert!(found.error < 0.25 * found.mean, "the estimate is too noisy to compare: {found:?}");
     }
@@ -256,7 +259,8 @@ mod tests {
     #[test]
     fn a_seed_determines_the_run() {
         let case = || shared_repair().unwrap().swap_remove(0);
-        let (a, b) = (run(case(), 200, 5).unwrap(), run(case(), 200, 5).unwrap());
+        let a = run(case(), 200, 5).unwrap();
+        let b = run(case(), 200, 5).unwrap();
         assert_eq!(a.found, b.found);
         assert_ne!(a.found, run(case(), 200, 6).unwrap().found);
     }

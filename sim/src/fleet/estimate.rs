@@ -80,7 +80,8 @@ pub struct Losses {
 /// was lost.
 pub fn plain(spec: &Spec, years: f64, trials: u64, seed: u64) -> Result<Losses, BadFleet> {
     let fresh = fresh(spec)?;
-    let (mut stripe, mut any) = (Samples::default(), Samples::default());
+    let mut stripe = Samples::default();
+    let mut any = Samples::default();
     for trial in 0..trials {
         let mut fleet = fresh.restart(Dice::new(seed, trial), None);
         fleet.run(years, false);
@@ -102,7 +103,8 @@ pub fn plain(spec: &Spec, years: f64, trials: u64, seed: u64) -> Result<Losses, 
 pub fn rare(spec: &Spec, years: f64, trials: u64, seed: u64, stripe_only: bool) -> Result<Losses, BadFleet> {
     let fresh = fresh(spec)?;
     let groups = fresh.groups.count();
-    let (mut stripe, mut any) = (Samples::default(), Samples::default());
+    let mut stripe = Samples::default();
+    let mut any = Samples::default();
     for trial in 0..trials {
         let mut dice = Dice::new(seed, trial);
         let tilt = Tilt::new(dice.below(groups) as GroupIx);

@@ -24,7 +24,8 @@ impl Tilt {
             self.race_at = fleet.now + fleet.dice.wait(special.iter().sum());
             return;
         }
-        let (now, rate) = (fleet.now, special.iter().sum::<f64>());
+        let now = fleet.now;
+        let rate = special.iter().sum::<f64>();
         let (end, desired) = self.next_window(fleet, until);
         let natural = -(-rate * (end - now)).exp_m1();
         let forced = if natural > 0.0 { natural.max(desired) } else { 0.0 };

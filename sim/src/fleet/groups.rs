@@ -67,7 +67,8 @@ impl Nodes {
     /// Adds an empty node.
     fn arrive(&mut self, region: usize) -> NodeIx {
         let node = self.all.len() as NodeIx;
-        let (state, data) = (NodeState::Up, true);
+        let state = NodeState::Up;
+        let data = true;
         self.all.push(Node { region: region as u16, state, data, stamp: 0, shards: Vec::new() });
         self.place.push(self.alive[region].len() as u32);
         self.alive[region].push(node);
@@ -78,7 +79,8 @@ impl Nodes {
     pub fn die(&mut self, node: NodeIx) {
         let it = &mut self.all[node as usize];
         if std::mem::replace(&mut it.data, false) {
-            let (list, at) = (&mut self.alive[usize::from(it.region)], self.place[node as usize]);
+            let list = &mut self.alive[usize::from(it.region)];
+            let at = self.place[node as usize];
             list.swap_remove(at as usize);
             if let Some(moved) = list.get(at as usize) {
                 self.place[*moved as usize] = at;
@@ -135,8 +137,8 @@ pub struct Groups {
 impl Groups {
     /// Creates the nodes and places every group with full redundancy.
     pub fn new(spec: Arc<Spec>) -> Self {
-        let (n, count) =
-            (spec.scheme.n(), copysets(spec.scheme.n(), spec.nodes()).min(spec.groups_max as u64));
+        let n = spec.scheme.n();
+        let count = copysets(spec.scheme.n(), spec.nodes()).min(spec.groups_max as u64);
         let count = count as usize;
         let nodes = Nodes::new(&spec);
         let regions = spec.places.len();
@@ -205,7 +207,8 @@ impl Groups {
     /// Adds an empty node and ranks it for every group.
     pub fn arrive(&mut self, region: usize) -> NodeIx {
         let node = self.nodes.arrive(region);
-        let (id, regions) = (id_of(node), self.spec.places.len());
+        let id = id_of(node);
+        let regions = self.spec.places.len();
         for group in 0..self.count {
             let at = group * regions + region;
             // A short list already contains every node of the region.

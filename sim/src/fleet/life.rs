@@ -227,8 +227,8 @@ impl Fleet {
             1 => {
                 let tagged = self.tagged();
                 let (node, disk) = loop {
-                    let (node, disk) =
-                        (self.random_node(), self.dice.below(self.failures().disks as usize) as u32);
+                    let node = self.random_node();
+                    let disk = self.dice.below(self.failures().disks as usize) as u32;
                     let group = self.tilt.as_ref().map_or(0, |tilt| tilt.group);
                     if tagged.iter().all(|(i, other)| *other != node || self.disk_of(group, *i) != disk) {
                         break (node, disk);

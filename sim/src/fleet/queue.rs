@@ -82,7 +82,8 @@ mod tests {
         /// Compares the queue with a list that is sorted after every push, with pops in between.
         #[test]
         fn it_is_a_stable_sort_by_time(steps in prop::collection::vec(prop::option::weighted(0.7, 0u8..6), 0..80)) {
-            let (mut queue, mut model) = (Queue::default(), Vec::<(f64, usize)>::new());
+            let mut queue = Queue::default();
+            let mut model = Vec::<(f64, usize)>::new();
             for (number, step) in steps.into_iter().enumerate() {
                 match step {
                     Some(at) => {

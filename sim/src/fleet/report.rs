@@ -80,7 +80,9 @@ pub fn report(spec: Spec, years: f64, trials: u64, seed: u64, prices: Prices) ->
     let rare = estimate::rare(&slice, 1.0, trials, seed, false)?;
     let slice_groups = Fleet::new(Arc::new(slice.clone()), Dice::new(0, 0)).groups.count();
     let chain = chain(&spec, &fleet, stats.waits())?;
-    let (groups, shard_bytes, years_with_loss) = (fleet.groups.count(), fleet.shard_bytes, with_loss.len());
+    let groups = fleet.groups.count();
+    let shard_bytes = fleet.shard_bytes;
+    let years_with_loss = with_loss.len();
     Ok(Report {
         spec,
         years,
@@ -149,7 +151,8 @@ fn chain(spec: &Spec, fleet: &Fleet, waits: Waits) -> Result<Option<Chain>, BadF
     let annual = |rates: Rates| RegionModel::with_providers(grid, &rates, &providers)?.annual_loss();
     let survived = grid.guarantees().len() - 1;
     let by = |factor: f64| [factor, 1.0 / factor];
-    let (mut region_loss, mut region_rebuild) = ([0.0; 2], [0.0; 2]);
+    let mut region_loss = [0.0; 2];
+    let mut region_rebuild = [0.0; 2];
     for (at, factor) in by(10.0).into_iter().enumerate() {
         region_loss[at] = annual(Rates { region_loss: rates.region_loss * factor, ..rates })?;
         region_rebuild[at] = annual(Rates { region_rebuild: rates.region_rebuild / factor, ..rates })?;
@@ -199,7 +202,8 @@ impl Report {
 
     /// Renders the report as JSON.
     pub fn json(&self) -> Value {
-        let (s, waits) = (&self.stats, self.stats.waits());
+        let s = &self.stats;
+        let waits = self.stats.waits();
         let names: Vec<&str> = self.spec.places.iter().map(|(region, _)| region.as_str()).collect();
         let links = (0..names.len()).flat_map(|from| (0..names.len()).map(move |to| (from, to)));
         let link = |(from, to): (usize, usize)| json!({"from": names[from], "to": names[to], "bytes_year": s.sent(from, to) / self.years});
@@ -239,7 +243,9 @@ impl Report {
     }
 
     fn write(&self, out: &mut String) -> std::fmt::Result {
-        let (s, waits, nodes) = (&self.stats, self.stats.waits(), self.spec.nodes());
+        let s = &self.stats;
+        let waits = self.stats.waits();
+        let nodes = self.spec.nodes();
         writeln!(
             out,
             "fleet      {nodes} nodes in {} regions, {} with at most {} shards in a region, {:.3} PB of user data in {:.2e} \
@@ -373,7 +379,8 @@ mod tests {
     fn a_small_fleet_is_reported_the_same_each_time() {
         let spec = || Spec::even(60, &["a/1", "a/2", "b/1"], Scheme::new(5, 4, 3).unwrap()).unwrap();
         let of = |seed| report(spec(), 3.0, 50, seed, Prices::default()).unwrap();
-        let (a, b) = (of(1), of(1));
+        let a = of(1);
+        let b = of(1);
         assert_eq!((a.json(), a.text()), (b.json(), b.text()));
         assert_ne!(a.json(), of(2).json());
         assert!(a.stats.rebuilt > 0 && a.annual_cost().1 > 0.0);

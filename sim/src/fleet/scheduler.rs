@@ -128,7 +128,8 @@ impl Fleet {
 
     fn begin(&mut self, key: (GroupIx, u8), task: Task, years: f64, need: f64) {
         self.crew.stamp += 1;
-        let (stamp, end) = (self.crew.stamp, self.now + years);
+        let stamp = self.crew.stamp;
+        let end = self.now + years;
         self.crew.tasks.insert(key, Task { run: Some((stamp, end, need)), ..task });
         self.crew.busy.insert(task.to);
         self.crew.link_used[self.groups.nodes.region(task.to)] += need;
@@ -153,7 +154,8 @@ impl Fleet {
             return;
         }
         self.count_bytes(group, index.into(), task.to);
-        let (at, was_intact) = (usize::from(index), self.groups.is_intact(group, index.into()));
+        let at = usize::from(index);
+        let was_intact = self.groups.is_intact(group, index.into());
         self.groups.put(group, at, task.to);
         if !was_intact {
             self.gain_shard(group);

@@ -68,7 +68,8 @@ impl Fleet {
     /// Creates a fleet in which every group is fully redundant.
     pub fn new(spec: Arc<Spec>, dice: Dice) -> Self {
         let groups = Groups::new(spec.clone());
-        let (regions, n) = (spec.places.len(), spec.scheme.n());
+        let regions = spec.places.len();
+        let n = spec.scheme.n();
         let homes = |group| groups.holders(group).iter().map(|node| groups.nodes.all[*node as usize].region);
         let shard_region = (0..groups.count() as GroupIx).flat_map(homes).collect();
         Fleet {

@@ -125,7 +125,8 @@ impl Tilt {
     /// race.
     pub fn fire(&mut self, dice: &mut Dice, special: &Rates, force: bool) -> usize {
         let (failures, repairs) = special.split_at(FAILURES);
-        let (failure, repair): (f64, f64) = (failures.iter().sum(), repairs.iter().sum());
+        let failure: f64 = failures.iter().sum();
+        let repair: f64 = repairs.iter().sum();
         if let Some(window) = self.window.take() {
             self.weight *= window.natural / window.forced;
         } else {
@@ -159,7 +160,8 @@ impl Tilt {
             let any = -(count as f64 * (-p).ln_1p()).exp_m1();
             hit.iter().map(|hit| if *hit { p } else { 1.0 - p }).product::<f64>() / any
         };
-        let (natural, mixed) = (likelihood(own), 0.5 * likelihood(own) + 0.5 * likelihood(worse));
+        let natural = likelihood(own);
+        let mixed = 0.5 * likelihood(own) + 0.5 * likelihood(worse);
         self.weight *= natural / mixed;
         hit
     }
@@ -196,7 +198,8 @@ mod tests {
         ) {
             prop_assume!(rates[..FAILURES].iter().sum::<f64>() > 0.0);
             let mut dice = Dice::new(seed, 0);
-            let (mut kinds, mut bursts) = (0.0, 0.0);
+            let mut kinds = 0.0;
+            let mut bursts = 0.0;
             const TRIALS: u32 = 4_000;
             for _ in 0..TRIALS {
                 let mut tilt = Tilt::new(0);

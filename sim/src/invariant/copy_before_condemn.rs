@@ -33,7 +33,8 @@ impl Invariant for CopyBeforeCondemn {
             return Ok(0);
         }
         self.applied = scene.view.applied();
-        let (cluster, before) = (scene.cluster, std::mem::take(&mut self.good));
+        let cluster = scene.cluster;
+        let before = std::mem::take(&mut self.good);
         for pack in scene.packs {
             for (index, place) in Oracle::places(cluster, pack).into_iter().enumerate() {
                 let now = place.clone();

@@ -35,7 +35,8 @@ impl Durable {
         let repo = scene.view.repo(pack.repo).map_err(|e| e.to_string())?;
         // All simulated policies have the same write floor.
         let worst = repo.map_or(0, |repo| repo.policy.floor_nodes);
-        let (left, k) = (shards_left(&pack.stripe.shards, worst), pack.stripe.scheme.k());
+        let left = shards_left(&pack.stripe.shards, worst);
+        let k = pack.stripe.scheme.k();
         if left < k {
             return Err(format!(
                 "pack {} was accepted below the floor: {left} of {k} shards would be left",
@@ -111,7 +112,8 @@ impl Invariant for Durable {
         if scene.moment == Moment::Step {
             return Ok(0);
         }
-        let (cluster, mut facts) = (scene.cluster, 0);
+        let cluster = scene.cluster;
+        let mut facts = 0;
         let nodes = scene.view.nodes().map_err(|e| e.to_string())?;
         for pack in scene.packs {
             if self.seen.insert(pack.no) && pack.stripe.generation == 0 {

@@ -99,7 +99,8 @@ impl Leases {
                 break;
             }
         }
-        let (before, applied) = (std::mem::replace(&mut self.open, open), self.applied);
+        let before = std::mem::replace(&mut self.open, open);
+        let applied = self.applied;
         self.ended.extend(before.difference(&self.open).map(|session| (*session, applied)));
         if let Some((session, at)) = self.ended.iter().find(|(session, _)| self.open.contains(session)) {
             return Err(format!("session {session} is open again, which had ended by log entry {at}"));

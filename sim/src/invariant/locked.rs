@@ -100,7 +100,8 @@ impl Invariant for Locked {
         }
         for at in 0..scene.cluster.machines.len() {
             let Some(view) = scene.cluster.node(at).and_then(|node| node.view().ok()) else { continue };
-            let (applied, time) = (view.applied(), view.time_ms());
+            let applied = view.applied();
+            let time = view.time_ms();
             facts += 1;
             let now = now_ms(&scene.cluster.world);
             if scene.cluster.time_is_right() && time > now {

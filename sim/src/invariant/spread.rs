@@ -58,7 +58,8 @@ impl Invariant for Spread {
             }
             facts += 1;
             let Some((had, last)) = self.policies.get(&pack.repo) else { continue };
-            let (had, last) = (had.iter().copied(), [*last].into_iter());
+            let had = had.iter().copied();
+            let last = [*last].into_iter();
             let why = match scene.moment {
                 Moment::End => policy_breach(scene, pack, last),
                 _ => policy_breach(scene, pack, had),
@@ -109,7 +110,8 @@ fn policy_breach(
         let lost = largest.iter().take(policy.regions.into()).sum::<usize>() + usize::from(policy.nodes);
         // This is exact for the generated policies, which name providers or regions but never both.
         let lost = lost + providers.iter().take(policy.providers.into()).sum::<usize>();
-        let (left, k) = (pack.stripe.shards.len().saturating_sub(lost), pack.stripe.scheme.k());
+        let left = pack.stripe.shards.len().saturating_sub(lost);
+        let k = pack.stripe.scheme.k();
         if left >= k {
             return None;
         }

@@ -35,7 +35,8 @@ impl Verified {
             self.last_us = scene.now_us;
             return Ok(0);
         }
-        let (mut facts, failed) = (0, |e: farshore_node::catalogue::CatalogueError| e.to_string());
+        let mut facts = 0;
+        let failed = |e: farshore_node::catalogue::CatalogueError| e.to_string();
         for (number, row) in scene.view.verifications().map_err(failed)? {
             let mut after = None;
             loop {
@@ -133,7 +134,8 @@ impl Invariant for Verified {
         if scene.moment != Moment::End {
             return Ok(records);
         }
-        let (cluster, mut facts) = (scene.cluster, records);
+        let cluster = scene.cluster;
+        let mut facts = records;
         for pack in scene.packs {
             for (at, file) in Oracle::places(cluster, pack).into_iter().flatten() {
                 facts += 1;

@@ -51,7 +51,8 @@ impl Invariant for Whole {
 
 /// Checks that after a power loss every shard file is complete, unless a fault damaged it.
 fn after_power_loss(scene: &Scene<'_>, at: usize) -> Result<u64, String> {
-    let (machine, mut facts) = (&scene.cluster.machines[at], 0);
+    let machine = &scene.cluster.machines[at];
+    let mut facts = 0;
     for path in machine.disk.names("shards/").into_iter().filter(|path| is_shard(path)) {
         facts += 1;
         let torn = machine.disk.visible(&path).is_some_and(|bytes| !is_whole(&bytes));

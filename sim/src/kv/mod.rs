@@ -391,7 +391,8 @@ fn scan(
     bytes_max: usize,
 ) -> Vec<KvPair> {
     let Some(rows) = tables.get(&table).filter(|_| from < to) else { return Vec::new() };
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (key, value) in rows.range::<[u8], _>((Included(from), Excluded(to))) {
         if found.len() == limit || bytes >= bytes_max {
             break;

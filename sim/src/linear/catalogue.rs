@@ -463,7 +463,8 @@ impl State {
             }
             _ => {
                 let all = live.max().is_none_or(|o| o < repo.packs.next_ordinal());
-                let (record, place) = (offered.clone(), Place::Listed);
+                let record = offered.clone();
+                let place = Place::Listed;
                 let snapshot = Snapshot { record, live: live.clone(), committed_ms: at, place };
                 repo.snapshots.insert(offered.id, snapshot);
                 if let Some(old) = replaces.and_then(|id| repo.snapshots.get_mut(&id)) {
@@ -543,7 +544,8 @@ impl Repo {
     /// Applies a change. Returns whether `count` is a possible response. `again` means that an
     /// earlier attempt may have applied it.
     fn change(&mut self, change: &RepoChange, count: Option<u32>, again: bool) -> bool {
-        let (mut concerned, mut unsure) = (0, 0);
+        let mut concerned = 0;
+        let mut unsure = 0;
         let (ids, from, to) = match change {
             RepoChange::Forget { snapshots, .. } => (snapshots, Place::Listed, Place::Trash),
             RepoChange::Undelete { snapshots } => (snapshots, Place::Trash, Place::Listed),
@@ -618,7 +620,8 @@ impl Snapshot {
     }
 
     fn shows_as(&mut self, row: &SnapshotRecord) -> bool {
-        let (committed_ms, live) = (row.committed_ms, Vec::new());
+        let committed_ms = row.committed_ms;
+        let live = Vec::new();
         let timely = self.committed_ms.is_none_or(|known| known == committed_ms);
         self.committed_ms = Some(committed_ms);
         // Listings omit the live set.

@@ -113,7 +113,8 @@ impl Groups {
     fn join(&mut self, keys: &[Key]) {
         let roots: Vec<usize> = keys.iter().map(|key| self.root_of(key)).collect();
         for pair in roots.windows(2) {
-            let (a, b) = (self.find(pair[0]), self.find(pair[1]));
+            let a = self.find(pair[0]);
+            let b = self.find(pair[1]);
             self.parent[a.max(b)] = a.min(b);
         }
     }

@@ -302,7 +302,9 @@ impl Recorder {
 
     /// Sends a copy of a write in the background. Its response goes only into the history.
     fn repeat(&self, call: Call, origin: Origin, after: Duration) {
-        let (api, history, client) = (self.api.clone(), self.history.clone(), self.client);
+        let api = self.api.clone();
+        let history = self.history.clone();
+        let client = self.client;
         event!(history.0.world, client, "{origin:?} after {} ms of {call}", after.as_millis());
         task::spawn(async move {
             tokio::time::sleep(after).await;

@@ -40,7 +40,8 @@ impl<S: Spec<Op: Clone>, F: Fn(&[Timed<S::Op>]) -> S> Reducer<S, F> {
         let mut ends: Vec<u64> = history.iter().filter_map(|timed| timed.ended).collect();
         ends.sort_unstable();
         // Every prefix of a linearizable history is linearizable, so binary search applies.
-        let (mut good, mut bad) = (0, ends.len());
+        let mut good = 0;
+        let mut bad = ends.len();
         while bad - good > 1 {
             let middle = (good + bad) / 2;
             if self.impossible(&self.until(history, ends[middle - 1])) { bad = middle } else { good = middle }

@@ -257,7 +257,8 @@ impl EventList {
     fn unlink(&mut self, op: usize) {
         let entries = [Some(self.call[op]), self.answer[op]];
         for at in entries.into_iter().flatten() {
-            let (previous, next) = (self.previous[at], self.next[at]);
+            let previous = self.previous[at];
+            let next = self.next[at];
             self.next[previous] = next;
             self.previous[next] = previous;
         }
@@ -266,7 +267,8 @@ impl EventList {
     fn relink(&mut self, op: usize) {
         let entries = [self.answer[op], Some(self.call[op])];
         for at in entries.into_iter().flatten() {
-            let (previous, next) = (self.previous[at], self.next[at]);
+            let previous = self.previous[at];
+            let next = self.next[at];
             self.next[previous] = at;
             self.previous[next] = at;
         }

@@ -202,7 +202,8 @@ impl Reference {
         // Other repositories use up numbers too.
         let no = known.unwrap_or(PackNo(self.packs.len() as u64 * 7));
         if known.is_none() {
-            let (first, chunks) = (self.next, pack.chunks.len() as u32);
+            let first = self.next;
+            let chunks = pack.chunks.len() as u32;
             self.next += u64::from(chunks);
             for (at, span) in (first..).zip(&pack.chunks) {
                 let place = ChunkPlace { ordinal: Ordinal(at), pack: no, offset: span.offset, len: span.len };
@@ -215,7 +216,9 @@ impl Reference {
                 generation: 0,
                 shards: pack.shards.clone(),
             };
-            let (id, kind, len) = (pack.id, pack.kind, pack.len);
+            let id = pack.id;
+            let kind = pack.kind;
+            let len = pack.len;
             self.packs.push(PackRecord {
                 no,
                 id,
@@ -407,7 +410,8 @@ fn correct_histories_are_linearizable() {
 /// Replaces each final response with a stale one, one at a time.
 #[test]
 fn one_stale_answer_at_the_end_is_found() {
-    let (mut tried, mut found) = (0, 0);
+    let mut tried = 0;
+    let mut found = 0;
     for seed in 0..150 {
         let mut workload = Workload::new(seed);
         (0..60).for_each(|_| workload.step());
@@ -572,8 +576,8 @@ fn what_is_forgotten_goes_and_what_is_needed_stays() {
     let change = |change| Call::Change { repo: REPO, change: Arc::new(change) };
     let snapshots = || vec![SnapshotId([1; 32])];
     let packs = Call::ListPacks { repo: REPO, from: PackNo(0) };
-    let (none, nowhere) =
-        (Answer::Packs(PackPage::default()), Located { places: vec![None], ..Located::default() });
+    let none = Answer::Packs(PackPage::default());
+    let nowhere = Located { places: vec![None], ..Located::default() };
     let locate = Call::Locate { repo: REPO, ids: [chunk(2)].into() };
     workload.at_once(Call::CloseSession { session });
     assert!(refused(&workload, packs.clone(), none.clone()), "a snapshot needs it");

@@ -243,7 +243,8 @@ impl Hub {
             state.pipes.insert(id, pipe.clone());
             (id, pipe)
         };
-        let (there, back) = (pipe(from, to), pipe(to, from));
+        let there = pipe(from, to);
+        let back = pipe(to, from);
         (End::new(self, &back, &there), End::new(self, &there, &back))
     }
 }

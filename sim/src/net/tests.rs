@@ -138,7 +138,8 @@ async fn a_reset_takes_both_ends_and_what_was_under_way() {
     drop((mine, theirs));
     assert_eq!(hub.reset(A, B), 0);
     let mut listener = hub.of(B).listen("b:2").await.unwrap();
-    let (mine, theirs) = (hub.of(A).dial("b:2").await.unwrap(), listener.accept().await.unwrap());
+    let mine = hub.of(A).dial("b:2").await.unwrap();
+    let theirs = listener.accept().await.unwrap();
     assert_eq!(hub.reset_some(A, 99, 1), 0, "other links are unaffected");
     assert!((0..100).any(|_| hub.reset_some(A, B, 5) == 1));
     drop((mine, theirs));
@@ -147,8 +148,8 @@ async fn a_reset_takes_both_ends_and_what_was_under_way() {
 #[tokio::test(start_paused = true)]
 async fn a_closed_port_blocks_inbound_connections_only() {
     let hub = Hub::new(World::new(1, None));
-    let (mut at_a, mut at_b) =
-        (hub.of(A).listen("a:1").await.unwrap(), hub.of(B).listen("b:1").await.unwrap());
+    let mut at_a = hub.of(A).listen("a:1").await.unwrap();
+    let mut at_b = hub.of(B).listen("b:1").await.unwrap();
     let mut own = hub.of(B).dial("a:1").await.unwrap();
     let (mut others, _) = at_a.accept().await.unwrap();
     for silent in [false, true] {
@@ -208,9 +209,10 @@ async fn connections_of_a_link_share_its_bandwidth() {
     hub.set_latency(0, 0);
     hub.set_link_speed(A, B, Some(10));
     let mut listener = hub.of(B).listen("b:1").await.unwrap();
-    let (mut one, mut two) = (hub.of(A).dial("b:1").await.unwrap(), hub.of(A).dial("b:1").await.unwrap());
-    let (mut from_one, mut from_two) =
-        (listener.accept().await.unwrap().0, listener.accept().await.unwrap().0);
+    let mut one = hub.of(A).dial("b:1").await.unwrap();
+    let mut two = hub.of(A).dial("b:1").await.unwrap();
+    let mut from_one = listener.accept().await.unwrap().0;
+    let mut from_two = listener.accept().await.unwrap().0;
     let start = Instant::now();
     one.write_all(&[1; 10_000]).await.unwrap();
     two.write_all(&[2; 1_000]).await.unwrap();

@@ -117,7 +117,8 @@ fn membership(rng: &mut Rng, layout: &Layout, _: &Knobs) -> Fault {
 
 /// Budgets range from almost stopping repair to more than it needs.
 fn budget(rng: &mut Rng, _: &Layout, _: &Knobs) -> Fault {
-    let (node_bytes_s, link_bytes_s) = (1_000 + upto(rng, 4 << 20), 1_000 + upto(rng, 4 << 20));
+    let node_bytes_s = 1_000 + upto(rng, 4 << 20);
+    let link_bytes_s = 1_000 + upto(rng, 4 << 20);
     Fault::Budget { node_bytes_s, link_bytes_s, for_ms: fault_duration(rng) }
 }
 
@@ -239,7 +240,8 @@ fn add_flapping_node(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64,
     const REBUILT_MS: (u64, u64) = (10_000, 20_000);
     let for_ms = knobs.grace_ms + rng.range(REBUILT_MS.0, REBUILT_MS.1);
     let Some(latest) = length.checked_sub(for_ms + 5_000).filter(|_| rng.one_in(2)) else { return };
-    let (at_ms, node) = (rng.range(0, latest), node(rng, layout));
+    let at_ms = rng.range(0, latest);
+    let node = node(rng, layout);
     let crash = |at_ms, for_ms| Step { at_ms, what: What::Fault(Fault::Crash { node, power: true, for_ms }) };
     steps.push(crash(at_ms, for_ms));
     for _ in 0..3 {
@@ -252,7 +254,9 @@ fn add_flapping_node(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64,
 /// missing.
 fn add_detached_volumes(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     for _ in 0..rng.range(2, 8) {
-        let (at_ms, node, for_ms) = (rng.range(500, length), node(rng, layout), 1_000 + fault_duration(rng));
+        let at_ms = rng.range(500, length);
+        let node = node(rng, layout);
+        let for_ms = 1_000 + fault_duration(rng);
         let away = Fault::ShelfAway { node, cut: rng.one_in(2), for_ms };
         steps.push(Step { at_ms, what: What::Fault(away) });
         if rng.one_in(2) {
@@ -275,7 +279,8 @@ fn migrate(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     if rng.one_in(2) {
         return;
     }
-    let (from, regions) = (region(rng, layout), layout.regions.len() as u64);
+    let from = region(rng, layout);
+    let regions = layout.regions.len() as u64;
     let into = if rng.one_in(4) {
         Some((from + rng.range(1, regions - 1) as usize) % layout.regions.len())
     } else {
@@ -437,7 +442,8 @@ mod tests {
 
     #[test]
     fn plans_survive_being_written_and_every_kind_of_fault_and_work_is_drawn() {
-        let (mut faults, mut works) = (BTreeSet::new(), BTreeSet::new());
+        let mut faults = BTreeSet::new();
+        let mut works = BTreeSet::new();
         for seed in 0..200 {
             // `Storm` has every fault except the one specific to `Shelf`.
             let plan = draw(seed, if seed % 4 == 0 { Profile::Shelf } else { Profile::Storm });

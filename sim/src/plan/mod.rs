@@ -537,7 +537,8 @@ impl Plan {
         if plan.version != PLAN_VERSION {
             return Err(BadPlan::Version(plan.version));
         }
-        let (nodes, knobs) = (plan.layout.nodes(), &plan.knobs);
+        let nodes = plan.layout.nodes();
+        let knobs = &plan.knobs;
         let broken = |why: &str| Err(BadPlan::Broken(why.into()));
         if !(1..=NODES_MAX).contains(&nodes) || plan.layout.regions.contains(&0) {
             return broken("it needs 1 to 15 machines and no empty region");

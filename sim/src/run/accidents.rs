@@ -30,7 +30,8 @@ impl Run<'_> {
     /// Injects an accident, unless it must be withheld.
     pub(super) async fn inject_accident(&mut self, accident: Accident) -> Result<(), Violation> {
         self.prepare_fault()?;
-        let (count, mut lasts_ms) = (self.cluster.machines.len(), ROLLBACK_MS);
+        let count = self.cluster.machines.len();
+        let mut lasts_ms = ROLLBACK_MS;
         let begun = match accident {
             Accident::TakeImage => {
                 // A return to before a node's admission would be a wipe, which needs a new key.

@@ -231,8 +231,10 @@ impl Run<'_> {
                 })
             }
             Fault::Cut { a, b, both, .. } => {
-                let (a, b) = (a % count, b % count);
-                let (one, other) = (self.label(a), self.label(b));
+                let a = a % count;
+                let b = b % count;
+                let one = self.label(a);
+                let other = self.label(b);
                 let mut pairs = vec![(one, other)];
                 if both {
                     pairs.push((other, one));
@@ -256,7 +258,8 @@ impl Run<'_> {
                 })
             }
             Fault::Jitter { a, b, add_us, .. } => {
-                let (a, b) = (a % count, b % count);
+                let a = a % count;
+                let b = b % count;
                 let ends = [(self.label(a), self.label(b)), (self.label(b), self.label(a))];
                 let (low, high) = SLOW_LINK_BYTES_PER_MS;
                 let bandwidth = self.rng.one_in(2).then(|| self.rng.range(low, high));
@@ -561,7 +564,8 @@ impl Run<'_> {
 
     fn can_lose_shards(&mut self, lost: &[usize]) -> bool {
         let Some(newest) = &self.newest else { return false };
-        let (cluster, oracle) = (&self.cluster, &mut self.oracle);
+        let cluster = &self.cluster;
+        let oracle = &mut self.oracle;
         let mut left = |pack| oracle.count_reliable(cluster, pack, |m| !lost.contains(&m));
         let enough = newest.packs.iter().all(|pack| left(pack) >= pack.stripe.scheme.k());
         let others = self
@@ -621,7 +625,8 @@ impl Run<'_> {
         how: impl Fn(&crate::disk::SimDisk, &dyn Fn(&str) -> bool) -> Vec<String>,
     ) -> bool {
         let Some(newest) = &self.newest else { return false };
-        let (cluster, oracle) = (&self.cluster, &mut self.oracle);
+        let cluster = &self.cluster;
+        let oracle = &mut self.oracle;
         let mut may = BTreeSet::new();
         for pack in &newest.packs {
             let spare = oracle.count_reliable(cluster, pack, |_| true) > pack.stripe.scheme.k();
@@ -670,7 +675,8 @@ impl Run<'_> {
         let (Some(scope), Some(node)) = (self.cluster.scope(leader), self.cluster.node(leader)) else {
             return Ok(None);
         };
-        let (world, seed) = (self.world.clone(), self.rng.draw());
+        let world = self.world.clone();
+        let seed = self.rng.draw();
         // Do not keep the node itself: a graceful stop needs the only reference to it.
         let shared = node.shared().clone();
         drop(scope.spawn(seed, async move {

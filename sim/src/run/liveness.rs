@@ -240,7 +240,8 @@ impl Run<'_> {
     /// space for it.
     fn repos_to_reencode(&self) -> Result<usize, CatalogueError> {
         let Some(Newest { view, packs }) = &self.newest else { return Ok(1) };
-        let (nodes, mut waiting) = (view.nodes()?, 0);
+        let nodes = view.nodes()?;
+        let mut waiting = 0;
         let least_free = least_free(&nodes, packs);
         for repo in view.repos(None, PAGE_ROWS_MAX)?.rows {
             let Ok(scheme) = farshore_core::policy::compile(&repo.policy, &nodes) else { continue };
@@ -409,7 +410,8 @@ impl Run<'_> {
     async fn wait_quiescent(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let (agreed, garbage) = (self.cluster.check_agreement()? == 1, self.cluster.garbage()?);
+            let agreed = self.cluster.check_agreement()? == 1;
+            let garbage = self.cluster.garbage()?;
             if agreed && garbage.is_none() {
                 break;
             }

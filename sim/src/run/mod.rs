@@ -254,7 +254,8 @@ impl<'a> Run<'a> {
 
     /// Waits until all nodes have joined, then creates the repositories.
     async fn bootstrap(&mut self) -> Result<(), Violation> {
-        let (nodes, knobs) = (self.plan.layout.nodes(), self.plan.knobs.clone());
+        let nodes = self.plan.layout.nodes();
+        let knobs = self.plan.knobs.clone();
         let creating = Agent::begin(&mut self.cluster, "operator", move |client| async move {
             while client.status().await.map_or(0, |s| s.nodes.len()) < nodes {
                 tokio::time::sleep(STEP).await;

@@ -119,7 +119,8 @@ impl Run<'_> {
     /// have joined.
     pub(super) fn migrate(&mut self, fault: &Fault) -> Result<Option<Injected>, Violation> {
         let Fault::Migrate { region, into, cold, cancel, for_ms } = *fault else { return Ok(None) };
-        let (count, machines) = (self.plan.layout.regions.len(), &self.cluster.machines);
+        let count = self.plan.layout.regions.len();
+        let machines = &self.cluster.machines;
         let number = region % count;
         let inside = self.cluster.in_service().filter(|at| machines[*at].region_no == number).count();
         let newest = machines.iter().map(|machine| machine.region_no).max().unwrap_or(0);
@@ -140,7 +141,8 @@ impl Run<'_> {
         let (Some(from), Some(to)) = (name(number), name(to)) else { return Ok(None) };
         let cancel_after = cancel.then(|| Duration::from_millis(for_ms));
         let request = MigrationRequest { from, to, nodes_needed: fresh.max(1), cold, cancel_after };
-        let (stopped, asked) = (self.operators.stopped.clone(), self.operators.cold.clone());
+        let stopped = self.operators.stopped.clone();
+        let asked = self.operators.cold.clone();
         self.operators.submit(async move { request.execute(&client, &stopped, &asked).await });
         Ok(Some(Injected::default().undo([Undo::Nothing])))
     }

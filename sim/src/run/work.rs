@@ -130,7 +130,8 @@ impl Run<'_> {
             for fault in self.faults.kinds() {
                 self.tallies.met(fault, work.as_str());
             }
-            let (incarnation, doing) = (self.slots[number].incarnation, self.perform(number, &agent, work));
+            let incarnation = self.slots[number].incarnation;
+            let doing = self.perform(number, &agent, work);
             self.in_flight.push(Box::pin(async move { (number, incarnation, doing.await) }));
         }
     }
@@ -205,8 +206,8 @@ impl Run<'_> {
                 }))
             }
             Work::SetPolicy => {
-                let (repository, goal) =
-                    (agent.repository(own), draw::policy(&mut self.rng, &self.plan.layout));
+                let repository = agent.repository(own);
+                let goal = draw::policy(&mut self.rng, &self.plan.layout);
                 done(agent.begin_call(async move {
                     let goal = goal.parse().map_err(|e| Error::Invalid(format!("{e}")))?;
                     match repository.set_policy(goal).await {

@@ -70,7 +70,9 @@ impl Weeks {
         let stores = [2, 2, 2, 3, 3, 3, 4][rng.below(7) as usize];
         let away = rng.one_in(3).then_some(Duration::from_secs(14 * 86_400));
         let home = Home { away, ..Home::set_up(world.clone(), stores, None).await };
-        let (present, kept, survived) = ((0..stores).collect(), Vec::new(), BTreeMap::new());
+        let present = (0..stores).collect();
+        let kept = Vec::new();
+        let survived = BTreeMap::new();
         Weeks { world: world.clone(), rng, home, stores, present, kept, survived }
     }
 
@@ -100,7 +102,8 @@ impl Weeks {
     }
 
     async fn back_up(&mut self) -> Result<(), Violation> {
-        let (home, is_all_new) = (&self.home, self.kept.is_empty() || self.rng.one_in(4));
+        let home = &self.home;
+        let is_all_new = self.kept.is_empty() || self.rng.one_in(4);
         FILES
             .iter()
             .filter(|_| is_all_new || self.rng.one_in(3))
@@ -182,8 +185,9 @@ impl Weeks {
 
 /// Returns the snapshot that has replaced this one. Either command may refuse while stores are away.
 async fn rewrite_and_erase(world: &World, agent: &Agent, original: &Promise) -> Option<Promise> {
-    let (repository, id, mut options) =
-        (agent.repository(0), original.id.clone(), rewrite::Options::default());
+    let repository = agent.repository(0);
+    let id = original.id.clone();
+    let mut options = rewrite::Options::default();
     let [.., (largest, len)] = FILES;
     (options.larger_than, options.forget) = (Some(len as u64 - 1), true);
     let before = agent.begin_list(0).await.ok()?;

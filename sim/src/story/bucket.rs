@@ -134,7 +134,8 @@ impl ObjectStore for SimBucket {
 
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
         self.request(0).await?;
-        let (is_head, found) = (options.head, self.objects.get_opts(key, options).await?);
+        let is_head = options.head;
+        let found = self.objects.get_opts(key, options).await?;
         self.refuse_if(|refusal| refusal == Refusal::Reads && !is_head && key.extension() == Some("shard"))
             .await?;
         self.receive(if is_head { 0 } else { found.range.end - found.range.start }).await?;
@@ -151,7 +152,8 @@ impl ObjectStore for SimBucket {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (bucket, objects) = (self.clone(), self.objects.list(prefix));
+        let bucket = self.clone();
+        let objects = self.objects.list(prefix);
         let listed = async move {
             let objects: Vec<_> = objects.collect().await;
             bucket.send_listing(objects.len()).await.map(|()| stream::iter(objects))

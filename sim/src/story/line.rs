@@ -79,7 +79,8 @@ impl Line {
 
     /// Returns when these bytes will have crossed.
     fn reserve(&self, direction: Direction, bytes: u64) -> Instant {
-        let (is_down, mut traffic) = (direction == Direction::Down, self.traffic.lock().unwrap());
+        let is_down = direction == Direction::Down;
+        let mut traffic = self.traffic.lock().unwrap();
         *if is_down { &mut traffic.bytes_down } else { &mut traffic.bytes_up } += bytes;
         let mut free_at = self.free_at[usize::from(is_down)].lock().unwrap();
         *free_at =
@@ -90,7 +91,8 @@ impl Line {
 
 #[tokio::test(start_paused = true)]
 async fn transfers_share_the_rate_of_their_direction() {
-    let (line, began) = (Line::new(8, Duration::from_secs(1)), Instant::now());
+    let line = Line::new(8, Duration::from_secs(1));
+    let began = Instant::now();
     let upload = async |bytes| {
         line.request(bytes).await;
         began.elapsed().as_secs_f64().round()

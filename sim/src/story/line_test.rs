@@ -12,13 +12,15 @@ async fn behind(mbit: u64, latency_ms: u64) -> (Home, Arc<Line>) {
 /// Also returns the seconds and the traffic from a cold start to the end of the command.
 async fn measure<T>(home: &Home, command: impl Future<Output = T>) -> (T, f64, Traffic) {
     let line = home.line.as_ref().unwrap();
-    let (began, _) = (Instant::now(), line.take_traffic());
+    let began = Instant::now();
+    line.take_traffic();
     let measured = async { (command.await, began.elapsed().as_secs_f64(), line.take_traffic()) };
     home.keep_running(Box::pin(measured)).await.unwrap()
 }
 
 async fn fills_the_line(mbit: u64, latency_ms: u64, bytes: u64) {
-    let ((home, _), ideal) = (behind(mbit, latency_ms).await, bytes as f64 * 8e-6 / mbit as f64);
+    let (home, _) = behind(mbit, latency_ms).await;
+    let ideal = bytes as f64 * 8e-6 / mbit as f64;
     home.write("large", bytes as usize);
     let (saved, seconds, traffic) = measure(&home, home.back_up()).await;
     assert_eq!(saved.degraded_packs, 0);

@@ -156,7 +156,8 @@ impl Home {
 
     async fn create_repository(&self) {
         let agent = self.connect(0).await;
-        let (client, name) = (agent.client(), repository_name(0));
+        let client = agent.client();
+        let name = repository_name(0);
         let policy = widest_default(&client.topology().await.unwrap().nodes);
         let repository =
             client.create_repository(&name, policy, PASSPHRASE, KdfParams::CHEAPEST).await.unwrap();
@@ -202,7 +203,8 @@ impl Home {
     }
 
     fn new_scheduler(&self) -> Arc<Scheduler> {
-        let (scheduler, limit) = (Arc::<Scheduler>::default(), self.limit);
+        let scheduler = Arc::<Scheduler>::default();
+        let limit = self.limit;
         scheduler.outlast_outages();
         for direction in [Direction::Up, Direction::Down] {
             scheduler.set_limit(direction, Box::new(move || limit));
@@ -361,7 +363,8 @@ impl Home {
     }
 
     fn bucket(&self, node: usize) -> Option<SimBucket> {
-        let (line, mut buckets) = (self.line.as_ref()?, self.buckets.borrow_mut());
+        let line = self.line.as_ref()?;
+        let mut buckets = self.buckets.borrow_mut();
         let len = buckets.len().max(node + 1);
         buckets.resize_with(len, || SimBucket::behind(line.clone()));
         Some(buckets[node].clone())
@@ -379,7 +382,8 @@ impl Home {
         if self.line.is_none() {
             return self.cluster.borrow().machines[node].disk.image(is_shard);
         }
-        let (disk, mut image) = (self.disk(node), DiskImage::default());
+        let disk = self.disk(node);
+        let mut image = DiskImage::default();
         for dir in disk.list("shards").await.unwrap().iter().filter_map(|name| name.strip_suffix('/')) {
             let names = disk.list(&format!("shards/{dir}")).await.unwrap().into_iter();
             for name in names.map(|name| format!("shards/{dir}/{name}")).filter(|name| is_shard(name)) {

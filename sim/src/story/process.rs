@@ -50,8 +50,11 @@ impl SimNode {
         kill: Arc<Notify>,
     ) -> Self {
         let (.., host) = cluster.client_host();
-        let (machine, hub) = (&cluster.machines[at], cluster.hub.clone());
-        let (label, disk, stores) = (machine.label, machine.disk.clone(), machine.stores.clone());
+        let machine = &cluster.machines[at];
+        let hub = cluster.hub.clone();
+        let label = machine.label;
+        let disk = machine.disk.clone();
+        let stores = machine.stores.clone();
         SimNode {
             id: machine.id,
             host: Host {

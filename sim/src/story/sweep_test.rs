@@ -13,7 +13,8 @@ fn data_shards(disk: &SimDisk) -> Vec<String> {
 }
 
 async fn purge_latest(site: &mut Site) {
-    let (ids, repository) = ([site.saved.pop().unwrap().id.parse().unwrap()], site.agent.repository(0));
+    let ids = [site.saved.pop().unwrap().id.parse().unwrap()];
+    let repository = site.agent.repository(0);
     repository.forget(&ids, false).await.unwrap();
     repository.purge(&ids, true).await.unwrap();
     repository.prune(false).await.unwrap();

@@ -65,7 +65,8 @@ async fn a_disk_on_sundays(nights: usize) {
 
 /// They are swapped weekly, and never meet.
 async fn two_disks_by_turns(nights: usize) {
-    let (home, mut last) = (with_retention(Home::with_directories(2).await).await, [None, None]);
+    let home = with_retention(Home::with_directories(2).await).await;
+    let mut last = [None, None];
     for night in 0..nights {
         let disk = night / 7 % 2;
         work(&home, night);
@@ -83,9 +84,11 @@ async fn two_disks_by_turns(nights: usize) {
 
 /// It travels for three weeks in four, which is longer than the grace period.
 async fn a_laptop_with_only_its_bucket(nights: usize) {
-    let (home, mut last) = (with_retention(Home::with_buckets(3, &office_line()).await).await, None);
+    let home = with_retention(Home::with_buckets(3, &office_line()).await).await;
+    let mut last = None;
     for night in 0..nights {
-        let (is_at_home, had) = (night % 28 >= 21, home.data_shards(0).await);
+        let is_at_home = night % 28 >= 21;
+        let had = home.data_shards(0).await;
         home.pass_days(1);
         home.write("diary", 20_000);
         home.plug_only(if is_at_home { &[0, 1, 2] } else { &[0] });

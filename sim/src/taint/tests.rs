@@ -6,7 +6,8 @@ use crate::tree;
 
 #[test]
 fn what_is_planted_is_found_wherever_it_lies_and_nothing_else_is() {
-    let (taint, mut rng) = (Taint::default(), Rng::new(1, 2));
+    let taint = Taint::default();
+    let mut rng = Rng::new(1, 2);
     let mut tree = tree::grow(&mut rng, 30, 1_000_000);
     let before = tree.clone();
     tree::plant(&mut rng, &mut tree, &taint);

@@ -169,7 +169,8 @@ pub struct DiskArgs {
 impl BackupArgs {
     /// The files of paths and patterns that the backup reads.
     pub fn input_files(&self) -> Vec<PathBuf> {
-        let (input, excludes) = (&self.input, &self.exclusions.excludes);
+        let input = &self.input;
+        let excludes = &self.exclusions.excludes;
         let lists = [
             &input.files_from,
             &input.files_from_verbatim,

@@ -55,8 +55,8 @@ fn setting(arg: &Arg, values: impl IntoIterator<Item = String>) -> Setting {
         SettingKind::Switch => !["", "false", "f", "no", "n", "off", "0"].contains(&&*value.to_lowercase()),
         _ => !value.is_empty() || long == "group-by",
     };
-    let (short, values) =
-        (arg.get_short().map(|short| format!("-{short}")), values.into_iter().filter(is_on).collect());
+    let short = arg.get_short().map(|short| format!("-{short}"));
+    let values = values.into_iter().filter(is_on).collect();
     Setting { long: format!("--{long}"), short, kind, values }
 }
 
@@ -91,7 +91,8 @@ impl BackupFlags {
 
 /// Each flag stands alone, because it may change a job that has the others. The job is checked as a whole.
 fn for_schedule(arg: &'static Arg) -> Arg {
-    let (id, help) = (arg.get_id().clone(), arg.get_help().cloned().unwrap_or_default());
+    let id = arg.get_id().clone();
+    let help = arg.get_help().cloned().unwrap_or_default();
     let own =
         Arg::new(id).long(arg.get_long()).short(arg.get_short()).help(help).help_heading("Flags of backup");
     match arg.get_action() {

@@ -31,7 +31,8 @@ pub(super) fn in_groups(root: Command) -> Command {
     let group = |(title, names): (&str, &str)| {
         format!("{title}:\n{}\n", String::from_iter(names.split(' ').map(line)))
     };
-    let (about, examples) = (root.get_about().unwrap_or_default(), root.get_after_help().unwrap_or_default());
+    let about = root.get_about().unwrap_or_default();
+    let examples = root.get_after_help().unwrap_or_default();
     let groups = GROUPS.map(group).concat();
     let page = format!("{about}\n\nUsage: farshore [OPTIONS] COMMAND\n\n{groups}{examples}\n\n{MORE}\n");
     let options = Command::new(OPTIONS).hide(true).help_template("{all-args}");

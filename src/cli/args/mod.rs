@@ -159,7 +159,8 @@ pub fn command_name() -> Option<String> {
 
 /// Every value of `--store`. clap drops those before the command if there are some after it.
 fn all_stores(args: impl Iterator<Item = String>) -> Vec<String> {
-    let (mut args, mut stores) = (args.take_while(|arg| arg != "--"), Vec::new());
+    let mut args = args.take_while(|arg| arg != "--");
+    let mut stores = Vec::new();
     while let Some(arg) = args.next() {
         stores.extend(if arg == "--store" {
             args.next()

@@ -69,7 +69,8 @@ fn rules(args: &BackupExclusions, mut check: ExcludeCheck<'_>, global: &Global) 
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
     for text in &args.exclude_if_present {
         let mut parts = text.as_encoded_bytes().splitn(2, |b| *b == b':');
-        let (name, header) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let name = parts.next().unwrap_or_default();
+        let header = parts.next().unwrap_or_default();
         if name.is_empty() || name.contains(&b'/') || header.len() > MARKER_BYTES_MAX {
             return Err(Exit::failure(format!(
                 "--exclude-if-present {}: expected NAME[:HEADER], with a file name without `/` and a header of at most {MARKER_BYTES_MAX} bytes",

@@ -63,14 +63,16 @@ pub async fn select_image(
 pub async fn name_other_snapshot(repository: &Repository, filter: &Filter, error: Error) -> Exit {
     let Error::PathMissing { snapshot: lacking, path } = &error else { return error.into() };
     let absolute = format!("/{}", path.trim_matches('/'));
-    let (all, wanted) = (repository.snapshots(filter).await.unwrap_or_default(), absolute.as_bytes());
+    let all = repository.snapshots(filter).await.unwrap_or_default();
+    let wanted = absolute.as_bytes();
     let may_have = |snapshot: &&Snapshot| {
         snapshot.info.paths.iter().any(|source| is_within(wanted, source) || is_within(source, wanted))
     };
     for other in all.iter().rev().filter(may_have).take(SEARCHED_MAX) {
         if repository.entry(other, wanted).await.is_ok() {
-            let (id, source, time) =
-                (other.id.short(), source_of(&other.info), zone::time(other.info.time_ms));
+            let id = other.id.short();
+            let source = source_of(&other.info);
+            let time = zone::time(other.info.time_ms);
             return Exit::failure(format!(
                 "snapshot {} has no {path:?}, but snapshot {id} ({source}, {time}) has it; give that id instead",
                 lacking.short()

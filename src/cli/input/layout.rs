@@ -57,7 +57,8 @@ mod tests {
     use super::*;
 
     fn sized(chunk: &str, pack: &str) -> Result<RepoConfig, Exit> {
-        let (chunk_size, target_pack_size) = (Some(chunk.into()), Some(pack.into()));
+        let chunk_size = Some(chunk.into());
+        let target_pack_size = Some(pack.into());
         config(&LayoutArgs { chunk_size, target_pack_size, ..LayoutArgs::default() })
     }
 

@@ -217,7 +217,8 @@ mod tests {
         for name in ["a.txt", "b.txt", "c [1]", " d", "Icon\r"] {
             std::fs::write(dir.path().join(name), b"").unwrap();
         }
-        let (list, root) = (dir.path().join("list"), dir.path().display());
+        let list = dir.path().join("list");
+        let root = dir.path().display();
         let names = |paths: &[OsString]| -> Vec<String> {
             paths.iter().map(|path| Path::new(path).file_name().unwrap().to_str().unwrap().into()).collect()
         };

@@ -80,7 +80,8 @@ fn lines(flags: &[OsString], files: &[PathBuf], root: &[u8], global: &Global) ->
                 Ok(line) => lines.push(os::expand_line(&line).into()),
                 Err(_) if !os::HAS_DOLLAR_VARIABLES => lines.push(os::expand_line(line).into()),
                 Err(name) => {
-                    let (file, line) = (file.display(), display_path(line));
+                    let file = file.display();
+                    let line = display_path(line);
                     let advice = "write $$ for a dollar sign";
                     warn(
                         global,

@@ -21,7 +21,8 @@ pub fn is_possible() -> bool {
 
 /// Returns the position of the chosen item.
 pub async fn select(question: &str, items: Vec<String>, default: usize) -> Result<usize, Exit> {
-    let (question, items) = (question.to_owned(), Vec::from_iter(items.iter().map(sanitize)));
+    let question = question.to_owned();
+    let items = Vec::from_iter(items.iter().map(sanitize));
     ask(move || Select::new().with_prompt(question).items(items).default(default).interact().map_err(failed))
         .await
 }

@@ -38,7 +38,8 @@ pub fn listen(kind: SignalKind) -> Result<Signal, Exit> {
 
 /// Returns when the process is asked to stop.
 pub async fn stop_signal() -> Result<(), Exit> {
-    let (mut term, mut int) = (listen(SignalKind::Terminate)?, listen(SignalKind::Interrupt)?);
+    let mut term = listen(SignalKind::Terminate)?;
+    let mut int = listen(SignalKind::Interrupt)?;
     let mut hangup = HANGUP_STOPS.load(Ordering::Relaxed).then(|| listen(SignalKind::Hangup)).transpose()?;
     tokio::select! {
         biased;

@@ -50,7 +50,8 @@ pub fn entry_text(entry: &ListedEntry, format: &EntryFormat) -> String {
         Node::Symlink { target } => format!(" -> {}", display_path(target)),
         _ => String::new(),
     };
-    let (time, size) = (zone::signed_time(m.mtime.secs), size(&entry.node));
+    let time = zone::signed_time(m.mtime.secs);
+    let size = size(&entry.node);
     let size =
         if format.human_readable { format!("{:>11}", Bytes(size).to_string()) } else { size.to_string() };
     format!(
@@ -107,7 +108,8 @@ pub struct EntryJson {
 
 impl From<&ListedEntry> for EntryJson {
     fn from(entry: &ListedEntry) -> Self {
-        let ((letter, r#type), meta) = (kind(&entry.node), &entry.meta);
+        let (letter, r#type) = kind(&entry.node);
+        let meta = &entry.meta;
         EntryJson {
             name: display_path(file_name(&entry.path)),
             r#type,

@@ -42,7 +42,8 @@ fn failure_page(exit: &Exit, global: &Global) -> String {
 
 /// Prints a page. Returns false if the output is closed or has failed.
 fn show(text: &str, redraw: bool, seconds: u64, global: &Global) -> bool {
-    let (text, time) = (terminal::sanitize_for_stdout(text), text::time(real::SystemClock.now_ms()));
+    let text = terminal::sanitize_for_stdout(text);
+    let time = text::time(real::SystemClock.now_ms());
     let page = match (redraw, global.json) {
         (_, true) => text,
         (true, _) => format!("{REDRAW}every {seconds} s, {time} UTC; Ctrl-C to quit\n\n{text}"),

@@ -62,8 +62,9 @@ fn parse_date(date: &str) -> Option<(Date, i64)> {
         [year, month, day] => (year, month, day),
         _ => return None,
     };
-    let (year, month, day) =
-        (sign * parse_digits(year, 4..=6)?, parse_digits(month, 1..=2)?, parse_digits(day, 1..=2)?);
+    let year = sign * parse_digits(year, 4..=6)?;
+    let month = parse_digits(month, 1..=2)?;
+    let day = parse_digits(day, 1..=2)?;
     let date = Date::new(2000 + year.rem_euclid(CYCLE_YEARS) as i16, month as i8, day as i8).ok()?;
     Some((date, (year - 2000).div_euclid(CYCLE_YEARS)))
 }

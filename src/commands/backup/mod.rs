@@ -234,7 +234,8 @@ async fn stores_left_out(
 
 /// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.
 fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
-    let (mut expanded, mut gaps) = (Expanded::default(), Gaps::default());
+    let mut expanded = Expanded::default();
+    let mut gaps = Gaps::default();
     files.iter().try_for_each(|file| expanded.read(file))?;
     for line in expanded.unmatched {
         terminal::warn(global, &format!("{}: no file matches", line.display()));

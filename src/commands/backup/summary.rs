@@ -107,7 +107,8 @@ struct Durability {
 impl Outcome<'_> {
     /// The summary as JSON. The times are Unix milliseconds.
     pub fn json(&self, (start_ms, end_ms): (u64, u64), sources_missing: u64) -> Summary {
-        let (summary, info) = (self.summary, &self.summary.info);
+        let summary = self.summary;
+        let info = &self.summary.info;
         Summary {
             stats: (&info.stats).into(),
             total_duration: self.elapsed.as_secs_f64(),
@@ -172,7 +173,8 @@ impl Outcome<'_> {
         let parent = summary.info.parent.map_or(String::new(), |p| format!(", parent {}", p.short()));
         let skipped = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
             (Some(parent), bytes @ 1..) => {
-                let (bytes, all) = (Bytes(bytes), Bytes(s.total_bytes));
+                let bytes = Bytes(bytes);
+                let all = Bytes(s.total_bytes);
                 let parent = parent.short();
                 let other = if self.disks.is_empty() { "hard links" } else { "unallocated" };
                 format!("{bytes} of {all} were not read: unchanged since {parent}, or {other}\n")

@@ -67,7 +67,8 @@ impl Comparison {
     /// The result as part of the check's JSON summary.
     pub fn json(&self) -> ComparisonJson {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
-        let (path, snapshot_id) = (terminal::display_path(&self.path), Id::new(self.snapshot.id));
+        let path = terminal::display_path(&self.path);
+        let snapshot_id = Id::new(self.snapshot.id);
         ComparisonJson { path, snapshot_id, files, bytes, changed, gone, new, wrong }
     }
 

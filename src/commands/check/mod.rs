@@ -164,8 +164,11 @@ fn check_text(report: &check::Report, damage: &[String], read: Subset, is_plain:
     if read != Subset::Nothing && is_plain {
         line(format!("{} of {} read", Bytes(report.bytes), Bytes(report.pack_bytes)));
     } else if read != Subset::Nothing {
-        let (read, all) = (report.packs_read, report.packs);
-        let (shards, chunks, bytes) = (report.shards, report.chunks, Bytes(report.bytes));
+        let read = report.packs_read;
+        let all = report.packs;
+        let shards = report.shards;
+        let chunks = report.chunks;
+        let bytes = Bytes(report.bytes);
         line(format!("{read} of {all} packs read: {shards} shards, {chunks} chunks, {bytes}"));
     }
     line(if report.verdict().is_ok() {

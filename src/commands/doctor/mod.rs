@@ -266,7 +266,8 @@ fn certificate(what: &str, credentials: &Credentials, checks: &mut Checks) {
 
 /// Connects to a node, completes the TLS handshake, and returns how long that took.
 async fn dial(addr: &str, credentials: &Credentials, expect: Expect) -> Result<Duration, String> {
-    let (began, host) = (Instant::now(), host_with_proxy().map_err(|e| e.to_string())?);
+    let began = Instant::now();
+    let host = host_with_proxy().map_err(|e| e.to_string())?;
     let tls = Tls::new(credentials, host.clock.clone()).map_err(|e| e.to_string())?;
     let handshake = async {
         let stream = host.net.dial(addr).await.map_err(|e| e.to_string())?;
@@ -339,7 +340,8 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
 
 /// Checks the machine of a node.
 async fn node(path: &Path, checks: &mut Checks) {
-    let (text, name) = (read_text(path).map_err(|e| e.to_string()), path.display().to_string());
+    let text = read_text(path).map_err(|e| e.to_string());
+    let name = path.display().to_string();
     let config = match text.and_then(|text| Config::parse(&text).map_err(|e| e.to_string())) {
         Ok(config) => config,
         Err(why) => return checks.fail(Code::ConfigInvalid, name, why, "see docs/reference/node-config.md"),
@@ -356,7 +358,8 @@ async fn node(path: &Path, checks: &mut Checks) {
         ),
     }
     let remote = local_node::read_store(path).ok().flatten();
-    let (disk, offered) = (format!("disk of {}", config.data_dir.display()), Bytes(config.capacity));
+    let disk = format!("disk of {}", config.data_dir.display());
+    let offered = Bytes(config.capacity);
     let next = "mount the right disk, or set `data_dir` and `capacity` in node.toml";
     match os::disk_space(&config.data_dir) {
         Ok(os::DiskSpace { free, total: all, .. }) => {

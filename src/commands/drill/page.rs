@@ -68,7 +68,8 @@ fn chart(drill: &Drill) -> String {
         sources.len() * ROW_HEIGHT
     );
     for (at, from) in sources.iter().enumerate() {
-        let (top, middle) = (at * ROW_HEIGHT + 5, at * ROW_HEIGHT + 22);
+        let top = at * ROW_HEIGHT + 5;
+        let middle = at * ROW_HEIGHT + 22;
         let name = escape(from.region.as_str());
         let _ = write!(chart, "<text x=\"0\" y=\"{middle}\">{name}</text>");
         let (class, width, label) = if drill.lost_regions.contains(&from.region) {

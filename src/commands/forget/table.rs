@@ -36,7 +36,8 @@ fn print_rows(plan: &ForgetPlan, rows: &[&(Snapshot, Verdict)], args: &ForgetArg
     let paths_heading = if args.compact { "" } else { "Paths" };
     let mut table = Table::new(["ID", "Date", "Host", "Tags", "Reasons", paths_heading].map(left));
     for (snapshot, verdict) in rows {
-        let (info, reasons) = (&snapshot.info, plan.reasons(verdict));
+        let info = &snapshot.info;
+        let reasons = plan.reasons(verdict);
         let (reasons, paths) = if args.compact {
             (reasons.join(", "), String::new())
         } else {

@@ -36,7 +36,8 @@ impl Blobs {
         let data = Spool::new(spool_bytes - tree_bytes, SMALL_BLOB_BYTES).map_err(describe_disk_error)?;
         let metadata = Spool::new(tree_bytes, usize::MAX).map_err(describe_disk_error)?;
         let key = format::parse_key(&restic.output(&["cat", "masterkey"]).await?)?;
-        let (index, restic) = (Arc::new(Index::load(&restic).await?), Arc::new(restic));
+        let index = Arc::new(Index::load(&restic).await?);
+        let restic = Arc::new(restic);
         let [data, metadata] = [data, metadata].map(|spool| Packs::new(restic.clone(), index.clone(), spool));
         Ok(Blobs { key, index, data, metadata, trees: Cache::new(TREES_CACHED), corrupt: Mutex::default() })
     }
@@ -75,7 +76,8 @@ impl Blobs {
     }
 
     async fn read_from(&self, packs: &Arc<Packs>, id: Hash) -> Result<Vec<u8>, Failure> {
-        let (location, key) = (self.locate_intact(id)?, self.key);
+        let location = self.locate_intact(id)?;
+        let key = self.key;
         let sealed = packs.read(id, location).await?.ok_or("the pack is truncated");
         let decode = move || format::open_blob(&key, id, sealed?, location.uncompressed_length);
         let plain =

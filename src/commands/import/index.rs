@@ -16,7 +16,8 @@ impl Index {
     /// Loads the index. It covers the snapshots that were listed before.
     pub async fn load(restic: &Restic) -> Result<Self, String> {
         // In this order, because restic writes a pack before the index file that names it.
-        let (files, packs) = (restic.list("index").await?, restic.list("packs").await?);
+        let files = restic.list("index").await?;
+        let packs = restic.list("packs").await?;
         let packs = packs.into_iter().map(|id| (id, Vec::new())).collect();
         let mut index = Index { blobs: BTreeMap::new(), packs };
         let load = |id: Hash| async move { restic.output(&["cat", "index", &id.to_string()]).await };

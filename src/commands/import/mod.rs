@@ -196,9 +196,11 @@ impl Importer<'_> {
         jobs: &[Job],
         at: usize,
     ) -> Result<Result<(backup::Summary, Option<Undated>), Failure>, Exit> {
-        let (to, options) = (self.to, options_with_parent(jobs, at));
+        let to = self.to;
+        let options = options_with_parent(jobs, at);
         let (source, mut failures) = ResticSource::new(self.blobs.clone(), jobs[at].snapshot.tree);
-        let (listed, meter) = (source.clone(), Arc::new(Meter::new(self.global, Work::Copy)));
+        let listed = source.clone();
+        let meter = Arc::new(Meter::new(self.global, Work::Copy));
         self.relay.attach(&meter);
         let work = async {
             if let Err(failure) = self.planner.prepare(jobs, at).await {
@@ -263,7 +265,8 @@ fn print_snapshot(snapshot: &Snapshot, saved: Option<&backup::Summary>, global: 
             bytes_sent: stats.bytes_sent,
         });
     }
-    let (read, sent) = (Bytes(stats.bytes_read), Bytes(stats.bytes_sent));
+    let read = Bytes(stats.bytes_read);
+    let sent = Bytes(stats.bytes_sent);
     let outcome = match id {
         Some(id) => format!("imported as {}: read {read}, sent {sent}", id.short()),
         None => "would be imported".into(),
@@ -312,8 +315,9 @@ impl Summary {
         self.degraded |= saved.under_target > 0;
         self.incomplete |= warn_if_incomplete(id, saved.info.stats.unreadable, global) || undated.is_some();
         if let Some(undated) = undated {
-            let (id, paths, first) =
-                (id.short(), count(undated.count, "path"), display_path(&undated.first_path));
+            let id = id.short();
+            let paths = count(undated.count, "path");
+            let first = display_path(&undated.first_path);
             let what = format!("snapshot {id} has {paths} without a valid mtime, such as {first}");
             warn(global, &format!("{what}; the ctime or 1970-01-01 is used instead"));
         }
@@ -339,7 +343,8 @@ impl Summary {
         if global.json {
             return json::print(self);
         }
-        let (imported, skipped) = (count(self.imported, "snapshot"), self.skipped);
+        let imported = count(self.imported, "snapshot");
+        let skipped = self.skipped;
         let verb = if self.dry_run { "would be imported" } else { "imported" };
         let damaged = if self.damaged > 0 { format!(", {} damaged", self.damaged) } else { String::new() };
         print_info(global, &format!("{imported} {verb}, {skipped} already present{damaged}"));

@@ -46,7 +46,8 @@ impl Packs {
     /// Downloads a pack, unless it is cached.
     pub async fn fetch(self: &Arc<Self>, id: Hash) -> Result<Arc<File>, Failure> {
         let download = async {
-            let (packs, file) = (self.clone(), self.restic.pack(id).await.map_err(Failure::Unavailable)?);
+            let packs = self.clone();
+            let file = self.restic.pack(id).await.map_err(Failure::Unavailable)?;
             run_blocking(move || packs.offer_blobs(id, &file).map(|()| file)).await
         };
         self.recent.get(id, download).await

@@ -66,7 +66,8 @@ impl Planner {
     }
 
     async fn plan_window(&mut self, jobs: &[Job]) {
-        let (mut plan, mut planned_reads) = (Vec::new(), 0);
+        let mut plan = Vec::new();
+        let mut planned_reads = 0;
         for at in (0..jobs.len()).filter(|at| jobs[*at].state == State::Pending).take(WINDOW_SNAPSHOTS) {
             let parent = ancestors(jobs, at).find(|parent| self.window.get(parent).is_none_or(Result::is_ok));
             let parent = parent.map(|parent| jobs[parent].snapshot.tree);
@@ -84,7 +85,8 @@ impl Planner {
 
 /// The blobs of the files that differ from the parent's, in the order of a backup.
 async fn changed_blobs(blobs: &Blobs, root: Hash, parent: Option<Hash>) -> Result<Vec<Hash>, Failure> {
-    let (mut reads, mut open) = (Vec::new(), vec![OpenDir::load(blobs, b"/".to_vec(), root, parent).await?]);
+    let mut reads = Vec::new();
+    let mut open = vec![OpenDir::load(blobs, b"/".to_vec(), root, parent).await?];
     // A backup reads only the first of a file's hard links.
     let mut linked = BTreeSet::new();
     let mut is_first_link = |meta: &Meta| meta.nlink == 1 || linked.insert((meta.dev, meta.ino));
@@ -94,7 +96,8 @@ async fn changed_blobs(blobs: &Blobs, root: Hash, parent: Option<Hash>) -> Resul
             continue;
         };
         dir.next += 1;
-        let (path, was) = (join(&dir.path, &node.name), dir.parent.find(&node.name));
+        let path = join(&dir.path, &node.name);
+        let was = dir.parent.find(&node.name);
         let parent = was.and_then(subtree);
         if is_changed_file(node, was) && is_first_link(&node.stat.meta) {
             for id in node.content.iter() {

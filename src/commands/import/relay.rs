@@ -33,7 +33,9 @@ impl Relay {
 
     /// Prints each line until the stream ends. Returns the last ones, joined.
     pub async fn forward(&self, stderr: ChildStderr) -> io::Result<String> {
-        let (mut stderr, mut bytes, mut last) = (BufReader::new(stderr), Vec::new(), Vec::new());
+        let mut stderr = BufReader::new(stderr);
+        let mut bytes = Vec::new();
+        let mut last = Vec::new();
         while (&mut stderr).take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes).await? > 0 {
             let line = sanitize(String::from_utf8_lossy(&bytes).trim());
             bytes.clear();

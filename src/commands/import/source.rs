@@ -131,7 +131,8 @@ impl Source for ResticSource {
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
         let mut file = self.require(path, self.begin(path).await).await;
-        let (head, seen) = (file.take(want).await, file.seen);
+        let head = file.take(want).await;
+        let seen = file.seen;
         let rest = (head.len() == want).then(|| Box::new(file) as Box<dyn SourceFile>);
         Ok(Opened { head, seen, rest })
     }
@@ -190,14 +191,16 @@ impl ResticFile {
     /// Starts downloading the next packs.
     fn read_ahead(&mut self) {
         while self.downloads.try_join_next().is_some() {}
-        let (blobs, mut upcoming) = (&self.source.blobs, Vec::new());
+        let blobs = &self.source.blobs;
+        let mut upcoming = Vec::new();
         for pack in self.left.iter().take(BLOBS_AHEAD).filter_map(|id| blobs.pack_to_fetch(*id)) {
             if upcoming.len() < PROCESSES_MAX && !upcoming.contains(&pack) {
                 upcoming.push(pack);
             }
         }
         for &pack in upcoming.iter().filter(|pack| !self.requested.contains(pack)) {
-            let (source, path) = (self.source.clone(), self.path.clone());
+            let source = self.source.clone();
+            let path = self.path.clone();
             self.downloads.spawn(async move {
                 source.require(&path, source.blobs.data.fetch(pack).await).await;
             });

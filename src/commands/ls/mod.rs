@@ -47,7 +47,8 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
         }
         None => _ = stdout::write(entry_text(entry, &args.format) + "\n"),
     };
-    let (is_sorted, mut buffered) = (args.sort != SortBy::Name || args.reverse, Vec::new());
+    let is_sorted = args.sort != SortBy::Name || args.reverse;
+    let mut buffered = Vec::new();
     let gaps = BTreeSet::from_iter(
         roots.iter().flat_map(|root| describe_gaps(&snapshot.info, &[base, &root[..]].concat())),
     );

@@ -80,7 +80,8 @@ impl Ncdu {
 }
 
 fn item(entry: &ListedEntry) -> Value {
-    let (meta, asize) = (&entry.meta, size(&entry.node));
+    let meta = &entry.meta;
+    let asize = size(&entry.node);
     json::to_value(&Item {
         name: display_path(file_name(&entry.path)),
         asize,

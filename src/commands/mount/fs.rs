@@ -319,7 +319,8 @@ fn file_type(kind: &FileKind) -> FileType {
 /// Encodes a device number in the kernel's 32-bit format.
 fn device(kind: &FileKind) -> u32 {
     let (FileKind::CharDev { rdev } | FileKind::BlockDev { rdev }) = kind else { return 0 };
-    let (major, minor) = (rustix::fs::major(*rdev), rustix::fs::minor(*rdev));
+    let major = rustix::fs::major(*rdev);
+    let minor = rustix::fs::minor(*rdev);
     (minor & 0xff) | (major << 8) | ((minor & !0xff) << 12)
 }
 
@@ -359,7 +360,10 @@ fn cache_ttl(attr: &Attr) -> Duration {
 }
 
 fn dot(ino: u64) -> FileAttr {
-    let (kind, time) = (FileKind::Dir, FileTime::default());
-    let (mtime, ctime, atime) = (time, time, time);
+    let kind = FileKind::Dir;
+    let time = FileTime::default();
+    let mtime = time;
+    let ctime = time;
+    let atime = time;
     file_attr(&Attr { ino, kind, mode: 0o555, uid: 0, gid: 0, nlink: 1, mtime, ctime, atime, settled: false })
 }

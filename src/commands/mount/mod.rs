@@ -23,7 +23,8 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
         return Err(cannot(&"not a directory"));
     }
     let template = args.time_template.parse().map_err(|e| Exit::failure(format!("--time-template: {e}")))?;
-    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let uid = rustix::process::geteuid().as_raw();
+    let gid = rustix::process::getegid().as_raw();
     let options = Options {
         filter: filter_with_default_host(args.filter, &[""; 0])?,
         template,

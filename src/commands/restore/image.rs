@@ -24,7 +24,9 @@ pub(super) async fn run(
     let (snapshot, path) = select_image(repository, spec, args.filter.clone()).await?;
     let meter = Arc::new(Meter::new(global, Work::Restore));
     let image = repository.open_image(&snapshot, &path, meter.clone()).await?;
-    let (size, dry_run, verifies) = (image.size(), args.dry_run, args.verify && !args.dry_run);
+    let size = image.size();
+    let dry_run = args.dry_run;
+    let verifies = args.verify && !args.dry_run;
     meter.set_totals(1, size << u8::from(verifies));
     let work = async {
         let mut target = match NbdUrl::is_url(&args.target) {

@@ -137,7 +137,8 @@ async fn find(
         warn(global, &format!("the latest snapshot {doubt}; `farshore snapshots` lists earlier ones"));
     }
     if !others.is_empty() && !global.quiet {
-        let (source, others) = (source_of(&latest.info), Vec::from_iter(others).join(", "));
+        let source = source_of(&latest.info);
+        let others = Vec::from_iter(others).join(", ");
         warn(
             global,
             &format!("latest has only {source}; `restore --all` also restores these jobs: {others}"),
@@ -186,7 +187,8 @@ async fn restore(
     options: &Options,
     target: &Path,
 ) -> Result<Result<bool, Exit>, Exit> {
-    let (&Request { repository, args, global, .. }, dry_run) = (request, options.dry_run);
+    let &Request { repository, args, global, .. } = request;
+    let dry_run = options.dry_run;
     let mode =
         WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     let meter = Arc::new(Meter::new(global, Work::Restore));
@@ -276,7 +278,8 @@ async fn restore(
 /// and does not delay it.
 async fn count_subtree(meter: &Meter, repository: &Repository, snapshot: &Snapshot, options: &Options) {
     let Some(part) = options.root.as_deref().filter(|_| options.select == Select::default()) else { return };
-    let (mut entries, mut bytes) = (0, 0);
+    let mut entries = 0;
+    let mut bytes = 0;
     let mut each = |entry: ListedEntry| {
         entries += 1;
         bytes = size(&entry.node).saturating_add(bytes);

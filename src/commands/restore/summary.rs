@@ -137,7 +137,8 @@ impl Outcome<'_> {
         let Outcome { summary: s, verified, plan, .. } = self;
         let (verb, read) =
             if plan.is_some() { ("would be restored", "would read") } else { ("restored", "read") };
-        let (bytes, sealed) = (Bytes(s.bytes), Bytes(s.bytes_planned));
+        let bytes = Bytes(s.bytes);
+        let sealed = Bytes(s.bytes_planned);
         let packs = if is_plain { String::new() } else { format!(" in {}", count(s.packs, "pack")) };
         let mut text = format!(
             "{}, {}, {} ({bytes}) {verb} from snapshot {} in {}; {read} {sealed}{packs}\n",

@@ -127,7 +127,8 @@ fn set_paused(
 ) -> Result<(), Exit> {
     let job = choose(file, name)?.clone();
     control::set_paused(file, job.name.as_str(), is_paused)?;
-    let (name, view) = (&job.name, JobView::new(&file.config, file.config.job(job.name.as_str())?, global));
+    let name = &job.name;
+    let view = JobView::new(&file.config, file.config.job(job.name.as_str())?, global);
     let text = match (is_paused, control::is_running(&file.config, &job)) {
         (true, true) => format!(
             "Job {name} is paused once its present run ends; to end that now: farshore schedule cancel {name}"
@@ -228,7 +229,8 @@ fn history(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(),
             let size = |bytes| if run.snapshot_id.is_some() { Bytes(bytes).to_string() } else { "-".into() };
             let result =
                 run.cause.as_ref().map_or(run.result().into(), |cause| format!("{}: {cause}", run.result()));
-            let (started, took) = (zone::time(run.started_ms), period(run.duration_ms));
+            let started = zone::time(run.started_ms);
+            let took = period(run.duration_ms);
             table.row([
                 run.job.clone(),
                 run.number.to_string(),

@@ -20,7 +20,8 @@ const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(), Exit> {
     file.config.state_of(job).refuse_if_held()?;
-    let (state, line) = (&file.config.state, Line::new(global));
+    let state = &file.config.state;
+    let line = Line::new(global);
     let history = file.config.state_of(job).history();
     let request = file.config.state_of(job).run_request();
     let before = history.runs().next().map_or(0, |run| run.number);
@@ -54,7 +55,8 @@ pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(
 
 /// A typed flag that the job's own settings override, or that the running agent does not get.
 fn unused_flag<'a>(file: &JobsFile, job: &Job, typed: &'a Global) -> Option<&'a str> {
-    let (own, has_agent) = (file.config.global(typed, job), is_claimed(&file.config.state));
+    let own = file.config.global(typed, job);
+    let has_agent = is_claimed(&file.config.state);
     let is_saved =
         |long: &&str| has_agent || job.flags.iter().any(|flag| flag.starts_with(&format!("--{long}")));
     let mut unused = Vec::from_iter(TRANSFER_FLAGS.into_iter().filter(is_saved));
@@ -92,8 +94,9 @@ fn report(run: &Run, global: &Global) -> Result<(), Exit> {
             run.cause.as_deref().unwrap_or_default()
         )));
     }
-    let (id, files, took) =
-        (run.snapshot_id.as_deref().unwrap_or_default(), count(run.files, "file"), period(run.duration_ms));
+    let id = run.snapshot_id.as_deref().unwrap_or_default();
+    let files = count(run.files, "file");
+    let took = period(run.duration_ms);
     print_info(
         global,
         &format!(

@@ -20,7 +20,9 @@ pub(super) async fn offer(global: &Global) -> Result<Notes, Exit> {
         return Ok(Notes::default());
     }
     let home = std::env::home_dir().unwrap_or_default();
-    let (mut path, mut at, mut notify) = (home.display().to_string(), "02:30".to_owned(), None);
+    let mut path = home.display().to_string();
+    let mut at = "02:30".to_owned();
+    let mut notify = None;
     loop {
         path = prompt::text("Directory to back up", &path).await?;
         at = prompt::text("Time; a missed one is caught up", &at).await?;
@@ -85,7 +87,9 @@ async fn create(
 
 /// The value for `--notify`, if the user wants mail and a test message goes out.
 async fn ask_for_mail() -> Result<Vec<String>, Exit> {
-    let (mut address, mut server, mut user) = (String::new(), "smtp://localhost".to_owned(), String::new());
+    let mut address = String::new();
+    let mut server = "smtp://localhost".to_owned();
+    let mut user = String::new();
     loop {
         address = prompt::text("Mail failures to (or Enter for nobody)", &address).await?;
         if address.is_empty() {

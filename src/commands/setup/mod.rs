@@ -41,7 +41,8 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         args.keys.0 =
             serde_json::from_reader(stdin()).map_err(|_| Exit::failure("cannot read the stores' keys"))?;
     }
-    let (before, roster) = (State::load(&args.dir)?, Roster::load(&args.dir)?);
+    let before = State::load(&args.dir)?;
+    let roster = Roster::load(&args.dir)?;
     let mut repository = roster.repository.clone().unwrap_or(Settings::load(&args.dir)?.repository);
     if let Some(name) = global.repo.as_ref().filter(|_| global.repo_typed) {
         repository = name.parse::<Name>().map_err(Exit::failure)?.into();
@@ -144,7 +145,8 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
 
     let path = dir.join(sheet::FILE);
     if global.json {
-        let (dir, recovery_sheet) = (dir.display().to_string(), path.display().to_string());
+        let dir = dir.display().to_string();
+        let recovery_sheet = path.display().to_string();
         json::print(&Output { dir, repository, recovery_sheet });
     } else if !is_created && old_sheet == files::read(&path).ok() {
         print_info(

@@ -73,7 +73,8 @@ pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit>
     };
     let mut parts = text.split(',');
     let mut region = || parts.next().unwrap_or_default().parse::<Region>().map_err(|e| bad(&e));
-    let (from, to) = (region()?, region()?);
+    let from = region()?;
+    let to = region()?;
     let mut link =
         LinkBudget { from: from.clone(), to: to.clone(), bytes_s: None, bytes_day: None, micros_gib: 0 };
     let mut has_setting = false;
@@ -144,7 +145,8 @@ fn budget_json(settings: &Upkeep, spent_micros: u64) -> Output {
 
 fn budget_text(settings: &Upkeep, spent_micros: u64) -> String {
     let rate = |rate: Option<u64>| rate.map_or("no limit".into(), |rate| format!("{}/s", Bytes(rate)));
-    let (node, spent) = (rate(settings.node_bytes_s), money(spent_micros));
+    let node = rate(settings.node_bytes_s);
+    let spent = money(spent_micros);
     let cost = settings.spend_micros_day.map_or("no limit".into(), money);
     let totals =
         format!("rate per node  {node}\ncost per day   {cost}; {spent} spent today under this leader\n");

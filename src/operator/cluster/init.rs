@@ -49,7 +49,8 @@ pub fn run(args: &ClusterInitArgs) -> Result<u8, Exit> {
 
 /// Writes a node's files as one, for `farshore node join --bundle`.
 fn write_bundle(dir: &Path, name: &Name) -> Result<(), Exit> {
-    let (bundle, bundles) = (NodeFiles::read(&setup::node_dir(dir, name))?, dir.join("bundles"));
+    let bundle = NodeFiles::read(&setup::node_dir(dir, name))?;
+    let bundles = dir.join("bundles");
     files::make_dir(&bundles)?;
     files::write(&bundles.join(format!("{name}.json")), &format!("{}\n", to_value(&bundle)), true)
 }
@@ -118,7 +119,8 @@ fn set_capacities(nodes: &mut [NewNode], given: &[String]) -> Result<(), Exit> {
 
 /// Applies each `--store NAME=URL`, and returns the data directories of `--store NAME=DIR`.
 fn set_stores(nodes: &mut [NewNode], given: &[String]) -> Result<BTreeMap<Name, PathBuf>, Exit> {
-    let (mut directories, mut buckets) = (BTreeMap::new(), Vec::<Store>::new());
+    let mut directories = BTreeMap::new();
+    let mut buckets = Vec::<Store>::new();
     for text in given {
         let (name, store) = store::parse(text)?;
         let bad = |why: &str| Exit::failure(format!("--store {store}: {why}"));

@@ -22,8 +22,8 @@ use std::path::Path;
 
 /// Prints a code and waits until a machine redeems it.
 pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
-    let (client, dir) =
-        (connect(global).await?, given_or_with_authority(args.dir.as_deref(), global.profile())?);
+    let client = connect(global).await?;
+    let dir = given_or_with_authority(args.dir.as_deref(), global.profile())?;
     let open = Invitation::open(&dir, &args.invitation, &client, global);
     match (&args.node, &args.client) {
         (Some(text), _) => invite_node(parse_node(text)?, open.await?, &dir, &client).await?,
@@ -66,7 +66,8 @@ async fn invite_node(
     if let Some(twice) = same.iter().find(|node| node.region != new.region || node.addr != new.advertise) {
         return Err(Exit::failure(format!("a node named {} already exists in {}", twice.name, twice.region)));
     }
-    let (mut roster, has_sheet) = (Roster::load(dir)?, dir.join(sheet::FILE).exists() && same.is_empty());
+    let mut roster = Roster::load(dir)?;
+    let has_sheet = dir.join(sheet::FILE).exists() && same.is_empty();
     let peers = Vec::from_iter(others.iter().map(|node| (node.id, node.addr.clone())));
     let mut config = NodeConfig::new(invitation.authority.cluster(), &new, DATA_DIR.as_ref(), &peers);
     NodeConfig::of_any_node(dir)?.iter().for_each(|member| config.share_with(member));
@@ -87,7 +88,8 @@ async fn invite_node(
     }
     let who = invitation.admit(&Guest::Node, "node join", &config.to_string()).await?;
     if let Some(other) = others.iter().find(|node| who == Caller::Node(node.id)) {
-        let (other, name) = (&other.name, &new.name);
+        let other = &other.name;
+        let name = &new.name;
         return Err(Exit::failure(format!(
             "the code was used with the key of node {other}, so {name} has not joined"
         )));

@@ -238,7 +238,8 @@ fn changes_text(plan: &TopologyPlan, topology: &Topology) -> String {
 }
 
 fn moves_text(plan: &TopologyPlan) -> String {
-    let (shards, packs) = (count(plan.moves, "shard"), count(plan.packs, "pack"));
+    let shards = count(plan.moves, "shard");
+    let packs = count(plan.packs, "pack");
     let mut out = format!("moves\n  {shards}, {}; {packs} examined\n", Bytes(plan.moved_bytes));
     for (from, to, bytes) in &plan.links {
         out += &format!("  {from} -> {to}   {}\n", Bytes(*bytes));
@@ -259,7 +260,8 @@ fn space_table(plan: &TopologyPlan) -> Table {
 }
 
 fn redundancy_table(plan: &TopologyPlan) -> Table {
-    let (before, after) = (&plan.before, &plan.after);
+    let before = &plan.before;
+    let after = &plan.after;
     let margin = |shards: Option<i64>| shards.map_or("-".into(), |shards| shards.to_string());
     let mut table = Table::new([left("redundancy"), right("before"), right("after")]);
     table.row(["  fully redundant packs", &before.at_target.to_string(), &after.at_target.to_string()]);

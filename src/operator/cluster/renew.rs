@@ -72,7 +72,8 @@ pub(super) async fn step(args: &RenewArgs, global: &Global) -> Result<(String, R
 /// Changes the files in the cluster's directory, and recreates a missing profile. Returns the period of the new
 /// certificates, if this step issues any.
 fn renew_files(dir: &Path, args: &RenewArgs, trusted: &str) -> Result<Option<Validity>, Exit> {
-    let (path, wanted) = (dir.join("profile.toml"), Validity::days(real::SystemClock.now_ms(), args.days));
+    let path = dir.join("profile.toml");
+    let wanted = Validity::days(real::SystemClock.now_ms(), args.days);
     // Every machine must trust a new CA before it signs anything.
     let signs = !args.authority && !args.forget_old;
     if !signs && !path.exists() {
@@ -87,7 +88,8 @@ fn renew_files(dir: &Path, args: &RenewArgs, trusted: &str) -> Result<Option<Val
         _ => authority(dir)?.extended(wanted).map_err(Exit::failure)?,
     };
     write(&dir.join("pki/ca.pem"), authority.ca_cert_pem(), false)?;
-    let (validity, nodes) = (signs.then(|| authority.limit(wanted)), node_dirs(dir)?);
+    let validity = signs.then(|| authority.limit(wanted));
+    let nodes = node_dirs(dir)?;
     for node in &nodes {
         write(&node.join("ca.pem"), authority.ca_cert_pem(), false)?;
         if let Some(validity) = validity {
@@ -109,7 +111,8 @@ fn renew_files(dir: &Path, args: &RenewArgs, trusted: &str) -> Result<Option<Val
 
 /// It needs no key of the old CA, which may be lost.
 fn add_authority(dir: &Path, trusted: &str) -> Result<Authority, Exit> {
-    let (pki, cluster) = (dir.join("pki"), cluster_of_authority(trusted).map_err(Exit::failure)?);
+    let pki = dir.join("pki");
+    let cluster = cluster_of_authority(trusted).map_err(Exit::failure)?;
     if pki.join("ca.key").exists() {
         move_away(&pki, "ca-old.key")?;
         fs::copy(pki.join("ca.key"), pki.join("ca-old.key"))
@@ -133,7 +136,8 @@ fn keep_one_authority(dir: &Path, trusted: &str) -> Result<Authority, Exit> {
         held.push((node.clone(), read_pem(&node.join("node.pem"))?));
     }
     for (path, cert_pem) in held {
-        let (cluster, ca_pem) = (authority.cluster(), authority.ca_cert_pem().into());
+        let cluster = authority.cluster();
+        let ca_pem = authority.ca_cert_pem().into();
         let held = Credentials { cluster, ca_pem, cert_pem, key_pem: String::new() };
         if days_left(&held, real::SystemClock.now_ms()).map_err(Exit::failure)?.is_none() {
             return Err(Exit::failure(format!(
@@ -170,8 +174,8 @@ fn renew_profile(
     if let (Some(validity), Ok(Caller::Client(name))) =
         (validity, identify_pem(&profile.cert, profile.cluster))
     {
-        let (name, public) =
-            (name.parse().map_err(Exit::failure)?, public_key_of(&profile.cert).map_err(Exit::failure)?);
+        let name = name.parse().map_err(Exit::failure)?;
+        let public = public_key_of(&profile.cert).map_err(Exit::failure)?;
         (_, profile.cert) = authority.certify_client(&name, public, validity).map_err(Exit::failure)?;
     }
     let of_up = text
@@ -249,7 +253,8 @@ mod tests {
     fn a_renewal_extends_the_ca_and_a_rotation_needs_no_old_key() {
         let dir = laid_out();
         let profile = || Profile::parse(&read(&dir.path().join("profile.toml")).unwrap()).unwrap();
-        let (old, now) = (profile(), real::SystemClock.now_ms());
+        let old = profile();
+        let now = real::SystemClock.now_ms();
         renew(dir.path(), 9_000, &[], false, false).unwrap();
         assert!(days_left(&profile().credentials(), now).unwrap() >= Some(8_999));
         assert!(

@@ -89,7 +89,8 @@ fn text(status: &ClusterStatus) -> String {
 fn totals(status: &ClusterStatus) -> String {
     let repair = &status.repair;
     let reused = if repair.kept > 0 { format!(" ({} reused in place)", repair.kept) } else { String::new() };
-    let (rebuilt, failed) = (text::count(repair.rebuilt, "shard"), text::count(repair.failed, "failure"));
+    let rebuilt = text::count(repair.rebuilt, "shard");
+    let failed = text::count(repair.failed, "failure");
     format!("{rebuilt} rebuilt{reused} and {failed} under this leader")
 }
 
@@ -115,7 +116,8 @@ fn awaited_nodes(status: &ClusterStatus) -> Option<String> {
 
 fn recent_rate(status: &ClusterStatus) -> Option<String> {
     let repair = &status.repair;
-    let (shards, window) = (text::count(repair.recent_shards, "shard"), period(repair.recent_ms));
+    let shards = text::count(repair.recent_shards, "shard");
+    let window = period(repair.recent_ms);
     Some(format!("{}/s: {shards} in the last {window}", Bytes(rate(repair)?)))
 }
 

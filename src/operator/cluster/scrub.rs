@@ -152,7 +152,8 @@ async fn scrub_now(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
         );
         for found in result.named.iter().take(SHARDS_SHOWN_MAX) {
             let what = if found.missing { "missing" } else { "bad" };
-            let (stripe, node) = (found.shard.stripe.short(), topology.name_of(found.node));
+            let stripe = found.shard.stripe.short();
+            let node = topology.name_of(found.node);
             println!("  {what}: shard {} of stripe {stripe} on {node}", found.shard.index);
         }
         if result.named.len() > SHARDS_SHOWN_MAX {

@@ -38,10 +38,12 @@ pub async fn run(args: &NodeJoinArgs) -> Result<u8, Exit> {
 
 async fn write_files(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit> {
     let dir = args.write.clone().unwrap_or_else(|| CONFIG_DIR.into());
-    let (path, key) = (dir.join("node.toml"), read_key(&dir)?);
+    let path = dir.join("node.toml");
+    let key = read_key(&dir)?;
     fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
     check_writable(&path)?;
-    let (is_new, joined) = (key.is_none(), redeem(&read_code(&args.code)?, key).await?);
+    let is_new = key.is_none();
+    let joined = redeem(&read_code(&args.code)?, key).await?;
     if path.exists() {
         return renew(&dir, &joined, is_new);
     }
@@ -52,7 +54,8 @@ async fn write_files(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), E
     }
     let config = configure(&joined.extra, store, args.witness, Path::new(DATA_DIR))?;
     write(&path, &config, config.contains("notify"))?;
-    let (who, path) = (&joined.who, path.display());
+    let who = &joined.who;
+    let path = path.display();
     println!("{who} has joined the cluster. Check `capacity` and `data_dir` in {path}, then run:");
     println!("  farshore node run --config {path}");
     Ok(())
@@ -61,7 +64,8 @@ async fn write_files(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), E
 /// A command that is repeated finds its node, and only renews and starts it.
 async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit> {
     systemd::check()?;
-    let (nodes, bundle) = (installed::list()?, args.bundle.as_deref().map(read_bundle).transpose()?);
+    let nodes = installed::list()?;
+    let bundle = args.bundle.as_deref().map(read_bundle).transpose()?;
     let is_same = |node: &&Installed| match (&bundle, store) {
         (Some(bundle), _) => {
             files::read_pem(&node.dir.join("node.key")).is_ok_and(|key| key == bundle.key_pem)

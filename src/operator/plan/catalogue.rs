@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn larger_chunks_and_bundles_shrink_the_catalogue() {
-        let (default, large_files) = (RepoConfig::default(), "size = \"1P\"\nfiles = 1");
+        let default = RepoConfig::default();
+        let large_files = "size = \"1P\"\nfiles = 1";
         assert_eq!((bytes(large_files, default) / f64::from(1 << 30)).round(), 118.0);
         assert!(bytes(large_files, RepoConfig::large()) < 0.55 * bytes(large_files, default));
         let small_files = "size = \"1T\"\nfiles = 1000000000";

@@ -98,7 +98,8 @@ pub fn all(site: &Site, config: &RepoConfig, p: &Profile, rpo: f64) -> Result<Ve
 }
 
 fn layout(p: &Profile) -> [Figure; 2] {
-    let (grid, overhead) = (p.grid, p.grid.overhead());
+    let grid = p.grid;
+    let overhead = p.grid.overhead();
     let domains = format!("{} {} × {} shards", grid.regions(), p.domain.plural(), grid.shards());
     [
         OVERHEAD.figure(
@@ -111,7 +112,8 @@ fn layout(p: &Profile) -> [Figure; 2] {
 }
 
 fn durability(site: &Site, p: &Profile) -> Result<[Figure; 8], BadModel> {
-    let (f, n) = (&site.failures, p.grid.n());
+    let f = &site.failures;
+    let n = p.grid.n();
     let binomial =
         independent::repair_window(n, n - p.grid.k(), f.node, p.rebuild_s.0 / 86_400.0 / YEAR_DAYS)?;
     let nodes = format!("assumes {} failures per node and year, rebuilt in {}", f.node, time(p.rebuild_s.0));
@@ -140,7 +142,8 @@ fn durability(site: &Site, p: &Profile) -> Result<[Figure; 8], BadModel> {
 }
 
 fn repair(site: &Site, p: &Profile) -> [Figure; 2] {
-    let (f, reads) = (&site.failures, &p.reads);
+    let f = &site.failures;
+    let reads = &p.reads;
     let traffic = format!("{} instead of {}", reads.summed, reads.singly);
     let rebuild = format!("assumes detection in {} and {}/s per node", time(f.noticed), bytes(f.node_line));
     [

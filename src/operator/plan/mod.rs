@@ -75,7 +75,8 @@ async fn site(args: &SitePlanArgs, global: &Global) -> Result<Site, Exit> {
         .map_err(|e| Exit::failure(format!("invalid site file: {}", e.trim().replace('\n', " "))))?;
     if args.site.is_none() && global.profile.is_some() {
         let client = connect(global).await?;
-        let (topology, status) = (client.topology().await?, client.status().await?);
+        let topology = client.topology().await?;
+        let status = client.status().await?;
         let stored: u64 = status.nodes.iter().map(|node| node.used).sum();
         // Subtract the parity, roughly.
         site.of(&topology, stored * 2 / 3, &client.operator()?.upkeep().await?);
@@ -155,9 +156,11 @@ impl Plan {
 
     /// The traffic and the backup window of each kind of schedule.
     fn schedules(&self) -> Vec<Schedule> {
-        let (site, overhead) = (&self.site, self.chosen().grid.overhead());
+        let site = &self.site;
+        let overhead = self.chosen().grid.overhead();
         let days = |seconds: f64| seconds / 86_400.0;
-        let (every, full) = (days(site.backup.every), days(site.backup.full).max(days(site.backup.every)));
+        let every = days(site.backup.every);
+        let full = days(site.backup.full).max(days(site.backup.every));
         let runs = 30.0 / every;
         let changed = site.data.size * (site.data.changed * every).min(1.0);
         let fulls = 30.0 / full;
@@ -200,7 +203,8 @@ impl Plan {
     }
 
     fn why(&self) -> String {
-        let (p, others) = (self.chosen(), self.profiles.iter().map(|(_, p)| p));
+        let p = self.chosen();
+        let others = self.profiles.iter().map(|(_, p)| p);
         let mut why = format!("{} is the cheapest scheme that survives {}", p.code, self.asked);
         let as_strong = |other: &&Profile| {
             let mut pairs = p.guarantees.iter().enumerate();
@@ -241,7 +245,9 @@ impl Plan {
     fn inputs_table(&self, origin: &str) -> Table {
         let Site { data, backup, prices, regions, .. } = &self.site;
         let nodes: usize = regions.iter().map(|region| region.nodes).sum();
-        let (size, changed, keep) = (bytes(data.size), bytes(data.size * data.changed), time(backup.keep));
+        let size = bytes(data.size);
+        let changed = bytes(data.size * data.changed);
+        let keep = time(backup.keep);
         let mut table = Table::new([left(""), wrapped("")]);
         table.row(["Inputs", origin]);
         table.row(["Nodes", &format!("{nodes} in {} regions", regions.len())]);
@@ -282,7 +288,8 @@ impl Plan {
         let mut table =
             Table::new([left("BACKUPS"), right("READ/MONTH"), right("SENT/MONTH"), right("LONGEST RUN")]);
         for s in self.schedules() {
-            let (read, sent) = (Bytes(s.bytes_read_month), Bytes(s.bytes_sent_month));
+            let read = Bytes(s.bytes_read_month);
+            let sent = Bytes(s.bytes_sent_month);
             table.row([s.name.into(), read.to_string(), sent.to_string(), time(s.window_seconds)]);
         }
         table
@@ -336,7 +343,8 @@ mod tests {
     use super::*;
 
     fn plan(site: &str, asked: &str) -> Plan {
-        let (site, asked) = (Site::parse(site).unwrap(), asked.parse().unwrap());
+        let site = Site::parse(site).unwrap();
+        let asked = asked.parse().unwrap();
         let profiles = profiles(&site, asked).unwrap();
         Plan { best: best(&profiles, asked), site, config: RepoConfig::default(), asked, profiles }
     }
@@ -383,7 +391,8 @@ mod tests {
 
     #[test]
     fn an_impossible_goal_is_an_error_that_names_the_nearest_possible() {
-        let (site, asked) = (Site::parse("").unwrap(), "3 regions".parse().unwrap());
+        let site = Site::parse("").unwrap();
+        let asked = "3 regions".parse().unwrap();
         let error = profiles(&site, asked).err().unwrap();
         assert!(error.message.contains("nearest possible"), "{}", error.message);
     }
@@ -394,7 +403,8 @@ mod tests {
         let regions =
             ["a/a", "b/b", "c/c"].map(|name| format!("[[region]]\nname = \"{name}\"\nnodes = 20\n"));
         let plan = plan(&format!("[data]\nsize = \"100T\"\n{}", regions.concat()), "1 region");
-        let (p, site) = (plan.chosen(), &plan.site);
+        let p = plan.chosen();
+        let site = &plan.site;
         let at_once = site.failures.node_line * farshore_core::limits::REBUILDS_IN_FLIGHT_MAX as f64;
         assert!(
             p.rebuild_s.0 >= site.kept() / 60.0 / at_once && p.rebuild_s.1 >= site.kept() / 3.0 / at_once
@@ -404,7 +414,8 @@ mod tests {
     #[test]
     fn more_often_and_longer_is_worse() {
         let plan = plan("[data]\nsize = \"1T\"", "1 region");
-        let (p, site) = (plan.chosen(), &plan.site);
+        let p = plan.chosen();
+        let site = &plan.site;
         assert!(p.sensitivity(site, 10.0, 1.0).unwrap() > p.with_regions);
         assert!(p.sensitivity(site, 1.0, 0.1).unwrap() < p.with_regions);
     }

@@ -22,15 +22,16 @@ const PLACEMENTS: [(&str, &str, &str, bool); 3] = [
 /// The bill for each placement of the nodes. `window` is a backup's duration in seconds.
 pub fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit> {
     let nodes = site.regions.iter().map(|region| region.nodes).sum();
-    let (layout, usage) = (Layout { k: p.grid.k(), n: p.grid.n(), nodes }, usage(site, window));
+    let layout = Layout { k: p.grid.k(), n: p.grid.n(), nodes };
+    let usage = usage(site, window);
     let price = site.prices();
     let restores = site.data.size * site.data.stored * site.data.restored / MONTHS * price.egress;
     let between_regions = (p.cost.total() - p.cost.store) / MONTHS;
     let bill = |(nodes_run, label, timing, is_outside)| {
         let (timing, options) = parse_timing(timing).map_err(Exit::failure)?;
         let counts = Model { layout, timing, options, usage, is_on_demand: false }.counts(nodes);
-        let (storage, requests) =
-            (counts.stored * price.store, prices::S3.requests(counts.month.writes, counts.month.reads));
+        let storage = counts.stored * price.store;
+        let requests = prices::S3.requests(counts.month.writes, counts.month.reads);
         let maintenance = counts.month.downloaded * price.egress;
         let egress = if is_outside { maintenance + restores } else { between_regions };
         Ok(Monthly { nodes_run, label, storage, requests, egress, total: storage + requests + egress })

@@ -176,7 +176,8 @@ fn site_use(site: &Site) -> Use {
 
 /// Seconds for a full restore from this many equal regions.
 fn restore(site: &Site, regions: f64) -> f64 {
-    let (sealed, files) = (site.data.size * site.data.stored, site.data.size);
+    let sealed = site.data.size * site.data.stored;
+    let files = site.data.size;
     let nodes = site.regions.iter().map(|region| region.nodes).sum::<usize>().max(1) as f64;
     let of_region = site.failures.node_line * (nodes / site.regions.len().max(1) as f64);
     economy::recovery_time(&Restore {

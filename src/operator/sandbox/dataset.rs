@@ -127,7 +127,8 @@ pub async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
     fs::create_dir(to).map_err(failed("create", to))?;
     let mut piece = vec![0u8; 1 << 18];
     for (name, stat) in found {
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => fs::create_dir(&target).map_err(failed("create", &target))?,
             FileType::Symlink => {
@@ -201,8 +202,10 @@ pub fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
 /// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link
 /// target, which names are hard links of each other. At most `limit` lines.
 pub fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<Vec<String>, Exit> {
-    let (a, b) = (walk(wanted)?, walk(found)?);
-    let (links_a, links_b) = (link_groups(&a), link_groups(&b));
+    let a = walk(wanted)?;
+    let b = walk(found)?;
+    let links_a = link_groups(&a);
+    let links_b = link_groups(&b);
     let mut lines = Vec::new();
     for name in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
         if lines.len() >= limit {
@@ -281,8 +284,10 @@ fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> Result<Option
 
 fn same_bytes(a: &Path, b: &Path) -> Result<bool, Exit> {
     let open = |p: &Path| fs::File::open(p).map_err(failed("open", p));
-    let (mut x, mut y) = (open(a)?, open(b)?);
-    let (mut left, mut right) = (vec![0u8; 1 << 18], vec![0u8; 1 << 18]);
+    let mut x = open(a)?;
+    let mut y = open(b)?;
+    let mut left = vec![0u8; 1 << 18];
+    let mut right = vec![0u8; 1 << 18];
     loop {
         let len = fill(&mut x, &mut left).map_err(failed("read", a))?;
         if len != fill(&mut y, &mut right).map_err(failed("read", b))? || left[..len] != right[..len] {
@@ -312,13 +317,15 @@ mod tests {
     #[tokio::test]
     async fn a_tree_has_the_size_it_should_and_changes_in_part() {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+        let a = dir.path().join("a");
+        let b = dir.path().join("b");
         grow(&a, 3_000_000).await.unwrap();
         assert_eq!(measure(&a).unwrap().bytes, 3_000_000);
         symlink("folder-00", a.join("link")).unwrap();
         copy(&a, &b).await.unwrap();
         assert_eq!(fs::read_link(b.join("link")).unwrap(), Path::new("folder-00"));
-        let (all, copied) = (files(&a).unwrap(), files(&b).unwrap());
+        let all = files(&a).unwrap();
+        let copied = files(&b).unwrap();
         let differing = || all.iter().zip(&copied).filter(|(x, y)| !same_bytes(&x.0, &y.0).unwrap()).count();
         assert_eq!((all.len(), differing()), (copied.len(), 0));
         change(&b, 10).unwrap();
@@ -329,7 +336,8 @@ mod tests {
     #[test]
     fn differences_are_found_and_equal_trees_have_none() {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+        let a = dir.path().join("a");
+        let b = dir.path().join("b");
         for root in [&a, &b] {
             fs::create_dir(root).unwrap();
             put(&root.join("x"), b"same", 0o600, 7).unwrap();

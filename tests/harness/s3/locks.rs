@@ -85,7 +85,8 @@ impl Contents {
         let versions =
             keys.flat_map(|(key, all)| all.iter().rev().enumerate().map(move |version| (key, version)));
         let mut versions = versions.filter(|(key, (_, (id, _)))| *key != after.0 || *id < after.1);
-        let (mut xml, mut next) = (String::new(), String::new());
+        let mut xml = String::new();
+        let mut next = String::new();
         for (key, (age, (id, bytes))) in versions.by_ref().take(PAGE_VERSIONS) {
             let time = self.locks.created.get(id).copied().unwrap_or_default();
             let about = format!(

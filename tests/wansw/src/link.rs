@@ -47,7 +47,8 @@ impl Links {
 
     /// When a frame that is sent now arrives. `None` if it is dropped.
     pub fn transit(&mut self, from: &str, to: &str, bytes: usize, now: Instant) -> Option<Instant> {
-        let (luck, spread) = (self.draw(), self.draw());
+        let luck = self.draw();
+        let spread = self.draw();
         let Some(link) = self.links.get_mut(&(from.into(), to.into())) else { return Some(now) };
         let mut sent = link.busy_until.map_or(now, |busy| busy.max(now));
         if link.cut || luck < link.loss || sent - now > QUEUE_MAX {
@@ -70,7 +71,8 @@ impl Links {
 
 #[test]
 fn a_link_delays_queues_and_drops() {
-    let (mut links, now) = (Links::default(), Instant::now());
+    let mut links = Links::default();
+    let now = Instant::now();
     let mut transit = |command: &str| {
         links.apply(command).unwrap();
         // 125 ms at 8 Mbit/s.

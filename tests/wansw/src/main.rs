@@ -63,7 +63,8 @@ impl Switch {
         self.learned.insert(source, from);
         let known = self.learned.get(&destination).copied();
         for to in (0..self.ports.len()).filter(|to| *to != from && known.is_none_or(|known| known == *to)) {
-            let (bytes, now) = (frame.len() - port::VNET_HEADER_BYTES, Instant::now());
+            let bytes = frame.len() - port::VNET_HEADER_BYTES;
+            let now = Instant::now();
             match self.links.transit(&self.ports[from].region, &self.ports[to].region, bytes, now) {
                 Some(due) if due <= now => self.ports[to].send(frame),
                 Some(due) => {

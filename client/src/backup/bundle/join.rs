@@ -146,7 +146,8 @@ impl Join {
 
 impl OpenBundle {
     fn append(&mut self, held: BudgetedChunk) -> Place {
-        let (chunk, offset) = (super::content_chunk(&held), self.len);
+        let chunk = super::content_chunk(&held);
+        let offset = self.len;
         self.offsets.insert(chunk.id, offset);
         self.len += chunk.len;
         self.parts.push(held.chunk.plain);

@@ -128,7 +128,8 @@ impl Bundle<'_> {
     async fn select(&self, mut pieces: Receiver<Piece>, out: Sender<Item<SmallFile>>) {
         // A closed channel means that a later stage failed. Its error ends this stage too.
         let send = async |item| drop(out.send(item).await);
-        let (mut is_first, mut only) = (false, None);
+        let mut is_first = false;
+        let mut only = None;
         while let Some(piece) = pieces.recv().await {
             let follows_begin = std::mem::replace(&mut is_first, matches!(piece, Piece::Begin));
             match (only.take(), piece) {

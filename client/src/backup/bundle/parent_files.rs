@@ -114,7 +114,8 @@ impl<'a> ParentFiles<'a> {
     /// An unreadable directory only costs deduplication, and the scan reports it.
     async fn small_files(&self) -> Vec<File> {
         let Some(parent) = self.parent else { return Vec::new() };
-        let (mut walk, mut files) = (Walk::new(self.ctx.chunks.clone(), parent.root), Vec::new());
+        let mut walk = Walk::new(self.ctx.chunks.clone(), parent.root);
+        let mut files = Vec::new();
         while let Some(step) = walk.next().await {
             if let Step::Entry(_, entry) = step
                 && let Node::File { content, .. } = &entry.node
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_full_index_keeps_the_newest_files() {
-        let (mut files, bundle) = (Vec::new(), InBundle { id: ChunkId([0; 32]), len: 1, offset: 0 });
+        let mut files = Vec::new();
+        let bundle = InBundle { id: ChunkId([0; 32]), len: 1, offset: 0 };
         for n in 0..1_000 {
             push_bounded(&mut files, File { key: Key::default(), bundle, modified_s: n * 7 % 1_000 }, 100);
             assert!(files.len() <= 100);

@@ -48,7 +48,8 @@ impl<'a> SparseBundles<'a> {
 
     /// Runs until the scan ends.
     pub async fn run(mut self, mut groups: Receiver<Vec<Item>>, out: Sender<Vec<Item>>) -> Result<()> {
-        let (mut ready, mut ready_steps) = (Vec::new(), 0);
+        let mut ready = Vec::new();
+        let mut ready_steps = 0;
         // A closed channel means that a later stage failed. Its error ends this stage too.
         let send = async |group| drop(out.send(group).await);
         loop {

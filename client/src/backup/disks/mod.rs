@@ -92,10 +92,10 @@ impl Run<'_> {
         list: Option<&mut TreeCacheWriter>,
     ) -> Result<ChunkId> {
         let room_bytes = data_budget(self.ctx);
-        let (room, tree_budget) =
-            (Arc::new(Semaphore::new(room_bytes)), Arc::new(Semaphore::new(TREE_BUDGET_BYTES)));
-        let ((pieces_in, pieces), (chunks_in, chunks)) =
-            (mpsc::channel(STEPS_WAITING), mpsc::channel(CHUNKS_WAITING));
+        let room = Arc::new(Semaphore::new(room_bytes));
+        let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
+        let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
+        let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
         let tree = Tree {
             keys: self.ctx.keys.clone(),
             room: tree_budget,

@@ -61,8 +61,8 @@ impl Plan {
         let bitmap = was
             .ok_or(FullRead::NoParent)
             .and_then(|was| disk.bitmaps.get(&was.meta.ino).cloned().ok_or(FullRead::NoBitmap)?);
-        let (mut nbd, chunk_bytes) =
-            (NbdClient::connect(&disk.url, bitmap.as_deref().ok()).await?, ctx.config.chunks.max);
+        let mut nbd = NbdClient::connect(&disk.url, bitmap.as_deref().ok()).await?;
+        let chunk_bytes = ctx.config.chunks.max;
         // QEMU looks at the copy-before-write overlay and then at the live disk, so a discard in between
         // can hide data. By the second time the overlay has that data.
         let data = nbd.data_blocks(chunk_bytes).await? | nbd.data_blocks(chunk_bytes).await?;
@@ -104,7 +104,8 @@ impl Changes {
         let chunk_bytes = u64::from(ctx.config.chunks.max);
         let zeros = [chunk_bytes, size % chunk_bytes]
             .map(|len| ctx.keys.chunk_id(PackKind::Data, &vec![0; len as usize]));
-        let (mut chunks, mut last) = (ContentIter::new(ctx.chunks.clone(), &self.parent), None);
+        let mut chunks = ContentIter::new(ctx.chunks.clone(), &self.parent);
+        let mut last = None;
         while let Some(chunk) = chunks.next_within(size).await.map_err(|_| FullRead::OtherChunks)? {
             if chunk.bundle.is_some() || u64::from(chunk.len) != chunk_bytes.min(size - chunk.offset) {
                 return Err(FullRead::OtherChunks);

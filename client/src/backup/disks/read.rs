@@ -57,7 +57,8 @@ impl DiskReader<'_> {
     }
 
     pub async fn read(&self, disk: &Disk, base: Option<&ParentSnapshot>) -> Result<DiskReport> {
-        let (Run { ctx, options, report, .. }, path) = (self.run, disk.path());
+        let Run { ctx, options, report, .. } = self.run;
+        let path = disk.path();
         // An unreadable parent costs only a full read.
         let was =
             async { tree::lookup(&*ctx.chunks, base?.info.root, disk.name.as_bytes()).await.ok()? }.await;
@@ -66,7 +67,8 @@ impl DiskReader<'_> {
         if let Some(why) = plan.full_read {
             report.event(Event::Notice { text: &format!("reading all data of {path}: {why}") });
         }
-        let (size, time) = (plan.nbd.size, FileTime::from_ms(ctx.host.clock.now_ms() as i64));
+        let size = plan.nbd.size;
+        let time = FileTime::from_ms(ctx.host.clock.now_ms() as i64);
         let meta = Meta {
             mode: 0o600,
             mtime: time,
@@ -92,7 +94,8 @@ impl DiskReader<'_> {
     }
 
     async fn fetch(&self, disk: &Disk, plan: &mut Plan, out: Sender<(Slot, Contents)>) -> Result<()> {
-        let (chunk_bytes, trees) = (self.run.ctx.config.chunks.max, &self.run.ctx.chunks);
+        let chunk_bytes = self.run.ctx.config.chunks.max;
+        let trees = &self.run.ctx.chunks;
         let mut parent =
             plan.changes.as_ref().map(|changes| ContentIter::new(trees.clone(), &changes.parent));
         for start in (0..plan.nbd.size).step_by(chunk_bytes as usize * LOOKUP_CHUNKS_MAX) {
@@ -102,7 +105,8 @@ impl DiskReader<'_> {
             let mut slots = slots.into_iter().peekable();
             while slots.peek().is_some() {
                 // The slots up to the last of the next reads. Those to read have no contents yet.
-                let (mut group, mut ranges) = (Vec::new(), Vec::new());
+                let mut group = Vec::new();
+                let mut ranges = Vec::new();
                 while let Some(slot) = slots.next_if(|_| ranges.len() < READS_IN_FLIGHT) {
                     let known = match plan.data.contains((slot.offset / u64::from(chunk_bytes)) as u32) {
                         true => slot.clean.filter(|id| reusable.contains(id)).map(Contents::Unchanged),
@@ -141,7 +145,8 @@ impl DiskReader<'_> {
 
     /// Sends the chunks on, and returns the ranges that the bitmap has missed.
     async fn hash(&self, mut fetched: Receiver<(Slot, Contents)>) -> Result<Vec<Range<u64>>> {
-        let (mut zeros, mut missed) = (BTreeMap::<u32, ChunkId>::new(), Vec::<Range<u64>>::new());
+        let mut zeros = BTreeMap::<u32, ChunkId>::new();
+        let mut missed = Vec::<Range<u64>>::new();
         while let Some((Slot { offset, len, clean }, contents)) = fetched.recv().await {
             let id = match (contents, zeros.get(&len).copied()) {
                 (Contents::Read(chunk), _) => self.send_new(chunk.await).await,
@@ -163,7 +168,9 @@ impl DiskReader<'_> {
     }
 
     fn start_hash(&self, plain: Bytes) -> BoxFuture<'static, NewChunk> {
-        let (keys, on, kind) = (self.run.ctx.keys.clone(), self.run.ctx.host.compute.clone(), PackKind::Data);
+        let keys = self.run.ctx.keys.clone();
+        let on = self.run.ctx.host.compute.clone();
+        let kind = PackKind::Data;
         spawned(async move {
             compute(&*on, move || NewChunk { id: keys.chunk_id(kind, &plain), kind, plain }).await
         })

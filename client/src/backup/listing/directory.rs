@@ -229,10 +229,12 @@ impl<'a> Lister<'a> {
     }
 
     async fn root(&self, wanted: Wanted) -> Outcome {
-        let (mut draft, path) = (Draft::default(), b"/".to_vec());
+        let mut draft = Draft::default();
+        let path = b"/".to_vec();
         let stat = self.source.stat(&path).await.map_err(|error| draft.unreadable(&path, error));
         let meta = stat.map_or_else(|()| Meta::default(), |stat| stat.meta);
-        let (inherited, dev) = (Inherited::default(), meta.dev);
+        let inherited = Inherited::default();
+        let dev = meta.dev;
         let dir = Dir { path: path.clone(), position: vec![0], numbered: 0, inherited, dev, target_depth: 0 };
         draft.following.push((dir.position.clone(), Work::Open(dir, wanted)));
         draft.found.push(Found::Entry { name: Vec::new(), path, stat: Stat { kind: FileKind::Dir, meta } });
@@ -240,7 +242,8 @@ impl<'a> Lister<'a> {
     }
 
     async fn page(&self, mut dir: Dir, mut names: Names, mut draft: Draft) -> Outcome {
-        let (mut count, in_target) = (0, names.listing.is_some());
+        let mut count = 0;
+        let in_target = names.listing.is_some();
         while count < PAGE_NAMES {
             let listed = self.next_names(&dir.path, &mut names, &mut draft).await;
             if listed.is_empty() {
@@ -285,7 +288,8 @@ impl<'a> Lister<'a> {
     async fn visit(&self, dir: &mut Dir, listed: Listed, asked: Wanted, in_target: bool, draft: &mut Draft) {
         let Listed { name, mut stat } = listed;
         let Wanted { whole: is_target, below } = asked;
-        let (path, depth) = (join(&dir.path, &name), dir.depth());
+        let path = join(&dir.path, &name);
+        let depth = dir.depth();
         // A requested path is never excluded. An excluded directory is still traversed if it leads
         // to one.
         let mut whole = is_target || (in_target && !is_excluded(&self.excludes, &path, dir.target_depth));
@@ -344,7 +348,8 @@ impl<'a> Lister<'a> {
             draft.unreadable(&path, error);
         }
         if is_dir {
-            let (position, dev) = (dir.next_position(), stat.meta.dev);
+            let position = dir.next_position();
+            let dev = stat.meta.dev;
             let inherited = if is_target { Inherited::default() } else { dir.inherited.clone() };
             let target_depth = if is_target { depth } else { dir.target_depth };
             let inner = Dir { path: path.clone(), position, numbered: 0, inherited, dev, target_depth };
@@ -356,7 +361,8 @@ impl<'a> Lister<'a> {
     /// Whether another file system begins at an entry whose device differs from its directory's. On
     /// an overlay, a file reports the device of its layer although nothing is mounted there.
     async fn is_boundary(&self, path: &[u8], stat: &Stat, draft: &mut Draft) -> bool {
-        let (is_dir, is_mounted) = (stat.kind == FileKind::Dir, self.source.is_mount_point(path).await);
+        let is_dir = stat.kind == FileKind::Dir;
+        let is_mounted = self.source.is_mount_point(path).await;
         if is_dir && !is_mounted {
             let path = String::from_utf8_lossy(path);
             let text = format!("{path} is saved empty: it is a subvolume, and --one-file-system was given");

@@ -53,7 +53,8 @@ pub(crate) struct Pages {
 impl Pages {
     /// Starts to list what a backup with these options saves.
     pub fn start(host: &Host, source: Arc<dyn Source>, options: &Options) -> Self {
-        let (began_ms, (out, groups)) = (host.clock.now_ms(), mpsc::channel(1));
+        let began_ms = host.clock.now_ms();
+        let (out, groups) = mpsc::channel(1);
         let root = Work::root(super::targets(&*source, options));
         let lister = Lister::new(SourceRef::Shared(source), options.rules.clone());
         let walk = Walk::new(lister, root, Budget::of(&*host.compute), spawned);
@@ -66,8 +67,8 @@ impl Pages {
         rules: &Rules,
         paths: &[Vec<u8>],
     ) -> (Self, BoxFuture<'a, ()>) {
-        let ((out, groups), lister) =
-            (mpsc::channel(1), Lister::new(SourceRef::Borrowed(source), rules.clone()));
+        let (out, groups) = mpsc::channel(1);
+        let lister = Lister::new(SourceRef::Borrowed(source), rules.clone());
         let walk = Walk::new(lister, Work::root(paths), Budget::LEAST, |job| job);
         (Pages { groups, group: VecDeque::new(), began_ms: 0, task: None }, Box::pin(walk.run(out)))
     }
@@ -183,7 +184,8 @@ impl<'a> Walk<'a> {
     }
 
     fn take_group(&mut self) -> Vec<Page> {
-        let (mut group, before) = (Vec::new(), self.entries);
+        let mut group = Vec::new();
+        let before = self.entries;
         while before - self.entries < GROUP_ENTRIES
             && let Some(page) = self
                 .pages

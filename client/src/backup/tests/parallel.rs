@@ -22,7 +22,8 @@ impl Delayed {
 
 impl Compute for Delayed {
     fn submit(&self, job: Job) {
-        let (free, peak) = (self.0.clone(), self.1.clone());
+        let free = self.0.clone();
+        let peak = self.1.clone();
         task::spawn(async move {
             let _processor = free.acquire().await;
             peak.fetch_max(Self::WIDTH - free.available_permits(), Relaxed);
@@ -37,12 +38,14 @@ impl Compute for Delayed {
 
 /// Backs up and restores so many files of one size.
 async fn assert_twelve_jobs_at_once(files: usize, len: usize) {
-    let (tree, mut bytes) = (MemoryTree::new(), vec![0; files * len]);
+    let tree = MemoryTree::new();
+    let mut bytes = vec![0; files * len];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     let bytes = Bytes::from(bytes);
     (0..files).for_each(|n| tree.file(&format!("/{n:05}"), bytes.slice(n * len..(n + 1) * len)));
     let compute = Arc::new(Delayed(Arc::new(Semaphore::new(Delayed::WIDTH)), Arc::default()));
-    let (host, cluster) = (Host { compute: compute.clone(), ..host() }, MemoryCluster::new(3, 2));
+    let host = Host { compute: compute.clone(), ..host() };
+    let cluster = MemoryCluster::new(3, 2);
     let client = Client::from_parts(host.clone(), cluster.clone(), cluster);
     let repository =
         client.create_repository("r", bench().ctx.repo.policy, "secret", KdfParams::CHEAPEST).await.unwrap();
@@ -101,7 +104,8 @@ impl Source for Distant {
 #[tokio::test(start_paused = true)]
 async fn directories_are_listed_ahead_unless_they_are_excluded() {
     let mut bench = bench();
-    let (tree, source) = (&bench.tree, Arc::new(Distant(bench.tree.clone(), Mutex::default())));
+    let tree = &bench.tree;
+    let source = Arc::new(Distant(bench.tree.clone(), Mutex::default()));
     ["/src", "/src/hung"].into_iter().for_each(|dir| tree.dir(dir));
     (0..200).for_each(|n| ["", "/inner"].into_iter().for_each(|below| tree.dir(&format!("/src/{n}{below}"))));
     bench.ctx.source = source.clone();

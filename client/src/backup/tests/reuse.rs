@@ -4,7 +4,8 @@ use super::*;
 
 /// Three levels of three directories, each with three files.
 fn nested() -> (Bench, Vec<String>) {
-    let (bench, mut dirs) = (bench(), vec!["/src".to_owned()]);
+    let bench = bench();
+    let mut dirs = vec!["/src".to_owned()];
     for at in 0..13 {
         dirs.extend([0, 1, 2].map(|n| format!("{}/d{n}", dirs[at])));
     }
@@ -21,7 +22,8 @@ fn live(bench: &Bench, summary: &Summary) -> Vec<u8> {
 
 /// The steps that reach the later stages.
 async fn steps(bench: &Bench, parent: Summary) -> Vec<Step> {
-    let (ctx, options) = (&bench.ctx, bench.options(SnapshotKind::Incremental, &["/src"]));
+    let ctx = &bench.ctx;
+    let options = bench.options(SnapshotKind::Incremental, &["/src"]);
     let (run, _lease) =
         Run::open(ctx, &options, &options.paths, ctx.catalogue.topology().await.unwrap()).await.unwrap();
     let base = ParentSnapshot { id: parent.snapshot.unwrap(), info: parent.info };
@@ -70,7 +72,8 @@ async fn every_change_gives_the_tree_and_the_live_set_of_a_full_backup() {
         let full = bench.backup_paths(SnapshotKind::Full, &["/src"]).await.unwrap();
         assert_eq!(incremental.info.root, full.info.root, "round {round}");
         assert_eq!(live(&bench, &incremental), live(&bench, &full), "round {round}");
-        let (stats, all) = (incremental.info.stats, full.info.stats);
+        let stats = incremental.info.stats;
+        let all = full.info.stats;
         assert_eq!(
             (stats.total_files, stats.total_bytes, stats.others),
             (all.total_files, all.total_bytes, all.others)

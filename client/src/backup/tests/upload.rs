@@ -120,7 +120,8 @@ async fn upload_altered(
         tokio::time::sleep(delay).await;
         let mut pack = PackBuilder::new(PackKind::Data, 1 << 20);
         for number in 0..5 {
-            let (keys, plain) = (&bench.ctx.keys, [number; 200]);
+            let keys = &bench.ctx.keys;
+            let plain = [number; 200];
             let mut id = keys.chunk_id(PackKind::Data, &plain);
             let mut sealed =
                 Sealer::new(Compression::Off).seal(keys, PackKind::Data, &id, &plain, [number; 16]);

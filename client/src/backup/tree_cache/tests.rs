@@ -34,7 +34,8 @@ fn info() -> SnapshotInfo {
 
 #[tokio::test]
 async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
-    let (dir, keys) = (tempfile::tempdir().unwrap(), MasterKey::new(&OsEntropy).keys(REPO));
+    let dir = tempfile::tempdir().unwrap();
+    let keys = MasterKey::new(&OsEntropy).keys(REPO);
     let put = PutKeys::of(&keys, Vec::new());
     let open = || TreeCache::open(host(), &put, REPO, &GROUP, Some(dir.path()));
     let (list, why) = open().await;

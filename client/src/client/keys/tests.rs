@@ -67,7 +67,8 @@ async fn keys_come_and_go() {
 #[tokio::test]
 async fn a_change_based_on_stale_slots_is_refused() {
     let planter = Planter::new(1 << 20).await;
-    let (one, two) = (planter.repository().await, planter.repository().await);
+    let one = planter.repository().await;
+    let two = planter.repository().await;
     let (seen, _) = one.0.ring.reload().await.unwrap();
     let added = two.add_key(&new_key(Secret::passphrase("two"))).await.unwrap();
     let why = one.set_slots(&seen, seen.key_slots.clone()).await.unwrap_err();
@@ -98,7 +99,8 @@ async fn a_key_removed_by_way_of_a_node_that_lies_is_gone() {
 #[tokio::test]
 async fn the_newest_keys_count_whichever_node_shows_them() {
     let planter = Planter::new(1 << 20).await;
-    let (early, new) = (planter.repository().await, planter.repository().await);
+    let early = planter.repository().await;
+    let new = planter.repository().await;
     let hostile = planter.cluster.compromised();
     new.rotate_keys(&note()).await.unwrap();
     planter.cluster.state().elsewhere = Some(hostile);
@@ -184,12 +186,13 @@ async fn an_unauthenticated_slot_or_a_full_list_blocks_rotation() {
 #[tokio::test]
 async fn a_handle_opened_before_a_rotation_reads_newer_data() {
     let mut planter = Planter::new(1 << 20).await;
-    let (old, new) = (planter.repository().await, planter.repository().await);
+    let old = planter.repository().await;
+    let new = planter.repository().await;
     let before = planter.chunk(PackKind::Data, b"before").await;
     new.rotate_keys(&note()).await.unwrap();
     planter.keys = new.keys_of().clone();
-    let (data, tree) =
-        (planter.chunk(PackKind::Data, b"after").await, planter.chunk(PackKind::Tree, b"after").await);
+    let data = planter.chunk(PackKind::Data, b"after").await;
+    let tree = planter.chunk(PackKind::Tree, b"after").await;
     planter.flush_all().await;
     assert_eq!(old.keys_of().epoch(), 0);
     let read = old.0.reader.read(PackKind::Data, &[before, data]).await.unwrap();
@@ -220,7 +223,8 @@ async fn a_handle_opened_before_a_rotation_reads_newer_data() {
 #[tokio::test]
 async fn later_keys_are_learnt_once_the_cluster_answers_again() {
     let mut planter = Planter::new(1 << 20).await;
-    let (old, new) = (planter.repository().await, planter.repository().await);
+    let old = planter.repository().await;
+    let new = planter.repository().await;
     new.rotate_keys(&note()).await.unwrap();
     planter.keys = new.keys_of().clone();
     let later = planter.chunk(PackKind::Tree, b"later").await;
@@ -235,7 +239,8 @@ async fn later_keys_are_learnt_once_the_cluster_answers_again() {
 #[tokio::test]
 async fn a_check_goes_on_when_the_keys_are_rotated_meanwhile() {
     let mut planter = Planter::new(1 << 20).await;
-    let (checking, new) = (planter.repository().await, planter.repository().await);
+    let checking = planter.repository().await;
+    let new = planter.repository().await;
     new.rotate_keys(&note()).await.unwrap();
     planter.keys = new.keys_of().clone();
     let root = planter.dir(vec![]).await;

@@ -174,7 +174,8 @@ impl Bench {
         }
     }
     async fn run(&self, options: &backup::Options) -> (Result<backup::Summary>, Vec<String>) {
-        let (notices, source) = (Arc::new(Notices::default()), Arc::new(RealSource::new(host().compute)));
+        let notices = Arc::new(Notices::default());
+        let source = Arc::new(RealSource::new(host().compute));
         let put = match self.put().await {
             Ok(put) => put,
             Err(error) => return (Err(error), Vec::new()),
@@ -279,7 +280,8 @@ async fn a_lost_or_damaged_tree_cache_costs_one_full_read() {
         assert_eq!(bench.backup().await.0.info.stats.bytes_read, 0);
     }
     // Without a cache directory, the backup is a full one.
-    let (put, source) = (bench.put().await.unwrap(), Arc::new(RealSource::new(host().compute)));
+    let put = bench.put().await.unwrap();
+    let source = Arc::new(RealSource::new(host().compute));
     let done = put.backup(&bench.options(), source, None, Arc::new(Silent)).await.unwrap();
     assert_eq!(done.info.kind, SnapshotKind::Full);
     bench.restores(&bench.owner).await;
@@ -289,7 +291,8 @@ async fn a_lost_or_damaged_tree_cache_costs_one_full_read() {
 async fn it_opens_nothing_follows_a_rotation_and_ends_with_its_removal() {
     let bench = bench().await;
     bench.backup().await;
-    let (sealed, secret) = (bench.owner.client().find_repository("r").await.unwrap(), bench.secret.clone());
+    let sealed = bench.owner.client().find_repository("r").await.unwrap();
+    let secret = bench.secret.clone();
     let error = bench.owner.client().unlock_with(sealed, secret).await.err().unwrap();
     assert_eq!(error.exit_code(), 16, "{error}");
     for options in [

@@ -22,7 +22,8 @@ fn secrets() -> [Secret; 3] {
 #[test]
 fn every_secret_opens_its_own_slot_wherever_it_is() {
     let root = MasterKey::new(&OsEntropy);
-    let (own, others) = (secrets(), [Secret::passphrase("two"), secrets()[1].clone(), secrets()[2].clone()]);
+    let own = secrets();
+    let others = [Secret::passphrase("two"), secrets()[1].clone(), secrets()[2].clone()];
     let mut slots = vec![
         vec![1, 2, 3],
         vec![],
@@ -46,7 +47,8 @@ fn every_secret_opens_its_own_slot_wherever_it_is() {
 
 #[test]
 fn a_slot_says_who_made_it_to_those_who_have_the_keys() {
-    let (root, secrets) = (MasterKey::new(&OsEntropy), secrets());
+    let root = MasterKey::new(&OsEntropy);
+    let secrets = secrets();
     let mut slots: Vec<_> = secrets.iter().map(|secret| slot(&root, secret)).collect();
     slots.push(wrap_1(&root, &Secret::passphrase("old"), KdfParams::CHEAPEST, &OsEntropy).unwrap());
     slots.push(vec![9; 40]);
@@ -135,7 +137,8 @@ fn hostile_costs_are_refused_before_any_work() {
 
 #[test]
 fn another_root_key_is_wrapped_for_all_who_had_the_one_before() {
-    let (first, second) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy));
+    let first = MasterKey::new(&OsEntropy);
+    let second = MasterKey::new(&OsEntropy);
     let secrets = secrets();
     let slots: Vec<_> = secrets.iter().map(|secret| slot(&first, secret)).collect();
     let open = |slots: &[Vec<u8>], secret: &Secret| open_slots(REPO, slots, secret);
@@ -171,7 +174,8 @@ fn another_root_key_is_wrapped_for_all_who_had_the_one_before() {
 
 #[test]
 fn unauthenticated_slots_are_not_rewrapped() {
-    let (root, next) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy));
+    let root = MasterKey::new(&OsEntropy);
+    let next = MasterKey::new(&OsEntropy);
     let mine = Secret::passphrase("mine");
     let own = slot(&root, &mine);
     let by = open_slots(REPO, std::slice::from_ref(&own), &mine).unwrap();
@@ -182,8 +186,8 @@ fn unauthenticated_slots_are_not_rewrapped() {
     let (id, why) = with(slot(&MasterKey::new(&OsEntropy), &Secret::passphrase("thief")));
     assert_eq!(why, Unwrappable::Foreign(id));
     // Substitute another public key into a valid slot.
-    let (mut taken, thief) =
-        (slot(&root, &Secret::passphrase("two")), slot(&next, &Secret::passphrase("thief")));
+    let mut taken = slot(&root, &Secret::passphrase("two"));
+    let thief = slot(&next, &Secret::passphrase("thief"));
     taken[HEAD_1_BYTES..HEAD_BYTES].copy_from_slice(&thief[HEAD_1_BYTES..HEAD_BYTES]);
     let (id, why) = with(taken);
     assert_eq!(why, Unwrappable::Foreign(id));
@@ -213,7 +217,8 @@ fn unauthenticated_slots_are_not_rewrapped() {
 
 #[test]
 fn a_slot_that_can_only_add_gives_what_it_holds_and_no_root_key() {
-    let (root, secrets) = (MasterKey::new(&OsEntropy), secrets());
+    let root = MasterKey::new(&OsEntropy);
+    let secrets = secrets();
     let open = |slot: &Vec<u8>, secret: &Secret| {
         let slots = std::slice::from_ref(slot);
         assert!(open_slots(REPO, slots, secret).is_err());
@@ -256,7 +261,9 @@ fn a_slot_that_can_only_add_gives_what_it_holds_and_no_root_key() {
 
 #[test]
 fn a_slots_public_key_is_not_enough_to_rewrap_it() {
-    let (root, mine, secret) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy), &secrets()[1]);
+    let root = MasterKey::new(&OsEntropy);
+    let mine = MasterKey::new(&OsEntropy);
+    let secret = &secrets()[1];
     let good = slot(&root, secret);
     let seen = decode(&good).unwrap();
     let front = wrap_for(REPO, &seen, &mine, &[0; 32], &OsEntropy).unwrap();

@@ -46,9 +46,11 @@ impl Place {
 
     /// The blocks that cover the range. They are aligned within each shard.
     fn blocks(&self) -> impl Iterator<Item = (BlockId, PackRange)> + use<> {
-        let (stripe, pack_len, shard_len) =
-            (self.pack.stripe.id, self.pack.len, self.pack.stripe.shard_len.max(1));
-        let (mut at, end) = (self.range.offset, pack_len.min(self.range.offset + self.range.len));
+        let stripe = self.pack.stripe.id;
+        let pack_len = self.pack.len;
+        let shard_len = self.pack.stripe.shard_len.max(1);
+        let mut at = self.range.offset;
+        let end = pack_len.min(self.range.offset + self.range.len);
         std::iter::from_fn(move || {
             (at < end).then(|| {
                 let offset = at - at % shard_len % BLOCK;
@@ -220,7 +222,8 @@ impl Blocks {
         let PackRange { offset, len } = place.range;
         let mut bytes = BytesMut::new();
         for (id, block) in place.blocks() {
-            let (from, to) = (offset.max(block.offset), (offset + len).min(block.offset + block.len));
+            let from = offset.max(block.offset);
+            let to = (offset + len).min(block.offset + block.len);
             let part = (from - block.offset) as usize..(to - block.offset) as usize;
             bytes.extend_from_slice(self.blocks.get(&id)?.bytes.get(part)?);
         }

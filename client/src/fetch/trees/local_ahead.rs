@@ -110,7 +110,8 @@ fn open_batch(
     chunks: usize,
     open: impl Fn(&ChunkId) -> Option<Bytes>,
 ) -> BTreeMap<ChunkId, Bytes> {
-    let (mut batch, mut bytes) = (BTreeMap::new(), 0);
+    let mut batch = BTreeMap::new();
+    let mut bytes = 0;
     while batch.len() < chunks
         && bytes < BATCH_BYTES
         && let Some(id) = stack.pop()

@@ -57,7 +57,8 @@ impl ReadAhead {
     /// local cache are left out.
     pub fn successors(&self, first: ChunkId, look: impl Fn(&ChunkId) -> Below) -> Vec<ChunkId> {
         let mut stack = lock(&self.expected).clone();
-        let (mut order, mut seen) = (vec![first], BTreeSet::from([first]));
+        let mut order = vec![first];
+        let mut seen = BTreeSet::from([first]);
         while let Some(id) = stack.pop().filter(|_| seen.len() < CHUNKS_MAX) {
             if !seen.insert(id) {
                 continue;

@@ -73,7 +73,8 @@ async fn aged(p: &mut Planter) -> ChunkId {
 
 /// Walks the whole tree, and returns the bytes that were read from the cluster.
 async fn walk(repository: &Repository, root: ChunkId) -> u64 {
-    let (mut walk, mut entries) = (Walk::new(repository.trees(), root), 0);
+    let mut walk = Walk::new(repository.trees(), root);
+    let mut entries = 0;
     while let Some(step) = walk.next().await {
         assert!(!matches!(step, Step::Broken(..)), "{step:?}");
         entries += usize::from(matches!(step, Step::Entry(..)));
@@ -118,7 +119,8 @@ async fn a_lost_pack_hides_no_other_directory() {
     let root = aged(&mut p).await;
     let lost = p.cluster.state().packs[&PackNo(3)].stripe.id;
     p.cluster.state().shards.retain(|(_, shard), _| shard.stripe != lost);
-    let (mut walk, mut broken) = (Walk::new(p.repository().await.trees(), root), 0);
+    let mut walk = Walk::new(p.repository().await.trees(), root);
+    let mut broken = 0;
     while let Some(step) = walk.next().await {
         broken += usize::from(matches!(step, Step::Broken(..)));
     }
@@ -127,8 +129,10 @@ async fn a_lost_pack_hides_no_other_directory() {
 
 #[tokio::test]
 async fn the_local_cache_serves_later_runs_and_heals_itself() {
-    let (mut p, dir) = (Planter::new(32 << 20).await, tempfile::tempdir().unwrap());
-    let (root, cache) = (aged(&mut p).await, Cache::new(dir.path()));
+    let mut p = Planter::new(32 << 20).await;
+    let dir = tempfile::tempdir().unwrap();
+    let root = aged(&mut p).await;
+    let cache = Cache::new(dir.path());
     let run = async || walk(&with_cache(&p, cache.clone()).await, root).await;
     let (one, other) = tokio::join!(run(), run());
     assert!(one + other > 0);

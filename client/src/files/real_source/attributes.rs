@@ -46,7 +46,9 @@ pub(super) fn xattrs(dir: &OpenDir, entry: &[u8], ino: u64) -> (Vec<Xattr>, Opti
             return (Vec::new(), Some(format!("its extended attributes cannot be listed: {error}")));
         }
     };
-    let (mut found, mut lost, mut space) = (Vec::new(), Vec::new(), XATTR_BYTES_MAX);
+    let mut found = Vec::new();
+    let mut lost = Vec::new();
+    let mut space = XATTR_BYTES_MAX;
     for name in xattr::names(&list) {
         match value(dir, entry, ino, name) {
             Ok(value) if name.len() + value.len() > space => {

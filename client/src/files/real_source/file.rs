@@ -138,7 +138,8 @@ impl SourceFile for RealFile {
         compute(&*self.compute, move || skip_hole(&fd, max)).await
     }
     async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
-        let (fd, device_mtime) = (self.fd.clone(), self.device_mtime);
+        let fd = self.fd.clone();
+        let device_mtime = self.device_mtime;
         compute(&*self.compute, move || fingerprint(&fd, device_mtime)).await
     }
 }

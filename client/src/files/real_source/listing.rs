@@ -48,7 +48,8 @@ impl Lister {
     /// Lists those of the directories that are small and readable.
     pub async fn list_small(&self, paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
         let job = |paths: &[Vec<u8>]| {
-            let (this, paths) = (self.clone(), paths.to_vec());
+            let this = self.clone();
+            let paths = paths.to_vec();
             let open =
                 move || Vec::from_iter(paths.into_iter().map(|path| this.open(path, AHEAD_NAMES_MAX).ok()?));
             compute(&*self.threads, open)
@@ -104,7 +105,9 @@ impl RealListing {
         let pages_max = if threads.is_slow() { SLOW_PAGES } else { threads.width().clamp(2, SLOW_PAGES) };
         while self.ahead.len() < pages_max && left.len() > 0 {
             let page = Vec::from_iter(left.by_ref().take(entries.lister.page_entries()));
-            let (entries, count, (send, receive)) = (entries.clone(), page.len(), oneshot::channel());
+            let entries = entries.clone();
+            let count = page.len();
+            let (send, receive) = oneshot::channel();
             let describe = move || entries.lister.threads.timed(|| (entries.describe(page), count));
             // The receiver is gone if the backup was cancelled.
             threads.submit(Box::new(move || drop(send.send(describe()))));

@@ -55,7 +55,8 @@ pub(super) struct NewFile {
 
 impl NewFile {
     fn of(fd: &OwnedFd) -> Option<Self> {
-        let (stat, list) = (fs::fstat(fd).ok()?, xattr::list(|buffer| fs::flistxattr(fd, buffer)).ok()?);
+        let stat = fs::fstat(fd).ok()?;
+        let list = xattr::list(|buffer| fs::flistxattr(fd, buffer)).ok()?;
         let inherits_xattrs = unwanted(&list, &Meta::default()).next().is_some();
         Some(NewFile { owner: (stat.st_uid, stat.st_gid), inherits_xattrs, is_on_network: is_on_network(fd) })
     }
@@ -291,7 +292,8 @@ impl OpenFile {
         bytes: &[u8],
         is_there: impl Fn(Range<usize>) -> bool,
     ) -> io::Result<()> {
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         while at < bytes.len() {
             let in_block = ((offset + at as u64) % BLOCK_BYTES as u64) as usize;
             let end = (at + BLOCK_BYTES - in_block).min(bytes.len());

@@ -42,8 +42,8 @@ async fn a_directory_that_is_closed_to_its_owner_is_restored_into_again() {
     let inner = dir.path().join("closed");
     std::fs::create_dir(&inner).unwrap();
     std::fs::set_permissions(&inner, std::fs::Permissions::from_mode(0o500)).unwrap();
-    let (target, path) =
-        (target(dir.path(), WriteMode::default()).await, RelPath::root().join(b"closed").unwrap());
+    let target = target(dir.path(), WriteMode::default()).await;
+    let path = RelPath::root().join(b"closed").unwrap();
     target.make_dir(&path).await.unwrap();
     assert_eq!(std::fs::metadata(&inner).unwrap().permissions().mode() & 0o777, 0o700);
     let file = target.begin_file(&path.join(b"file").unwrap(), 0).await.unwrap();
@@ -56,12 +56,13 @@ async fn a_directory_that_is_closed_to_its_owner_is_restored_into_again() {
 #[tokio::test]
 async fn what_has_names_elsewhere_keeps_its_attributes() {
     let dir = tempfile::tempdir().unwrap();
-    let (secret, file) = (dir.path().join("secret"), dir.path().join("file"));
+    let secret = dir.path().join("secret");
+    let file = dir.path().join("file");
     std::fs::write(&secret, b"").unwrap();
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).unwrap();
     std::fs::hard_link(&secret, &file).unwrap();
-    let (target, path) =
-        (target(dir.path(), WriteMode::default()).await, RelPath::root().join(b"file").unwrap());
+    let target = target(dir.path(), WriteMode::default()).await;
+    let path = RelPath::root().join(b"file").unwrap();
     for nlink in [1, 2] {
         let meta = Meta { mode: 0o644, nlink, ..Meta::default() };
         assert!(target.set_file_meta(&path, &meta).await.is_err());
@@ -78,7 +79,8 @@ async fn a_hard_link_across_file_systems_becomes_a_copy() {
     let Some(there) = there else { return crate::testing::skip("/dev/shm is no other file system") };
     std::fs::write(here.path().join("first"), b"its bytes").unwrap();
     let at = |path: &Path| RelPath::from_path(path.as_os_str().as_bytes()).unwrap();
-    let (first, second) = (here.path().join("first"), there.path().join("second"));
+    let first = here.path().join("first");
+    let second = there.path().join("second");
     let target = target(Path::new("/"), WriteMode::default()).await;
     let meta = Meta { mode: 0o600, ..Meta::default() };
     let kept = target.hard_link(&at(&first), &at(&second), &meta).await.unwrap();
@@ -121,8 +123,8 @@ async fn nothing_stays_of_what_another_snapshot_had_there() {
 #[tokio::test]
 async fn two_restores_of_one_file_do_not_meet_and_what_was_left_is_cleared() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, other) =
-        (target(dir.path(), WriteMode::default()).await, target(dir.path(), WriteMode::default()).await);
+    let one = target(dir.path(), WriteMode::default()).await;
+    let other = target(dir.path(), WriteMode::default()).await;
     let path = RelPath::root().join(b"file").unwrap();
     // The leftover of a killed process.
     std::fs::write(dir.path().join(begun_name(b"file")), b"half").unwrap();
@@ -180,7 +182,8 @@ async fn owners_are_found_by_their_names_if_there_are_such() {
     if !rustix::process::geteuid().is_root() {
         return crate::testing::skip("only root can change file owners");
     }
-    let (dir, path) = (tempfile::tempdir().unwrap(), RelPath::root().join(b"file").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let path = RelPath::root().join(b"file").unwrap();
     for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("no such user", true, 1)] {
         let target = target(dir.path(), WriteMode { owners_by_name, ..WriteMode::default() }).await;
         let meta = Meta { uid: 1, gid: 1, user: name.into(), group: name.into(), ..Meta::default() };
@@ -194,7 +197,8 @@ async fn owners_are_found_by_their_names_if_there_are_such() {
 #[tokio::test]
 async fn a_file_that_its_owner_may_not_read_is_opened_for_its_attributes() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, path) = (dir.path().join("shadow"), RelPath::root().join(b"shadow").unwrap());
+    let file = dir.path().join("shadow");
+    let path = RelPath::root().join(b"shadow").unwrap();
     std::fs::write(&file, b"").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
     // Call the fallback directly, because root is never refused.

@@ -49,13 +49,15 @@ fn entry(name: Vec<u8>, mark: u64) -> Entry {
 }
 
 fn build(keys: &RepoKeys, entries: &[Entry]) -> (Root, Vec<NewChunk>) {
-    let (mut builder, mut chunks) = (DirBuilder::new(keys.clone()), Vec::new());
+    let mut builder = DirBuilder::new(keys.clone());
+    let mut chunks = Vec::new();
     entries.iter().for_each(|entry| builder.push(entry, &mut chunks).unwrap());
     (builder.finish(&mut chunks), chunks)
 }
 
 async fn read_all(source: Arc<Memory>, root: ChunkId) -> Result<Vec<Entry>> {
-    let (mut iter, mut entries) = (DirIter::new(source, root), Vec::new());
+    let mut iter = DirIter::new(source, root);
+    let mut entries = Vec::new();
     while let Some(entry) = iter.next().await? {
         entries.push(entry);
     }
@@ -102,7 +104,8 @@ proptest! {
 
     #[test]
     fn a_file_of_any_number_of_chunks_reads_back(count in 0usize..3_000, seed: u64) {
-        let (mut builder, mut chunks) = (ContentBuilder::new(keys()), Vec::new());
+        let mut builder = ContentBuilder::new(keys());
+        let mut chunks = Vec::new();
         let mut id = [0; 32];
         let list: Vec<ContentChunk> = (0..count as u64).map(|n| {
             id[..8].copy_from_slice(&farshore_core::host::task::splitmix(seed, n).to_le_bytes());
@@ -113,7 +116,9 @@ proptest! {
         let content = builder.finish(&mut chunks);
         prop_assert_eq!(matches!(content, Content::Inline(_)), count <= CONTENT_INLINE_MAX);
         let mut iter = ContentIter::new(memory(&chunks), &content);
-        let (mut offset, mut found, mut visited) = (0, Vec::new(), BTreeSet::new());
+        let mut offset = 0;
+        let mut found = Vec::new();
+        let mut visited = BTreeSet::new();
         while let Some(placed) = block(iter.next()).unwrap() {
             prop_assert_eq!(placed.offset, offset);
             offset += u64::from(placed.len);
@@ -128,7 +133,8 @@ proptest! {
 
 #[test]
 fn a_change_in_a_large_directory_makes_few_new_chunks() {
-    let (keys, mut entries) = (keys(), numbered(50_000));
+    let keys = keys();
+    let mut entries = numbered(50_000);
     let (before, chunks) = build(&keys, &entries);
     assert!(before.level >= 1 && chunks.len() > 200, "{} chunks, level {}", chunks.len(), before.level);
     let known: BTreeSet<ChunkId> = chunks.iter().map(|c| c.id).collect();
@@ -206,7 +212,8 @@ fn countless_ways_to_an_empty_leaf_are_damage() {
 /// Entries that no lookup can find must fail `check` instead of being silently omitted by `copy`.
 #[test]
 fn a_link_with_a_wrong_name_is_damage() {
-    let (top, leaf) = (ChunkId([1; 32]), ChunkId([0; 32]));
+    let top = ChunkId([1; 32]);
+    let leaf = ChunkId([0; 32]);
     for (first, is_sound) in [(b"a", true), (b"b", false)] {
         let links = [vec![1, 1, 1], encode(&Link { first: first.into(), weight: 1, id: leaf })].concat();
         let entries = [vec![1, 1, 0], encode(&entry(b"a".into(), 1))].concat();

@@ -25,7 +25,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 async fn existing_files_are_replaced_and_links_in_the_target_are_not_followed() {
     let (p, files) = plant(200_000).await;
     let repo = p.repository().await;
-    let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
     std::fs::write(elsewhere.path().join("victim"), b"old").unwrap();
     std::fs::create_dir_all(dir.path().join("home/x")).unwrap();
     std::fs::write(dir.path().join("home/x/empty"), b"not empty").unwrap();
@@ -67,7 +68,8 @@ async fn what_is_there_already_is_left_alone() {
 #[tokio::test]
 async fn resume_verifies_files_written_before_the_last_boot() {
     let (p, files) = plant(200_000).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     let lost = dir.path().join("home/x/deep/f010");
     let mtime = rustix::fs::stat(&lost).unwrap();
@@ -92,7 +94,8 @@ async fn resume_verifies_files_written_before_the_last_boot() {
 #[tokio::test]
 async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
     let (p, _) = plant(200_000).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     let big = dir.path().join("home/x/big");
     let before = std::fs::metadata(&big).unwrap().ino();
@@ -112,9 +115,11 @@ async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
 #[tokio::test]
 async fn newer_hard_links_are_kept_and_kept_files_are_not_linked_to() {
     let (p, files) = plant(200_000).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
-    let (first, second) = (dir.path().join("home/x/big"), dir.path().join("home/x/zz-link"));
+    let first = dir.path().join("home/x/big");
+    let second = dir.path().join("home/x/zz-link");
     let newer = |path: &Path| {
         std::fs::remove_file(path).unwrap();
         std::fs::write(path, b"newer").unwrap();
@@ -221,7 +226,8 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
     };
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     let outside = extra("home/y/kept");
-    let (inside, below) = (extra("home/x/deep/extra"), extra("home/x/more/and/more"));
+    let inside = extra("home/x/deep/extra");
+    let below = extra("home/x/more/and/more");
     let hidden = extra("home/x/more/and/deep/extra");
     let link = dir.path().join("home/x/link to outside");
     std::os::unix::fs::symlink(dir.path().join("home/y"), &link).unwrap();
@@ -327,8 +333,10 @@ async fn equal_files_that_were_linked_since_become_several_again() {
     };
     let root = p.dir(vec![file(b"a", 0o600), file(b"b", 0o644)]).await;
     p.snapshot(1, "h", root).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
-    let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
+    let a = dir.path().join("a");
+    let b = dir.path().join("b");
     for overwrite in [Overwrite::Always, Overwrite::IfChanged, Overwrite::Resume] {
         restore(&repo, b"latest", Options::default(), dir.path()).await;
         std::fs::remove_file(&b).unwrap();
@@ -345,7 +353,8 @@ async fn equal_files_that_were_linked_since_become_several_again() {
 #[tokio::test]
 async fn what_has_changed_its_kind_gives_way_with_delete() {
     let (p, files) = plant(200_000).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     let at = |name: &str| dir.path().join("home/x").join(name);
     for name in ["empty", "link", "zz-link"] {
@@ -455,7 +464,8 @@ async fn an_entry_listed_under_another_name_is_not_deleted() {
     let left_out = (0..PAGE_ROWS_MAX).map(|n| entry(format!("No-{n:04}").as_bytes(), Node::Fifo));
     let root = p.dir(left_out.chain([entry(b"Photos", Node::Dir { root: photos })]).collect()).await;
     p.snapshot(1, "h", root).await;
-    let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
     let (snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
     let exclude = vec![Pattern::parse(b"No-*", Case::Kept).unwrap()];
     let select = Select { exclude, ..Select::default() };

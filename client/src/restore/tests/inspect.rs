@@ -31,7 +31,8 @@ async fn listing_goes_down_only_if_asked() {
 #[tokio::test(start_paused = true)]
 async fn a_check_names_what_is_bad_and_where() {
     let (p, _) = plant(200_000).await;
-    let (repo, deep) = (p.repository().await, check::Options { read: Subset::All });
+    let repo = p.repository().await;
+    let deep = check::Options { read: Subset::All };
     let report = repo.check(deep, &Silent).await.unwrap();
     report.verdict().unwrap();
     assert!(report.packs > 10 && report.chunks > 400 && report.shards == report.packs * 6);
@@ -61,7 +62,9 @@ async fn a_snapshot_that_does_not_open_leaves_the_others_within_reach() {
         assert_eq!(key.1, record.id);
         record.sealed[40] ^= 1;
     }
-    let (repo, all, dir) = (p.repository().await, Filter::default(), tempfile::tempdir().unwrap());
+    let repo = p.repository().await;
+    let all = Filter::default();
+    let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     assert_files(dir.path(), &files);
     assert!(matches!(repo.resolve(b"cdcd", &all).await, Err(Error::Corrupt { .. })));
@@ -101,7 +104,8 @@ async fn a_check_of_parts_reads_everything_in_turn_and_names_the_files_of_a_lost
     }
     assert_eq!(parts, all.packs, "each pack is in one part");
     let share = Share::Percent(30.0);
-    let (mut next, mut read) = (PackNo(0), 0);
+    let mut next = PackNo(0);
+    let mut read = 0;
     for _ in 0..4 {
         let report = run(Subset::From(next, share)).await;
         next = report.next.unwrap();

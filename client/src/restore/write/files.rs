@@ -81,7 +81,8 @@ struct Files {
 
 impl Files {
     fn new(files: Vec<Prepared>) -> Self {
-        let (mut slots, mut uses) = (Vec::with_capacity(files.len()), BTreeMap::<ChunkId, Vec<Use>>::new());
+        let mut slots = Vec::with_capacity(files.len());
+        let mut uses = BTreeMap::<ChunkId, Vec<Use>>::new();
         for (slot, Prepared { file, pieces, open }) in files.into_iter().enumerate() {
             for placed in &file.uses {
                 uses.entry(placed.stored().id).or_default().push(Use { slot, placed: *placed });
@@ -101,9 +102,11 @@ impl Files {
         while let Some(at) = self.large.pop_first() {
             let slot = &mut self.slots[at];
             if let State::Large(open) = &mut slot.state {
-                let (open, pieces) = (open.take(), std::mem::take(&mut slot.pieces));
+                let open = open.take();
+                let pieces = std::mem::take(&mut slot.pieces);
                 let is_last = slot.missing == 0 && slot.file.end == FileEnd::Done;
-                let (bytes, file) = (len_of(&pieces), whole_file(&slot.file, pieces));
+                let bytes = len_of(&pieces);
+                let file = whole_file(&slot.file, pieces);
                 slot.state = State::Busy;
                 return Some(Box::pin(async move {
                     Written::Large(at, bytes, write_large(target, open, file, is_last).await)
@@ -114,7 +117,9 @@ impl Files {
     }
 
     fn write_small<'t>(&mut self, target: &'t dyn Target) -> BoxFuture<'t, Written> {
-        let (mut slots, mut batch, before) = (Vec::new(), Vec::new(), self.small_bytes);
+        let mut slots = Vec::new();
+        let mut batch = Vec::new();
+        let before = self.small_bytes;
         while batch.len() < SMALL_FILES_BATCH
             && before - self.small_bytes < BATCH_BYTES
             && let Some(at) = self.small.pop_first()
@@ -159,7 +164,8 @@ impl Writer<'_> {
     pub async fn files(&mut self, files: Vec<Prepared>, reading: &mut Reading, budget: Budget) {
         let mut files = Files::new(files);
         (0..files.slots.len()).for_each(|at| self.advance(&mut files, at));
-        let (mut jobs, mut is_reading) = (FuturesUnordered::new(), true);
+        let mut jobs = FuturesUnordered::new();
+        let mut is_reading = true;
         loop {
             while jobs.len() <= budget.jobs()
                 && let Some(job) = files.next_job(self.target, is_reading)

@@ -26,7 +26,8 @@ impl LocalNet {
     /// The network of the cluster in `dir`. `nodes` are the advertised and the listen addresses of
     /// those that run in this process.
     pub fn new(dir: &Path, nodes: impl IntoIterator<Item = (String, String)>) -> Self {
-        let (sockets, advertised) = (dir.join(Self::SOCKETS_DIR), nodes.into_iter().collect());
+        let sockets = dir.join(Self::SOCKETS_DIR);
+        let advertised = nodes.into_iter().collect();
         LocalNet { sockets, advertised, listeners: Mutex::default() }
     }
 }
@@ -43,7 +44,8 @@ impl Net for LocalNet {
     }
 
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        let (tcp, (sender, memory)) = (TcpNet.listen(addr).await?, mpsc::channel(HANDSHAKES_MAX));
+        let tcp = TcpNet.listen(addr).await?;
+        let (sender, memory) = mpsc::channel(HANDSHAKES_MAX);
         self.listeners.lock().expect("lock poisoned").insert(addr.into(), sender);
         Ok(Box::new(LocalListener { tcp, memory }))
     }

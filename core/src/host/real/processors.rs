@@ -110,7 +110,8 @@ mod tests {
     /// Disk-bound lookups must not delay votes, heartbeats or other jobs.
     #[tokio::test]
     async fn disk_bound_jobs_take_no_cpu_slot() {
-        let (on, disk) = (Processors::new(), Arc::new(tokio::sync::Mutex::new(())));
+        let on = Processors::new();
+        let disk = Arc::new(tokio::sync::Mutex::new(()));
         let busy = disk.lock().await;
         for _ in 0..=on.width() {
             let disk = disk.clone();

@@ -76,9 +76,11 @@ impl Plan {
         let leave = |node: &NodeRecord| {
             if node.state == NodeState::Lost { Change::Remove(node.id) } else { Change::Drain(node.id) }
         };
-        let (changes, mut added) = (Vec::from_iter(self.removals.iter().map(leave)), Vec::new());
+        let changes = Vec::from_iter(self.removals.iter().map(leave));
+        let mut added = Vec::new();
         for (at, new) in self.additions.iter().enumerate() {
-            let (zone, capacity) = (Some(new.zone.clone()), new.capacity);
+            let zone = Some(new.zone.clone());
+            let capacity = new.capacity;
             added.push(NodeRecord { zone, capacity, ..hypothetical_node(at, new.label.as_str())? });
         }
         let mut lines = growth::describe_recoding(growth::predict(client, &changes, &added).await?.as_ref());

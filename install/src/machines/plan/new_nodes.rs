@@ -80,8 +80,8 @@ pub(super) async fn plan(
     survey: &mut Survey<'_>,
 ) -> Result<(), Exit> {
     for node in given {
-        let (address, is_member) =
-            (&node.address, survey.node_at(&node.address).map(|found| found.id()).transpose()?);
+        let address = &node.address;
+        let is_member = survey.node_at(&node.address).map(|found| found.id()).transpose()?;
         if plan.members.iter().any(|member| Some(member.id) == is_member) {
             continue;
         }

@@ -111,7 +111,8 @@ impl Server<'_> {
                 let name =
                     welcome.operator.as_ref().map_or(&*welcome.repository, |operator| operator.name.as_str());
                 let key = self.key(&name.parse().map_err(Exit::failure)?)?;
-                let (cluster, endpoints) = (parse_cluster(&cluster)?, welcome.endpoints.clone());
+                let cluster = parse_cluster(&cluster)?;
+                let endpoints = welcome.endpoints.clone();
                 let profile = Profile { cluster, endpoints, ca_cert: ca_pem, cert: cert_pem, key };
                 joining::finish(&profile, &welcome, self.global).await?;
             }
@@ -180,7 +181,8 @@ impl Staged {
     /// The program that it replaces stays as `farshore.old`.
     fn install(&mut self) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let (installed, old) = (path.with_extension(""), path.with_extension("old"));
+        let installed = path.with_extension("");
+        let old = path.with_extension("old");
         File::open(path)?.sync_all()?;
         if installed.exists() {
             fs::copy(&installed, old)?;

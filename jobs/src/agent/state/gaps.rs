@@ -154,7 +154,9 @@ mod tests {
 
     #[test]
     fn a_new_path_is_a_new_problem_however_many_there_are() {
-        let (mut gaps, mut found, mut seen) = (Gaps::default(), Vec::new(), BTreeSet::new());
+        let mut gaps = Gaps::default();
+        let mut found = Vec::new();
+        let mut seen = BTreeSet::new();
         for night in 0..100 {
             found.push(Gap { path: format!("/{night}"), error: Some("denied".into()) });
             gaps = gaps.after(&found, &[], 2 * night);

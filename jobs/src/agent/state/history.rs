@@ -266,7 +266,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded_and_shows_a_killed_run() {
-        let (state, job) = (tempfile::tempdir().unwrap(), "a".parse().unwrap());
+        let state = tempfile::tempdir().unwrap();
+        let job = "a".parse().unwrap();
         let history = || History::of(state.path(), &job);
         (0..RUNS_KEPT).for_each(|_| history().begin(Kind::Backup, false).finish(Ok(None)));
         let last = history().begin(Kind::Backup, false);

@@ -132,7 +132,8 @@ impl Store {
 
     /// Drops the state of other jobs, and starts the clocks of new ones.
     pub(crate) fn set_jobs(&self, names: impl Iterator<Item = Name>, now_ms: u64) {
-        let (mut known, dir) = (self.jobs.lock().expect("lock poisoned"), self.file.with_file_name(""));
+        let mut known = self.jobs.lock().expect("lock poisoned");
+        let dir = self.file.with_file_name("");
         let record = |name: Name| {
             let record = known.get(&name).cloned().unwrap_or_else(|| Record::new(now_ms));
             (name.clone(), Record { results: Some(record.results(&dir, &name, now_ms)), ..record })
@@ -238,7 +239,8 @@ mod tests {
     #[test]
     fn state_survives_a_restart_and_is_locked_against_a_second_agent() {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b): (Name, Name) = ("a".parse().unwrap(), "b".parse().unwrap());
+        let a: Name = "a".parse().unwrap();
+        let b: Name = "b".parse().unwrap();
         let open = |names: &[&Name], now| {
             Store::open(dir.path(), names.iter().map(|name| (*name).clone()), now).unwrap()
         };
@@ -279,7 +281,8 @@ mod tests {
     /// A laptop that is off at every scheduled time must still catch up.
     #[test]
     fn a_job_that_has_never_run_is_known_after_a_restart() {
-        let (dir, a) = (tempfile::tempdir().unwrap(), "a".parse::<Name>().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let a = "a".parse::<Name>().unwrap();
         for now in [5, 9] {
             let store = Store::open(dir.path(), std::iter::once(a.clone()), now).unwrap().unwrap();
             assert_eq!(store.get(&a).served_ms, 5);

@@ -33,7 +33,8 @@ fn family_table(scrape: &str, select: impl Fn(&str) -> bool) -> String {
     let mut table = "| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
     for family in scrape.split("# HELP ").skip(1) {
         let [help, kind, sample, ..] = family.lines().collect::<Vec<_>>()[..] else { panic!("{family}") };
-        let ((name, help), (_, kind)) = (help.split_once(' ').unwrap(), kind.rsplit_once(' ').unwrap());
+        let (name, help) = help.split_once(' ').unwrap();
+        let (_, kind) = kind.rsplit_once(' ').unwrap();
         let labels =
             sample.split(['{', ',']).filter_map(|pair| Some(format!("`{}`", pair.split_once('=')?.0)));
         if select(name) {
@@ -45,7 +46,8 @@ fn family_table(scrape: &str, select: impl Fn(&str) -> bool) -> String {
 
 #[test]
 fn the_reference_page_is_current() {
-    let (leader, follower) = (scrape(1), scrape(2));
+    let leader = scrape(1);
+    let follower = scrape(2);
     let every_node = family_table(&follower, |_| true);
     let leader_only = family_table(&leader, |name| !follower.contains(&format!("# HELP {name} ")));
     let page = format!("{INTRODUCTION}\n## Every node\n\n{every_node}\n## The leader only\n\n{leader_only}");
@@ -185,7 +187,8 @@ fn the_alert_rules_are_current() {
 
 #[test]
 fn the_dashboard_uses_existing_metrics() {
-    let (text, dashboard) = (scrape(1), include_str!("../../../../deploy/monitoring/grafana.json"));
+    let text = scrape(1);
+    let dashboard = include_str!("../../../../deploy/monitoring/grafana.json");
     let words = dashboard.split(|c: char| !c.is_alphanumeric() && c != '_');
     let names: BTreeSet<&str> = words.filter(|word| word.starts_with("farshore_")).collect();
     assert!(names.len() > 10);

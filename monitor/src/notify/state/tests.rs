@@ -73,7 +73,8 @@ fn a_problem_is_reported_once_even_across_restarts() {
 
 #[test]
 fn a_problem_of_the_cluster_must_last_and_stay_away() {
-    let (mut rig, down) = (Rig::new("json"), [Finding::new(Code::ClusterUnreachable, "starting", "")]);
+    let mut rig = Rig::new("json");
+    let down = [Finding::new(Code::ClusterUnreachable, "starting", "")];
     assert_eq!([rig.run(1, &down), rig.run(5, &[]), rig.run(1, &down)].concat(), []);
     rig.restart();
     assert_eq!(rig.run(1, &down), [], "the time before the restart does not count");
@@ -96,7 +97,9 @@ fn a_flapping_problem_stays_open() {
 
 #[test]
 fn changes_beyond_the_rate_limit_are_merged() {
-    let (mut rig, mut found, mut sent) = (Rig::new("slack"), Vec::new(), 0);
+    let mut rig = Rig::new("slack");
+    let mut found = Vec::new();
+    let mut sent = 0;
     for job in 0..30 {
         found.push(failure(&job.to_string(), 1));
         rig.observe(&found);
@@ -151,7 +154,8 @@ fn only_a_dead_mans_switch_hears_of_every_good_backup() {
 
 #[test]
 fn a_failed_job_is_not_announced_again_when_it_becomes_late() {
-    let (mut rig, late) = (Rig::new("json"), Subject::job("a", "r").finding(Code::RpoMissed, "is late", ""));
+    let mut rig = Rig::new("json");
+    let late = Subject::job("a", "r").finding(Code::RpoMissed, "is late", "");
     assert_eq!(rig.run(5, &failed()), [Phase::New]);
     assert_eq!(rig.run(5, &[failure("a", 1), late.clone()]), []);
     assert_eq!(rig.run(90, &[]), [Phase::Resolved; 2]);

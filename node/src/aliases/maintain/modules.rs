@@ -59,7 +59,9 @@ pub mod compact {
         earned: Instant,
         until: Instant,
     ) -> Result<u64, WorkFailed> {
-        let (health, peer_health, requests) = (&shared.health, &shared.reached, &shared.collecting);
+        let health = &shared.health;
+        let peer_health = &shared.reached;
+        let requests = &shared.collecting;
         let ctx = shared.context();
         gc::compact::Compactor {
             is_requested: true,

@@ -93,7 +93,9 @@ fn place_node(tx: &Tx, new: &NodeRecord) -> Result<Option<Act>, CatalogueError> 
     if tx.get::<Nodes>(id)?.as_ref().is_some_and(same) {
         return Ok(None);
     }
-    let (name, region, zone) = (name.clone(), region.clone(), zone.clone());
+    let name = name.clone();
+    let region = region.clone();
+    let zone = zone.clone();
     Ok(Some(Act::PlaceNode { node: *id, name, region, zone, capacity: *capacity }))
 }
 
@@ -145,7 +147,8 @@ pub(super) fn record_act(
 ) -> Result<(), CatalogueError> {
     let Some(outcome) = outcome_of(&act, reply, changed) else { return Ok(()) };
     let (head, time_ms) = next_link(tx)?;
-    let (seq, actor) = (head.seq + 1, actor.clone());
+    let seq = head.seq + 1;
+    let actor = actor.clone();
     let entry = AuditEntry { seq, time_ms, index, actor, act, outcome };
     tx.put::<Audits>(&AuditKey(seq), &AuditRecord::behind(head.hash, entry))
 }
@@ -172,7 +175,8 @@ pub(super) fn record_event(
 /// cannot be corrected, so they do not follow a long jump until it is accepted.
 fn next_link(tx: &Tx) -> Result<(AuditHead, u64), CatalogueError> {
     let (head, last_ms) = last_audit(tx, &tx.state)?;
-    let (now_ms, witnessed_ms) = (tx.state.time_ms, time::witnessed_ms(tx)?);
+    let now_ms = tx.state.time_ms;
+    let witnessed_ms = time::witnessed_ms(tx)?;
     let time_ms = if now_ms - witnessed_ms > CLOCK_JUMP_REPORTED_MS { witnessed_ms } else { now_ms };
     Ok((head, time_ms.max(last_ms)))
 }

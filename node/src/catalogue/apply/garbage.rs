@@ -111,7 +111,8 @@ pub(super) fn revive_referenced(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Re
 pub(super) fn drop_dead(tx: &mut Tx, which: &[CondemnedPack], looked: u64) -> Outcome {
     check_len(which.len(), GARBAGE_PACKS_MAX, "packs")?;
     let oldest = oldest_sessions(tx)?;
-    let (mut count, mut chunks) = (0, 0);
+    let mut count = 0;
+    let mut chunks = 0;
     for CondemnedPack { no, at } in which {
         let Some(pack) = tx.get::<Packs>(no)? else { continue };
         let key = (pack.repo, *no);
@@ -133,7 +134,8 @@ pub(super) fn drop_dead(tx: &mut Tx, which: &[CondemnedPack], looked: u64) -> Ou
 }
 
 fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
-    let (repo, no) = (pack.repo, pack.no);
+    let repo = pack.repo;
+    let no = pack.no;
     let ids = tx.get::<PackChunks>(&no)?.unwrap_or_default();
     // These stay marked as condemned, because their other packs may be.
     let elsewhere = locations::remove(tx, pack, &ids)?;

@@ -13,7 +13,8 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
     if !tx.has::<Repos>(&repo)? {
         return Err(Refusal::NoRepo.into());
     }
-    let (key, now) = (JobKey { repo, name: name.to_string() }, tx.state.time_ms);
+    let key = JobKey { repo, name: name.to_string() };
+    let now = tx.state.time_ms;
     let known = tx.get::<Jobs>(&key)?;
     if *report == JobReport::Gone {
         if known.is_some() {

@@ -219,7 +219,8 @@ fn create_repository(tx: &mut Tx, repo: &RepoRecord) -> Outcome {
         return Err(Refusal::Malformed("repository configuration or key slots are too large".into()).into());
     }
     let name = NameKey(repo.name.as_str().into());
-    let (by_id, by_name) = (tx.get::<Repos>(&repo.id)?, tx.get::<RepoNames>(&name)?);
+    let by_id = tx.get::<Repos>(&repo.id)?;
+    let by_name = tx.get::<RepoNames>(&name)?;
     match (by_id, by_name) {
         (None, None) => {
             tx.put::<Repos>(&repo.id, repo)?;

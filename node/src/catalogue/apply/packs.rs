@@ -60,7 +60,9 @@ pub(super) fn commit_one(
     }
     let former = |recoding: Recoding| recoding.former.admits(pack.scheme);
     if !repo.policy.admits(pack.scheme) && !tx.get::<Recodings>(&repo.id)?.is_some_and(former) {
-        let (scheme, spread, policy) = (pack.scheme, pack.scheme.spread(), repo.policy);
+        let scheme = pack.scheme;
+        let spread = pack.scheme.spread();
+        let policy = repo.policy;
         return Err(malformed(format!(
             "pack {}: no {scheme} with {spread} in a region survives the policy's \"{policy}\"",
             pack.id
@@ -154,7 +156,8 @@ fn explain_floor(tx: &Tx, pack: &PackCommit, left: usize, floor_nodes: u8) -> Re
         (false, 0) => format!("not up: {}", away.join(", ")),
         (false, more) => format!("not up: {} and {more} more", away.join(", ")),
     };
-    let (n, k) = (pack.scheme.n(), pack.scheme.k());
+    let n = pack.scheme.n();
+    let k = pack.scheme.k();
     Ok(format!(
         "{held} of {n} shards are held, {left} would be left after losing nodes: {floor_nodes}, needed are {k}; {away}"
     ))
@@ -221,11 +224,14 @@ fn record_chunks(
     chunks: &[ChunkSpan],
     mut position: impl FnMut(&Tx, &ChunkSpan, &[ChunkRecord]) -> Result<Option<usize>, Stop>,
 ) -> Result<Vec<Ordinal>, Stop> {
-    let (repo, mut given) = (pack.repo, vec![Ordinal(0); chunks.len()]);
-    let (mut unused, mut arrived, mut moved) =
-        (Vec::new(), Vec::new(), BTreeMap::<PackNo, Vec<Ordinal>>::new());
+    let repo = pack.repo;
+    let mut given = vec![Ordinal(0); chunks.len()];
+    let mut unused = Vec::new();
+    let mut arrived = Vec::new();
+    let mut moved = BTreeMap::<PackNo, Vec<Ordinal>>::new();
     for index in key_order(chunks.iter().map(|span| &span.id)) {
-        let (at, span) = (Ordinal(pack.first_ordinal.0 + index as u64), &chunks[index]);
+        let at = Ordinal(pack.first_ordinal.0 + index as u64);
+        let span = &chunks[index];
         let mut known = duplicates::locations(tx, &tx.state, (repo, span.id))?;
         let ordinal = known.first().map_or(at, |chunk| chunk.ordinal);
         let here = ChunkRecord { ordinal, pack: pack.no, offset: span.offset, len: span.len };

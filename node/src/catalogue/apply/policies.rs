@@ -72,7 +72,8 @@ pub(super) fn adapt(
 
 /// Stores the repository with its new policy, and marks its packs of other schemes for re-encoding.
 fn recode(tx: &mut Tx, repo: &RepoRecord, former: Policy, scheme: Scheme) -> Result<(), Stop> {
-    let (policy, before) = (repo.policy, tx.state.next_pack);
+    let policy = repo.policy;
+    let before = tx.state.next_pack;
     if !policy.admits(scheme) {
         let what = format!("{scheme} with {} in a region does not survive \"{policy}\"", scheme.spread());
         return Err(Refusal::Malformed(what).into());

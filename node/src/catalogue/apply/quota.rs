@@ -39,7 +39,8 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
 /// Computes usage from scratch. The cost grows with the repository, but is paid only when a quota
 /// is first set.
 fn compute_usage(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
-    let (mut bytes, mut span) = (0, Span::within(&repo));
+    let mut bytes = 0;
+    let mut span = Span::within(&repo);
     loop {
         let rows = tx.scan::<OrdinalPacks>(&span, PAGE)?;
         let Some((last, _)) = rows.last() else { return Ok(bytes) };

@@ -100,7 +100,8 @@ fn describe(
 
 pub(super) fn forget(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], bypass: bool) -> Outcome {
     check_len(which)?;
-    let (settings, now_ms) = (settings_of(tx, repo)?, tx.state.time_ms);
+    let settings = settings_of(tx, repo)?;
+    let now_ms = tx.state.time_ms;
     let mut count = 0;
     for id in which {
         let key = (repo, *id);
@@ -158,7 +159,8 @@ fn undelete(tx: &mut Tx, repo: RepoId, which: &[SnapshotId]) -> Outcome {
 
 fn purge(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], early: bool) -> Outcome {
     check_len(which)?;
-    let (trash_ms, now_ms) = (settings_of(tx, repo)?.trash_ms(), time::witnessed_ms(tx)?);
+    let trash_ms = settings_of(tx, repo)?.trash_ms();
+    let now_ms = time::witnessed_ms(tx)?;
     let mut count = 0;
     for id in which {
         let key = (repo, *id);

@@ -110,7 +110,8 @@ fn claim_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
 
 /// Checks that every chunk exists, and revives the condemned packs that hold any of them.
 fn require_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
-    let (mut gone, mut condemned) = (Vec::new(), false);
+    let mut gone = Vec::new();
+    let mut condemned = false;
     let next = tx.get::<NextOrdinals>(&repo)?.unwrap_or_default();
     for no in live.segments().take_while(|no| no.0 * SEGMENT < next.0) {
         let Some(segment) = tx.get::<Segments>(&(repo, no))? else { continue };
@@ -156,7 +157,8 @@ fn committed_reply(
 /// Counts the snapshot's degraded packs. The scan is bounded, so the result is a lower bound when
 /// very many packs are degraded.
 fn count_degraded(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, CatalogueError> {
-    let (mut count, mut scanned) = (0, 0);
+    let mut count = 0;
+    let mut scanned = 0;
     let mut span = Span::all();
     while !live.is_empty() && scanned < DEGRADED_SCAN_ROWS_MAX && count < PAGE_ROWS_MAX {
         let rows = tx.scan::<UnderTargets>(&span, PAGE_ROWS_MAX)?;

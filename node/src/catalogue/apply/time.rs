@@ -85,7 +85,8 @@ fn redate_snapshots(
     if settings.last_committed_ms <= shift.to_ms {
         return Ok(());
     }
-    let (mut future, mut last_ms) = (Vec::new(), 0);
+    let mut future = Vec::new();
+    let mut last_ms = 0;
     let mut note = |_: &mut Tx, key: (RepoId, SnapshotId), row: SnapshotRecord| {
         if row.committed_ms > shift.to_ms {
             future.push((row.committed_ms, key));

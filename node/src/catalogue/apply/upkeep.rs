@@ -62,7 +62,9 @@ pub(super) fn migrate(
     }
     intent.staged.retain(|staged| !leaving.contains(&staged.node()));
     intent.leaving.extend(&leaving);
-    let (from, to, since_ms) = (from.clone(), to.clone(), tx.state.time_ms);
+    let from = from.clone();
+    let to = to.clone();
+    let since_ms = tx.state.time_ms;
     tx.put::<Migrations>(&key(&from), &Migration { from: from.clone(), to, cold, since_ms, nodes: leaving })?;
     advance_epoch(tx, intent, request)
 }

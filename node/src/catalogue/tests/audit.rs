@@ -125,7 +125,8 @@ fn repo_audited(
             if done && row(before) == row(after) {
                 return None;
             }
-            let (before, after) = (AuditHash(expected), AuditHash(sealed_hash(&sealed)));
+            let before = AuditHash(expected);
+            let after = AuditHash(sealed_hash(&sealed));
             RepoAct::Describe { snapshot, before, after }
         }
         RepoChange::SetKeySlots { slots: new, .. } => {
@@ -134,7 +135,8 @@ fn repo_audited(
                 return None;
             }
             let hash = |slots: &[Vec<u8>]| AuditHash(slots_hash(slots));
-            let (before, after) = (hash(&old), hash(&new));
+            let before = hash(&old);
+            let after = hash(&new);
             RepoAct::SetKeySlots { was: old.len() as u32, now: new.len() as u32, before, after }
         }
         _ => return None,
@@ -143,7 +145,8 @@ fn repo_audited(
 
 /// The records of a view, whose chain must verify.
 pub(super) fn records(view: &View) -> Vec<AuditRecord> {
-    let (mut check, mut records) = (AuditCheck::default(), Vec::new());
+    let mut check = AuditCheck::default();
+    let mut records = Vec::new();
     loop {
         let rows = view.audit(check.head().seq + 1, 7).unwrap();
         if rows.is_empty() {
@@ -222,7 +225,8 @@ fn an_attempt_to_forget_what_is_locked_is_recorded_and_changes_nothing_else() {
 fn a_locked_snapshots_description_cannot_be_overwritten() {
     let mut acting = Acting::begin();
     let known = snapshot(1, 0, &[], 0);
-    let (id, expected) = (known.id, known.sealed_hash());
+    let id = known.id;
+    let expected = known.sealed_hash();
     let rubbish = RepoChange::Describe { snapshot: id, expected, sealed: vec![1], tags: vec![] };
     let lock = RepoLock { mode: LockMode::Governance, for_ms: 100 };
     acting.change(RepoChange::Lock { lock: Some(lock), bypass: false });

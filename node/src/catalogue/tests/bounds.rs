@@ -57,7 +57,8 @@ fn a_page_of_packs_is_found_without_reading_those_before() {
 fn large_rows_are_exported_and_deleted_in_small_batches() {
     let (catalogue, scanned) = watched();
     let holders = (1..=6).map(Some).collect::<Vec<_>>();
-    let (session, repo) = (SessionId([0; 16]), RepoId([0; 16]));
+    let session = SessionId([0; 16]);
+    let repo = RepoId([0; 16]);
     let mut commands = vec![Command::CommitPacks { session, packs: vec![pack(0, &holders)] }];
     for which in 4..12 {
         let sealed = vec![which; SNAPSHOT_SEALED_BYTES_MAX];

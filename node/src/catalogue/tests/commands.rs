@@ -274,7 +274,8 @@ fn change() -> impl Strategy<Value = RepoChange> {
             RepoChange::SetKeySlots { expected: slots_hash(&before), slots }
         }),
         4 => ((0..5u8), described(), described(), 0..3usize).prop_map(|(s, before, sealed, tags)| {
-            let (snapshot, expected) = (SnapshotId([s; 32]), sealed_hash(&before));
+            let snapshot = SnapshotId([s; 32]);
+            let expected = sealed_hash(&before);
             RepoChange::Describe { snapshot, expected, sealed, tags: vec![[7; 8]; tags * 33] }
         }),
     ]
@@ -535,7 +536,8 @@ fn resolve(template: Template, model: &Model) -> Command {
             Command::Swept { copies: model.condemned.iter().take(copies).copied().collect() }
         }
         Template::Migration { request, off, from, to, how } => {
-            let (request, epoch) = ([request; 16], model.intent.epoch.saturating_add_signed(off as i64));
+            let request = [request; 16];
+            let epoch = model.intent.epoch.saturating_add_signed(off as i64);
             let nth = model.migrations.keys().next().cloned();
             match how {
                 0..=1 => Command::Migrate { request, epoch, from, to, cold: how == 1 },
@@ -545,7 +547,8 @@ fn resolve(template: Template, model: &Model) -> Command {
         }
         Template::Verified { subject, stripes, end } => verified(model, subject, &stripes, end),
         Template::Topology { request, off, changes, stage } => {
-            let (request, epoch) = ([request; 16], model.intent.epoch.saturating_add_signed(off as i64));
+            let request = [request; 16];
+            let epoch = model.intent.epoch.saturating_add_signed(off as i64);
             if stage {
                 Command::StageTopology { request, epoch, changes }
             } else {
@@ -578,7 +581,8 @@ pub(super) fn prologue() -> Vec<Command> {
     commands.extend((1..NODES).map(|id| Command::PutNode { node: node(id) }));
     for r in 0..2 {
         commands.push(Command::CreateRepository { repo: repo(r, r, 1) });
-        let (session, repo) = (SessionId([r; 16]), RepoId([r; 16]));
+        let session = SessionId([r; 16]);
+        let repo = RepoId([r; 16]);
         commands.push(Command::OpenSession { session, repo, seen: 0 });
     }
     commands
@@ -697,7 +701,8 @@ fn random_commands_agree_with_the_model() {
                     seed[..8].copy_from_slice(&(run as u64).to_le_bytes());
                     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
                     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-                    let (mut model, catalogue) = (Model::default(), new_catalogue());
+                    let mut model = Model::default();
+                    let catalogue = new_catalogue();
                     let mut tx = catalogue.begin();
                     let template = (0..50u64, template());
                     for index in 1..=EACH as u64 {

@@ -8,7 +8,8 @@ use farshore_core::catalogue::*;
 use farshore_core::id::*;
 
 fn every<T, K: Copy>(mut page: impl FnMut(Option<K>) -> Page<T, K>) -> Vec<T> {
-    let (mut rows, mut at) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut at = None;
     loop {
         let part = page(at);
         rows.extend(part.rows);

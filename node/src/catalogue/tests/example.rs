@@ -66,7 +66,9 @@ fn a_commit_is_repeated_although_its_snapshot_was_tagged_and_forgotten_since() {
         tx.apply(index, &Proposal { time_ms: 99, actor: ACTOR, command }).unwrap()
     };
     let first = snapshot(1, 0, &[0, 1, 5], 0);
-    let (repo, id, session) = (first.repo, first.id, SessionId([0; 16]));
+    let repo = first.repo;
+    let id = first.id;
+    let session = SessionId([0; 16]);
     let commit = |snapshot: &SnapshotRecord| Command::CommitSnapshot {
         session,
         snapshot: snapshot.clone(),
@@ -104,7 +106,8 @@ fn a_compliance_lock_needs_an_administrator_from_its_level_on() {
     let change = RepoChange::LockSnapshot { snapshot: SnapshotId([1; 32]), lock, bypass: false };
     for (level, index) in [LEVEL_ADMIN_LOCKS - 1, LEVEL_ADMIN_LOCKS].into_iter().zip(100..) {
         tx.state.level = level;
-        let (actor, repo) = (Actor::Client(cleaner.clone()), RepoId([0; 16]));
+        let actor = Actor::Client(cleaner.clone());
+        let repo = RepoId([0; 16]);
         let command = Command::ChangeRepository { repo, change: change.clone() };
         let reply = tx.apply(index, &Proposal { time_ms: 99, actor, command }).unwrap();
         let refused = matches!(reply, Reply::Refused(Refusal::NotGranted { .. }));
@@ -135,8 +138,10 @@ fn a_job_named_after_a_client_is_that_clients() {
     let mut index = catalogue.applied();
     let mut may = |client: &str, job: &str| {
         index += 1;
-        let (job, report) = (job.parse().unwrap(), JobReport::Planned { promised_ms: None });
-        let (actor, repo) = (Actor::Client(client.parse().unwrap()), RepoId([0; 16]));
+        let job = job.parse().unwrap();
+        let report = JobReport::Planned { promised_ms: None };
+        let actor = Actor::Client(client.parse().unwrap());
+        let repo = RepoId([0; 16]);
         let command = Command::ReportJob { repo, job, report };
         tx.apply(index, &Proposal { time_ms: 99, actor, command }).unwrap() == Reply::Done
     };
@@ -155,7 +160,9 @@ fn revived_packs_count_against_the_quota() {
     let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = FEATURE_LEVEL;
-    let (repo, session, mut index) = (RepoId([0; 16]), SessionId([50; 16]), catalogue.applied());
+    let repo = RepoId([0; 16]);
+    let session = SessionId([50; 16]);
+    let mut index = catalogue.applied();
     let mut apply = |command| {
         index += 1;
         tx.apply(index, &Proposal { time_ms: 99, actor: ACTOR, command }).unwrap()
@@ -186,7 +193,8 @@ fn revived_packs_count_against_the_quota() {
 #[test]
 fn a_transaction_that_was_overtaken_does_not_commit() {
     let catalogue = populated();
-    let (mut first, second) = (catalogue.begin(), catalogue.begin());
+    let mut first = catalogue.begin();
+    let second = catalogue.begin();
     first.pass(100).unwrap();
     first.commit().unwrap();
     assert!(matches!(second.commit(), Err(CatalogueError::Conflict)));
@@ -207,7 +215,8 @@ fn a_view_does_not_change() {
 
 #[test]
 fn a_damaged_image_is_refused_and_the_old_state_stays() {
-    let (source, catalogue) = (populated(), populated());
+    let source = populated();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.apply(
         200,
@@ -247,7 +256,8 @@ fn a_damaged_image_is_refused_and_the_old_state_stays() {
 
 #[test]
 fn an_interrupted_image_leaves_nothing_behind() {
-    let (source, catalogue) = (populated(), new_catalogue());
+    let source = populated();
+    let catalogue = new_catalogue();
     let (pages, rows, hash) = image_of(&source);
     let mut reader = ImageReader::begin(&catalogue).unwrap();
     reader.add_page(&pages[0]).unwrap();
@@ -339,7 +349,8 @@ fn lost_garbage_raises_no_alarm_unless_a_snapshot_or_the_newest_export_needs_it(
 fn safety_names_a_stronger_policy_that_old_packs_do_not_meet() {
     let catalogue = populated();
     let repo = catalogue.view().unwrap().pack(PackNo(2)).unwrap().unwrap().repo;
-    let (policy, scheme) = ("1 region + 1 node".parse().unwrap(), Scheme::new(3, 3, 2).unwrap());
+    let policy = "1 region + 1 node".parse().unwrap();
+    let scheme = Scheme::new(3, 3, 2).unwrap();
     let command = Command::ChangeRepository { repo, change: RepoChange::SetPolicy { policy, scheme } };
     let mut tx = catalogue.begin();
     tx.state.level = farshore_core::level::FEATURE_LEVEL;
@@ -458,7 +469,8 @@ fn no_repository_takes_the_places_of_all_others() {
         index += 1;
         let mut session = [7; 16];
         session[..8].copy_from_slice(&u64::to_le_bytes(index));
-        let (session, repo) = (SessionId(session), RepoId([repo; 16]));
+        let session = SessionId(session);
+        let repo = RepoId([repo; 16]);
         let command = Command::OpenSession { session, repo, seen: 0 };
         tx.apply(index, &Proposal { time_ms: 77, actor: ACTOR, command }).unwrap()
     };

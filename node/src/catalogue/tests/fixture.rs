@@ -120,7 +120,8 @@ fn changes() -> Vec<Change> {
     vec![Change::Drain(NODE), Change::Keep(NodeId(2)), Change::Remove(NodeId(3))]
 }
 fn migration() -> Migration {
-    let (from, to) = ("aws/eu-west-1".parse().unwrap(), "gcp/eu".parse().unwrap());
+    let from = "aws/eu-west-1".parse().unwrap();
+    let to = "gcp/eu".parse().unwrap();
     Migration { from, to, cold: true, since_ms: 1_700_000_000_000, nodes: [NODE, NodeId(2)].into() }
 }
 fn upkeep() -> Upkeep {
@@ -310,7 +311,8 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
         RepoAct::SetPolicy { policy: repo().policy, scheme: scheme() },
     ];
     let (of_repo, all_repo) = variants!(RepoAct: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, SetPolicy, SetKeySlots, Describe, SetQuota, SetConfig);
-    let (before, after) = (AuditHash([7; 32]), AuditHash([8; 32]));
+    let before = AuditHash([7; 32]);
+    let after = AuditHash([8; 32]);
     let set_slots = RepoAct::SetKeySlots { was: 300, now: 2, before, after };
     let describe = RepoAct::Describe { snapshot: SNAPSHOT, before, after };
     let set_config = RepoAct::SetConfig { before, after };
@@ -361,7 +363,8 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
     ];
     let (of_outcome, all_outcomes) = variants!(ActOutcome: Done, Changed, Locked, LockKept, NotGranted);
     assert_eq!(outcomes.iter().map(of_outcome).collect::<Vec<_>>(), all_outcomes);
-    let (mut previous, mut made) = (AuditHash([0; 32]), Vec::new());
+    let mut previous = AuditHash([0; 32]);
+    let mut made = Vec::new();
     for (act, seq) in acts.into_iter().zip(1u64..) {
         let outcome = match act {
             Act::Revoke { .. } => ActOutcome::NotGranted,
@@ -406,7 +409,8 @@ fn every_command_has_a_fixture() {
         Migrate, EndMigration, RecordVerified, SetUpkeep, Grant, Revoke, ReportJob, CommitLivePart
     );
     let shard = ShardId { stripe: STRIPE, index: 3 };
-    let (packs, request) = (vec![PackNo(300)], [7; 16]);
+    let packs = vec![PackNo(300)];
+    let request = [7; 16];
     let change = RepoChange::Forget { snapshots: vec![SNAPSHOT], bypass: true };
     let samples = vec![
         Command::FormCluster { cluster: ClusterId([2; 16]) },
@@ -728,7 +732,8 @@ fn variant_indices_are_stable() {
     use Right::{Add, Forget, Govern, Inspect, Know, List, Operate, Read};
     stay([Know, Add, List, Read, Forget, Govern, Inspect, Operate]);
     stay([OverQuota::Bytes(1), OverQuota::DailyBytes(1), OverQuota::Sessions(1)]);
-    let (run, promised_ms) = ([5; 16], None);
+    let run = [5; 16];
+    let promised_ms = None;
     stay([
         JobReport::Begin { run, for_ms: 1, promised_ms },
         JobReport::Saved { run, snapshot: SNAPSHOT },

@@ -7,7 +7,8 @@ use farshore_core::catalogue::*;
 use farshore_core::id::*;
 
 fn after(commands: &[Command]) -> View {
-    let (catalogue, actor) = (new_catalogue(), Actor::Client("operator".parse().unwrap()));
+    let catalogue = new_catalogue();
+    let actor = Actor::Client("operator".parse().unwrap());
     let setup = prologue().into_iter().chain(rise()).map(|command| (Actor::Node(NodeId(1)), command));
     let mut tx = catalogue.begin();
     for ((actor, command), index) in setup.chain(commands.iter().map(|c| (actor.clone(), c.clone()))).zip(1..)
@@ -61,7 +62,8 @@ fn each_side_of_a_fork_has_only_its_own_snapshots_and_changes() {
 #[test]
 fn a_claim_is_activity_but_no_promise() {
     let claim = Claim::Stripe(StripeId([5; StripeId::LEN]));
-    let (before, claimed) = (after(&[]), after(&[Claim::command([claim])]));
+    let before = after(&[]);
+    let claimed = after(&[Claim::command([claim])]);
     assert!(claimed.has_claimed(claim).unwrap() && !before.has_claimed(claim).unwrap());
     let extra = claimed.beyond(&before).unwrap();
     assert!(extra.activity && !extra.has_acknowledged());

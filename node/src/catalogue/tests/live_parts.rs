@@ -157,14 +157,12 @@ fn a_replacement_in_place_is_atomic_and_releases_the_former_parts() {
         panic!()
     };
     let replace = |sealed| {
-        let (former, live) =
-            (snapshot(0, 0, &[], 0), encode_manifest([1, 2].map(|n| part_id(&set(&[n]).encode()))));
+        let former = snapshot(0, 0, &[], 0);
+        let live = encode_manifest([1, 2].map(|n| part_id(&set(&[n]).encode())));
         let revision = Revision::InPlace { expected: former.sealed_hash() };
         let snapshot = Box::new(SnapshotRecord { live, sealed: vec![sealed; 9], ..former });
-        let (mut tx, operation) = (
-            bench.0.begin(),
-            Operation::CommitRevision { session: SESSION, snapshot, checkpoint: None, revision },
-        );
+        let mut tx = bench.0.begin();
+        let operation = Operation::CommitRevision { session: SESSION, snapshot, checkpoint: None, revision };
         let reply = tx.operate(bench.0.applied() + 1, 99, &ACTOR, &operation).unwrap();
         tx.commit().unwrap();
         recount(&bench.0);

@@ -39,8 +39,8 @@ impl Bench {
     }
 
     fn apply(&self, command: Command) -> Reply {
-        let (mut tx, proposal) =
-            (self.catalogue.begin(), Proposal { time_ms: self.now_ms, actor: ACTOR, command });
+        let mut tx = self.catalogue.begin();
+        let proposal = Proposal { time_ms: self.now_ms, actor: ACTOR, command };
         let reply = tx.apply(self.catalogue.applied() + 1, &proposal).unwrap();
         tx.commit().unwrap();
         reply
@@ -64,7 +64,8 @@ impl Bench {
 
     /// Commits a snapshot if it is new, and returns its date.
     fn commit(&self, which: u8) -> u64 {
-        let (session, snapshot) = (SessionId([0; 16]), snapshot(which, 0, &[], 0));
+        let session = SessionId([0; 16]);
+        let snapshot = snapshot(which, 0, &[], 0);
         match self.apply(Command::CommitSnapshot { session, snapshot, replaces: None }) {
             Reply::SnapshotCommitted { committed_ms, .. } => committed_ms,
             other => panic!("{other:?}"),
@@ -83,7 +84,8 @@ impl Bench {
 
     /// Verifies the audit chain on a copy of the catalogue, and returns its operations.
     fn events(&self) -> Vec<(String, ActOutcome)> {
-        let (copy, mut check) = (new_catalogue(), AuditCheck::default());
+        let copy = new_catalogue();
+        let mut check = AuditCheck::default();
         install(&self.catalogue, &copy);
         let mut rows = copy.view().unwrap().audit(1, 100).unwrap();
         rows.retain(|(seq, stored)| check.take(*seq, stored).unwrap().is_none());
@@ -170,7 +172,8 @@ fn a_default_weakens_only_by_removal_and_a_choice_ends_it() {
     bench.operate(&ACTOR, Operation::UseDefaultPolicy { repo: REPO, regions: [].into() });
     let with = |state| [bench.view().nodes().unwrap(), vec![of_another_provider(state)]].concat();
     let on = |nodes: &[NodeRecord]| bench.view().policies_on(nodes).unwrap()[&REPO];
-    let (policy, nodes) = (Policy::ONE_PROVIDER, with(NodeState::Up));
+    let policy = Policy::ONE_PROVIDER;
+    let nodes = with(NodeState::Up);
     assert_eq!((on(&nodes), on(&with(NodeState::Lost))), (policy, DEFAULTS[1]));
     let scheme = compile(&policy, &nodes).unwrap();
     let adapt =

@@ -42,7 +42,10 @@ impl Field {
 /// The fields of a struct in `config.rs`, in declaration order.
 fn fields_of(name: &str) -> Vec<Field> {
     let (_, body) = SOURCE.split_once(&format!("struct {name} {{\n")).expect("the struct exists");
-    let (mut fields, mut comment, mut default, mut has_serde_default) = (vec![], vec![], None, false);
+    let mut fields = vec![];
+    let mut comment = vec![];
+    let mut default = None;
+    let mut has_serde_default = false;
     for line in body.lines().take_while(|line| *line != "}").map(str::trim) {
         if let Some(value) = line.strip_prefix("/// Default: ") {
             default = value.strip_suffix('.');

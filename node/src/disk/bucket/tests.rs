@@ -65,7 +65,8 @@ impl FaultyBucket {
     }
     fn count_request(&self, what: &'static str) -> Result<()> {
         *self.requests.lock().unwrap().entry(what).or_default() += 1;
-        let (path, source) = (String::new(), "in a test".into());
+        let path = String::new();
+        let source = "in a test".into();
         match *self.fault.lock().unwrap() {
             None => Ok(()),
             Some(Fault::Gone) => Err(Error::NotFound { path, source }),
@@ -365,7 +366,8 @@ async fn real_servers_put_large_objects_together_from_parts() {
 
 #[tokio::test]
 async fn what_is_being_written_reaches_the_bucket_only_when_it_is_whole() {
-    let (own, store) = (tempfile::tempdir().unwrap(), FaultyBucket::new());
+    let own = tempfile::tempdir().unwrap();
+    let store = FaultyBucket::new();
     let mount =
         Mount::new(shared(RealDisk::new(own.path())), shared(store.disk().await), "shards", "shards/tmp");
     store.take_requests();

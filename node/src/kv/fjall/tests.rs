@@ -68,7 +68,8 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
         store.flush().await.unwrap();
     }
     drop(FjallStore::open(&path, 1 << 20).unwrap());
-    let (mut damaged, mut tables) = (0, 0);
+    let mut damaged = 0;
+    let mut tables = 0;
     for file in files(&path) {
         let bytes = std::fs::read(&file).unwrap();
         let is_journal = file.extension().is_some_and(|e| e == "jnl");
@@ -140,7 +141,8 @@ async fn what_was_flushed_survives_any_damage_behind_it() {
         let store = FjallStore::open(&lost, 1 << 20);
         let records = Records::new(store.unwrap_or_else(|e| panic!("case {case}: {e}")));
         let rows = |table| -> Vec<Row> { records.scan(table, &[], &[0xff; 5], 99).unwrap() };
-        let (one, two) = (rows(1), rows(2));
+        let one = rows(1);
+        let two = rows(2);
         assert!(one.len() >= 20, "case {case}: only {} of 20 flushed batches are left", one.len());
         assert!(one.iter().enumerate().all(|(n, row)| row.key == (n as u32).to_be_bytes()), "case {case}");
         assert!(
@@ -301,7 +303,8 @@ fn many_batches_beside_a_busy_worker_do_not_deadlock_it() {
     let write =
         |table, key: u64, len| store.write(vec![put(table, key.to_be_bytes(), 1, &vec![0; len])]).unwrap();
     write(0, 0, 1);
-    let (slow, full) = (store.table(0).unwrap(), store.table_for_write(1).unwrap());
+    let slow = store.table(0).unwrap();
+    let full = store.table_for_write(1).unwrap();
     let busy = slow.tree.get_flush_lock();
     slow.rotate_memtable().unwrap();
     (0..9).for_each(|key| write(1, key, 1 << 20));

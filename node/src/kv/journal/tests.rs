@@ -140,7 +140,8 @@ fn entries(dir: &Path, what: &str) -> u32 {
 #[tokio::test]
 async fn a_torn_journal_always_opens_with_all_that_was_flushed() {
     let trial = Trial::new().await;
-    let (mut cut, mut kept_all) = (0, 0);
+    let mut cut = 0;
+    let mut kept_all = 0;
     for case in 0..240 {
         let torn = trial.torn(case);
         let dir = trial.with(&[("0.jnl", &torn)]);

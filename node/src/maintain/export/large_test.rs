@@ -27,17 +27,20 @@ async fn recoverable(dir: &Path) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[expect(clippy::disallowed_methods, reason = "the test damages shard files")]
 async fn interim_increments_are_recoverable_and_a_corrupt_base_is_replaced() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(Ahead::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(Ahead::default());
     let node = start(dir.path(), clock.clone()).await;
     let exports = || node.view().unwrap().exports().unwrap();
-    let (shared, ctx) = (node.shared(), node.shared().context());
+    let shared = node.shared();
+    let ctx = node.shared().context();
     let failure = || shared.exports.status().failed;
     eventually("a base is tried", async || !exports().is_empty() || failure().is_some()).await;
     assert_eq!(failure(), None);
     while exports().len() as u64 <= EXPORT_RECORD_BURST {
         shared.exports.wait_for_index(&ctx, change(&node).await).await.unwrap();
     }
-    let (recorded, mut index) = (exports(), 0);
+    let recorded = exports();
+    let mut index = 0;
     for _ in 0..3 {
         index = change(&node).await;
         eventually("it is exported", async || recoverable(dir.path()).await >= index).await;

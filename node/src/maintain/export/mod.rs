@@ -203,7 +203,10 @@ impl<'a> Upload<'a> {
         let exports = view.exports()?;
         let before = exports.iter().rev().find(|export| Some(export.to) == from);
         let after = before.map(|export| export_tag(export.id)).unwrap_or_default();
-        let (base, from, to, time_ms) = (from.is_none(), from.unwrap_or(0), view.applied(), view.time_ms());
+        let base = from.is_none();
+        let from = from.unwrap_or(0);
+        let to = view.applied();
+        let time_ms = view.time_ms();
         let header = PartHeader {
             cluster: ctx.cluster,
             export,
@@ -264,7 +267,8 @@ impl<'a> Upload<'a> {
         // A node that finds an export without this claim takes it for another history.
         self.claims.add(self.ctx, puts[0].header.id.stripe).await?;
         // One shard per node, so that any third of the nodes is enough, in any regions.
-        let (shards, per_node) = (self.ctx.shards.as_ref(), 1);
+        let shards = self.ctx.shards.as_ref();
+        let per_node = 1;
         let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;
         if !floor_holds(&sent.shards, scheme, self.floor) {
             let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));
@@ -291,7 +295,9 @@ mod tests {
         const NODES: u8 = 2;
         let kv = Arc::new(MemoryKv::new());
         let catalogue = Catalogue::open(kv.clone()).unwrap();
-        let (id, name, region) = (NodeId(1), "n".parse().unwrap(), "a/b".parse().unwrap());
+        let id = NodeId(1);
+        let name = "n".parse().unwrap();
+        let region = "a/b".parse().unwrap();
         let node = NodeRecord {
             id,
             name,

@@ -293,7 +293,8 @@ impl Exporter {
         let is_requested = from < self.exports.state().up_to;
         let news = is_requested
             || self.unexported.has_changes(&self.ctx, from, view.applied(), is_interim_change)?;
-        let (record_period_ms, awaited) = (view.record_period_ms(), recorded < self.awaited);
+        let record_period_ms = view.record_period_ms();
+        let awaited = recorded < self.awaited;
         Ok(Some(LargeView { log_budget, record_period_ms, awaited, interim, news }))
     }
 
@@ -385,7 +386,9 @@ impl Exporter {
 
     fn begin_base(&mut self) {
         let (send, made) = oneshot::channel();
-        let (ctx, peer_health, exports) = (self.ctx.clone(), self.peer_health.clone(), self.exports.clone());
+        let ctx = self.ctx.clone();
+        let peer_health = self.peer_health.clone();
+        let exports = self.exports.clone();
         let waiters = std::mem::take(&mut exports.state().base);
         let claims = Arc::new(Claims::default());
         exports.state().running_base = Arc::downgrade(&claims);
@@ -575,7 +578,8 @@ mod tests {
     #[test]
     fn what_a_read_leaves_in_the_log_is_no_reason_for_an_export() {
         let entry = |packs| {
-            let (actor, command) = (Actor::Node(NodeId(1)), Command::Recheck { packs });
+            let actor = Actor::Node(NodeId(1));
+            let command = Command::Recheck { packs };
             let payload = Payload::seal(&Proposal { time_ms: 0, actor, command }).unwrap();
             Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload) }
         };
@@ -596,7 +600,8 @@ mod tests {
     /// Under constant writes every poll finds changes, however soon after an export it runs.
     #[test]
     fn a_busy_cluster_whose_exports_succeed_is_not_behind() {
-        let (mut status, start) = (ExportStatus::default(), Instant::now());
+        let mut status = ExportStatus::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for second in (0..1_000).step_by(10) {
             status.poll(true, at(second));
@@ -614,7 +619,8 @@ mod tests {
     /// A catalogue that is too large for a full export must show in the status.
     #[test]
     fn an_increment_does_not_hide_failing_full_exports() {
-        let (mut status, start) = (ExportStatus::default(), Instant::now());
+        let mut status = ExportStatus::default();
+        let start = Instant::now();
         let why = || Some("too large".to_owned());
         status.end_base(None, why());
         assert_eq!(status.bases_fail, None, "the next may succeed");

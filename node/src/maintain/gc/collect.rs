@@ -202,7 +202,8 @@ impl Collector {
 }
 
 async fn plan(view: &View, of: &RepoUse, sparse_percent: u64) -> Result<(GarbagePlan, Totals), WorkFailed> {
-    let (mut whole, mut totals) = (GarbagePlan::default(), Totals::default());
+    let mut whole = GarbagePlan::default();
+    let mut totals = Totals::default();
     let mut from = PackNo(0);
     loop {
         let page = view.pack_uses(of, from, PACKS_PER_PAGE)?;
@@ -249,7 +250,8 @@ fn changed_count(reply: &Reply) -> u64 {
 
 /// Lists the snapshots in the trash, with the time when each was forgotten.
 fn trash_of(view: &View, repo: RepoId) -> Result<Vec<(SnapshotId, u64)>, WorkFailed> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let page = view.trash(repo, after, PAGE_ROWS_MAX)?;
         for row in &page.rows {
@@ -264,7 +266,9 @@ fn trash_of(view: &View, repo: RepoId) -> Result<Vec<(SnapshotId, u64)>, WorkFai
 
 /// Forgets old checkpoints that no later backup of their group has replaced.
 async fn forget_stale(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<(), WorkFailed> {
-    let (mut stale, mut after, now_ms) = (Vec::new(), None, view.witnessed_ms()?);
+    let mut stale = Vec::new();
+    let mut after = None;
+    let now_ms = view.witnessed_ms()?;
     loop {
         let page = view.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
         let is_stale = |s: &&SnapshotRecord| {

@@ -79,11 +79,14 @@ impl Compactor<'_> {
         let attempts = &self.ctx.store.compactions;
         attempts.unfinished().remove(&task);
         let recoded = sparse.iter().filter(|pack| self.is_widening || pack.other_code).map(|pack| pack.no);
-        let (mut groups, recoded) = (groups(sparse), &BTreeSet::from_iter(recoded));
+        let mut groups = groups(sparse);
+        let recoded = &BTreeSet::from_iter(recoded);
         // Start at a random group, so that groups that always fail do not starve the others.
         let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
         groups.rotate_left(first);
-        let (mut tally, mut running, mut at_once) = (Tally::default(), FuturesUnordered::new(), 1);
+        let mut tally = Tally::default();
+        let mut running = FuturesUnordered::new();
+        let mut at_once = 1;
         for group in groups {
             while running.len() >= at_once
                 && let Some(copied) = running.next().await
@@ -146,12 +149,15 @@ impl Compactor<'_> {
         group: &[PackNo],
         recoded: &BTreeSet<PackNo>,
     ) -> Result<u64, WorkFailed> {
-        let (nodes, upkeep) = (view.nodes()?, view.upkeep()?);
+        let nodes = view.nodes()?;
+        let upkeep = view.upkeep()?;
         let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
         let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
         let free = self.health.free_space(self.ctx, Instant::now())?;
         let mut new: Option<PackBuilder> = None;
-        let (mut from, mut sums, mut copied) = (Vec::new(), Vec::new(), LiveSet::default());
+        let mut from = Vec::new();
+        let mut sums = Vec::new();
+        let mut copied = LiveSet::default();
         for no in group {
             let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
             let pack = view.with_suspects(pack)?;
@@ -174,7 +180,8 @@ impl Compactor<'_> {
             let recoder = Recoder { leader: &self.ctx.own.region, nodes: &nodes, upkeep: &upkeep };
             if recoded.contains(no) {
                 // Each target writes one shard, so this node's rate budget stands for theirs.
-                let (to, links) = (self.ctx.own.id, recoder.links(&pack, bytes as u64, scheme));
+                let to = self.ctx.own.id;
+                let links = recoder.links(&pack, bytes as u64, scheme);
                 if !self.admit(&upkeep, Traffic { to, bytes: scheme.shard_len(bytes as u64), links }).await {
                     break;
                 }
@@ -217,7 +224,8 @@ impl Compactor<'_> {
             let cause = scattered.failed.last().map(|(_, error)| format!(": {error}")).unwrap_or_default();
             return Err(WorkFailed(format!("{why}{cause}")));
         }
-        let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
+        let emptied = from.len() as u64;
+        let pack = Box::new(stripe.to_commit(scattered.shards));
         let compacts = Command::CompactPacks { repo: repo.id, pack, from };
         match self.ctx.propose_leading(compacts).await? {
             Reply::PacksCommitted { .. } => Ok(emptied),
@@ -335,7 +343,9 @@ fn may_continue(done: usize, has_waiting: bool, extended_until: Instant, until: 
 fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
     let mut groups = Vec::new();
     for tree in [false, true] {
-        let (mut group, mut bytes, mut chunks) = (Vec::new(), 0, 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
+        let mut chunks = 0;
         let of_kind = sparse.iter().filter(|p| tree == (p.kind == farshore_core::catalogue::PackKind::Tree));
         for pack in of_kind {
             let needed = pack.len * pack.live / pack.chunks.max(1);
@@ -386,7 +396,8 @@ fn has_space(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Sc
     let mut slots: Vec<usize> = candidates(nodes).iter().map(shards_that_fit).collect();
     slots.sort_unstable();
     // The best case: shards are spread evenly, as far as each node has space.
-    let (mut left, count) = (scheme.n(), slots.len());
+    let mut left = scheme.n();
+    let count = slots.len();
     for (dealt, slot) in slots.iter_mut().enumerate() {
         *slot = (*slot).min(left / (count - dealt));
         left -= *slot;
@@ -440,9 +451,10 @@ mod tests {
     /// An operator must not wait for extra compactions that start after the request.
     #[test]
     fn a_chunk_that_changed_in_the_open_pack_is_not_stored() {
-        let (cluster, scheme) = (farshore_core::id::ClusterId([1; 16]), Scheme::new(4, 2, 2).unwrap());
-        let (coding, id) =
-            (Coding { cluster, repo: RepoId([2; 16]), session: None, scheme }, ChunkId([3; 32]));
+        let cluster = farshore_core::id::ClusterId([1; 16]);
+        let scheme = Scheme::new(4, 2, 2).unwrap();
+        let coding = Coding { cluster, repo: RepoId([2; 16]), session: None, scheme };
+        let id = ChunkId([3; 32]);
         let is_stored = [b"read", b"reae"].map(|held| {
             let mut pack = PackBuilder::new(farshore_core::catalogue::PackKind::Data, 1_000);
             pack.add(id, held);
@@ -483,7 +495,8 @@ mod tests {
             let nodes: Vec<_> = nodes.collect();
             lacks_unreachable_nodes(&goal.parse().unwrap(), &nodes, |id| id == NodeId(silent))
         };
-        let (a, b) = (("p/a", 2, Up), ("p/b", 2, Up));
+        let a = ("p/a", 2, Up);
+        let b = ("p/b", 2, Up);
         for state in [Down, Suspect] {
             assert!(misses("1 region", &[a, b, ("p/c", 2, state)], 0), "{state:?}");
         }
@@ -530,7 +543,8 @@ mod tests {
             weak: false,
             other_code: false,
         };
-        let (data, tree) = (PackKind::Data, PackKind::Tree);
+        let data = PackKind::Data;
+        let tree = PackKind::Tree;
         let sparse =
             [pack(1, data, 1), pack(2, tree, 1), pack(3, data, 2), pack(4, data, 1), pack(5, data, 9)];
         let expected = [vec![1, 3], vec![4], vec![5], vec![2]];

@@ -22,7 +22,8 @@ pub(crate) async fn is_held(ctx: &NodeContext) -> Result<bool, WorkFailed> {
 
 /// Until when packs stay because the last recovery may have missed snapshots that need them.
 pub(crate) fn recovery_hold(ctx: &NodeContext) -> Result<Option<u64>, WorkFailed> {
-    let (era, view) = (ctx.consensus.era().unwrap_or(0), ctx.view()?);
+    let era = ctx.consensus.era().unwrap_or(0);
+    let view = ctx.view()?;
     let until_ms = u64::from(era) * 1_000 + UNEXPLAINED_KEEP_MS;
     if era == 0 || view.witnessed_ms()? >= until_ms || ctx.store.orphans.is_era_claimed(era)? {
         return Ok(None);

@@ -160,7 +160,9 @@ impl OrphanScanner {
     fn scan(&mut self, view: &View, page: &[(ShardId, Entry)]) -> Result<Due, WorkFailed> {
         let ctx = self.ctx.clone();
         let classifier = Classifier::new(&ctx.store, view, ctx.own.id);
-        let (now_ms, mut notes, mut due) = (view.witnessed_ms()?, Vec::new(), Due::default());
+        let now_ms = view.witnessed_ms()?;
+        let mut notes = Vec::new();
+        let mut due = Due::default();
         for (shard, entry) in page.iter().filter(|(_, entry)| !(entry.bad && mutant(Mutant::SpoiltStays))) {
             let Some(origin) = classifier.origin(*shard, entry)? else { continue };
             let noted = ctx.store.orphans.get(*shard)?;
@@ -228,7 +230,8 @@ impl OrphanScanner {
             copies.extend(unexplained);
         }
         for copies in copies.chunks(ORPHANS_MAX) {
-            let (node, copies) = (self.ctx.own.id, copies.to_vec());
+            let node = self.ctx.own.id;
+            let copies = copies.to_vec();
             self.ctx.propose(Command::CondemnOrphans { node, copies }).await?;
         }
         Ok(())

@@ -17,7 +17,9 @@ use tokio::time::Instant;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 async fn put(node: &Node, fill: u8, session: Option<SessionId>) -> ShardId {
-    let (cluster, scheme, bytes) = (node.shared().cluster, Scheme::new(1, 1, 2).unwrap(), vec![fill; 100]);
+    let cluster = node.shared().cluster;
+    let scheme = Scheme::new(1, 1, 2).unwrap();
+    let bytes = vec![fill; 100];
     let coding = Coding { cluster, repo: RepoId([1; 16]), session, scheme };
     let shard = shards_of(coding, PackId::of(&bytes), bytes.into()).unwrap().remove(0);
     let mut put = node.store().begin_put(shard.header.clone(), session).await.unwrap();
@@ -44,7 +46,8 @@ async fn unexplained_shards_are_counted_and_kept_for_thirty_days() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), Default::default()).await;
     eventually("the node is admitted", async || !node.view().unwrap().exports().unwrap().is_empty()).await;
-    let (ended, unknown) = (SessionId([1; 16]), SessionId([2; 16]));
+    let ended = SessionId([1; 16]);
+    let unknown = SessionId([2; 16]);
     let leftover = put(&node, 1, Some(ended)).await;
     let unexplained = [put(&node, 2, Some(unknown)).await, put(&node, 3, None).await];
     let claimed = put(&node, 4, None).await;

@@ -42,7 +42,8 @@ impl ReplacementVerifier {
         answers: &(impl Fn(NodeId) -> bool + Sync),
     ) -> BTreeMap<ShardId, u64> {
         let results = join_all(copies.iter().map(|copy| is_safe(ctx.shards.as_ref(), copy, answers))).await;
-        let (mut verified, least) = (BTreeMap::new(), ctx.timing.maintain_every);
+        let mut verified = BTreeMap::new();
+        let least = ctx.timing.maintain_every;
         let most =
             least.max(ctx.timing.grace / GRACE_DIVISOR).min(Duration::from_millis(FUTILE_READ_PAUSE_MAX_MS));
         self.retry_at.retain(|_, (at, _)| at.elapsed() < most);

@@ -155,7 +155,8 @@ mod tests {
     /// One client that prunes constantly must not block collection and retention for the others.
     #[test]
     fn a_flood_of_requests_starves_neither_other_repositories_nor_the_pass() {
-        let (requests, [one, two]) = (GcRequests::default(), [1, 2].map(|n| RepoId([n; 16])));
+        let requests = GcRequests::default();
+        let [one, two] = [1, 2].map(|n| RepoId([n; 16]));
         let _waiting = [one, one, one, two].map(|repo| {
             let (sender, receiver) = watch::channel(None);
             requests.queue().push_back((repo, sender, 0));

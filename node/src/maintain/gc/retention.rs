@@ -30,7 +30,8 @@ impl RetentionEnforcer {
     /// Forgets the snapshots that the repository's policy does not keep, if an evaluation is due.
     pub(crate) async fn enforce(&mut self, ctx: &NodeContext, repo: RepoId) -> Result<(), WorkFailed> {
         let view = ctx.view()?;
-        let (settings, now_ms) = (view.settings(repo)?, view.witnessed_ms()?);
+        let settings = view.settings(repo)?;
+        let now_ms = view.witnessed_ms()?;
         let Some(policy) = settings.retention.as_deref() else {
             self.evaluated.remove(&repo);
             return Ok(());
@@ -71,7 +72,8 @@ impl RetentionEnforcer {
 }
 
 fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, WorkFailed> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let page = view.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
         for row in &page.rows {

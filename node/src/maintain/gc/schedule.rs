@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_pass_that_waited_for_timeouts_does_not_suspend_collection() {
-        let (hour, minute) = (Duration::from_secs(3_600), Duration::from_secs(60));
+        let hour = Duration::from_secs(3_600);
+        let minute = Duration::from_secs(60);
         assert_eq!(Pass::default().pause(hour, minute), 10 * minute);
     }
 
@@ -254,8 +255,10 @@ mod tests {
             copying: seconds(copying),
             ..GcReport::default()
         };
-        let (none, some) = (Totals::default(), Totals { recode: 1, ..Totals::default() });
-        let (mut pass, minute) = (Pass::default(), seconds(60));
+        let none = Totals::default();
+        let some = Totals { recode: 1, ..Totals::default() };
+        let mut pass = Pass::default();
+        let minute = seconds(60);
         pass.note(&done(0, 20, 0));
         assert_eq!(
             (pass.allowance(&none), pass.pause(seconds(20), minute)),

@@ -91,14 +91,16 @@ pub(super) async fn reason_to_keep_garbage(ctx: &NodeContext) -> Result<Option<&
 
 /// If so, no garbage is the last readable backup. That is the way out for disks that never meet.
 async fn restores_every_group(ctx: &NodeContext, nodes: &[Observed]) -> Result<bool, CatalogueError> {
-    let (view, present) =
-        (ctx.view()?, nodes.iter().filter(|node| node.works()).map(|node| node.record.id).collect());
+    let view = ctx.view()?;
+    let present = nodes.iter().filter(|node| node.works()).map(|node| node.record.id).collect();
     waiting(ctx.host.compute.as_ref(), move || view.restores_every_group(&present)).await
 }
 
 /// Whether this node's region lacks its share of a pack or an export, which is too weak without it.
 fn is_behind(ctx: &NodeContext, view: &View) -> Result<bool, CatalogueError> {
-    let (nodes, policies, exports) = (view.nodes()?, view.policies()?, view.exports()?);
+    let nodes = view.nodes()?;
+    let policies = view.policies()?;
+    let exports = view.exports()?;
     let regions = BTreeMap::from_iter(
         nodes.iter().filter(|node| node.state.counts()).map(|node| (node.id, &node.region)),
     );
@@ -116,7 +118,8 @@ fn is_behind(ctx: &NodeContext, view: &View) -> Result<bool, CatalogueError> {
     let slots =
         nodes.iter().filter(|node| node.region == *own && node.state.answers() && !node.is_witness()).count();
     view.any_degraded(|pack| {
-        let (holders, scheme) = (holders(&pack.stripe.shards), pack.stripe.scheme);
+        let holders = holders(&pack.stripe.shards);
+        let scheme = pack.stripe.scheme;
         let lacks_share =
             holders.iter().filter(|region| **region == own).count() < slots.min(scheme.spread().into());
         let goal = policies.get(&pack.repo).copied().unwrap_or_default().whole_domains();

@@ -102,7 +102,8 @@ impl Sweeper {
     /// Ends the pass and returns the pause before the next.
     fn end_pass(&mut self) -> Pace {
         self.after = None;
-        let (kept, spared) = (std::mem::take(&mut self.kept), std::mem::take(&mut self.spared));
+        let kept = std::mem::take(&mut self.kept);
+        let spared = std::mem::take(&mut self.spared);
         self.keeping = (kept > 0).then(|| self.keeping.unwrap_or_else(Instant::now));
         let intervals = match self.keeps_garbage.take() {
             Some((_, true)) => RECHECK_INTERVALS,

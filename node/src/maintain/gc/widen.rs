@@ -15,7 +15,8 @@ pub(super) async fn narrow_packs(
     of: &RepoUse,
     free: &FreeSpace,
 ) -> Result<Vec<PackUse>, CatalogueError> {
-    let (mut found, mut next) = (Vec::new(), Some(PackNo(0)));
+    let mut found = Vec::new();
+    let mut next = Some(PackNo(0));
     let Some(policy) = view.repo(of.repo)?.map(|repo| repo.policy) else { return Ok(found) };
     let (Some(possible), Some(usual)) =
         (possible_scheme(view, &policy, free)?, usual_scheme(view, of.repo, &policy, view.nodes()?)?)

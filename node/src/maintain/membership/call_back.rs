@@ -73,7 +73,10 @@ impl CallBacks {
 }
 
 fn begin(ctx: &NodeContext, node: &NodeRecord) -> Attempt {
-    let (net, tls, id, addr) = (ctx.host.net.clone(), ctx.peers.tls().clone(), node.id, node.addr.clone());
+    let net = ctx.host.net.clone();
+    let tls = ctx.peers.tls().clone();
+    let id = node.id;
+    let addr = node.addr.clone();
     let call = task::spawn(async move {
         let handshake = async {
             let stream = net.dial(&addr).await.map_err(|e| e.to_string())?;

@@ -55,7 +55,8 @@ impl DefaultPolicies {
 }
 
 fn plan(view: &View) -> Result<Vec<Operation>, CatalogueError> {
-    let (nodes, mut due) = (view.nodes()?, Vec::new());
+    let nodes = view.nodes()?;
+    let mut due = Vec::new();
     for (repo, current) in view.policies()? {
         match view.policy_source(repo)? {
             _ if due.len() == OPERATIONS_MAX => break,
@@ -77,8 +78,8 @@ pub(crate) fn adaptation(
         return Ok(None);
     };
     let leaving = view.intent()?.leaving;
-    let (policy, regions) =
-        (adapted_default(initial, current, nodes, &leaving), member_regions(nodes, &leaving));
+    let policy = adapted_default(initial, current, nodes, &leaving);
+    let regions = member_regions(nodes, &leaving);
     let Ok(scheme) = compile_at(view.level(), &policy, nodes) else { return Ok(None) };
     let is_due = policy != current
         || !before.is_subset(&regions)
@@ -100,8 +101,8 @@ fn is_recoding_obsolete(view: &View, repo: RepoId, scheme: Scheme) -> Result<boo
 /// Whether a pack needs a region that has joined and left since the last adaptation. No repair takes such a
 /// pack off the list of degraded ones, so it reaches the first page, and a long list delays no heartbeat.
 fn has_too_wide_pack(view: &View, repo: RepoId, regions: &BTreeSet<Region>) -> Result<bool, CatalogueError> {
-    let (adapted, providers) =
-        (view.recoding(repo)?, BTreeSet::from_iter(regions.iter().map(Region::provider)));
+    let adapted = view.recoding(repo)?;
+    let providers = BTreeSet::from_iter(regions.iter().map(Region::provider));
     for no in view.under_target(PackNo(0), PAGE_ROWS_MAX)?.rows {
         let Some(pack) = view.pack(no)?.filter(|pack| pack.repo == repo) else { continue };
         let scheme = pack.stripe.scheme;

@@ -173,7 +173,8 @@ impl FailureDetector {
         table.store_errors.remove(&record.id);
         table.excused.remove(&record.id);
         table.presumed.remove(&record.id);
-        let (mut since, mut flaps) = (table.since, VecDeque::new());
+        let mut since = table.since;
+        let mut flaps = VecDeque::new();
         match table.nodes.remove(&record.id) {
             Some(last) => {
                 (since, flaps) = (last.since, last.flaps);
@@ -307,7 +308,9 @@ impl FailureDetector {
         let nodes: BTreeMap<NodeId, &NodeRecord> = known.nodes.iter().map(|n| (n.id, n)).collect();
         let puts = table.nodes.values().filter_map(|heard| {
             let Heartbeat { record: node, incarnation, level, .. } = heard;
-            let (node, incarnation, level) = (node.clone(), *incarnation, *level);
+            let node = node.clone();
+            let incarnation = *incarnation;
+            let level = *level;
             let moved = nodes.get(&node.id).is_none_or(|k| differs(k, &node));
             let changed = moved || known.levels.get(&node.id) != Some(&level);
             match known.incarnations.get(&node.id) {
@@ -393,7 +396,8 @@ impl FailureDetector {
         ctx: &NodeContext,
         view: &View,
     ) -> Result<Vec<NodeRecord>, CatalogueError> {
-        let (mut nodes, now) = (view.nodes()?, Instant::now());
+        let mut nodes = view.nodes()?;
+        let now = Instant::now();
         let is_tracking = ctx.leading().is_some_and(|term| self.tracks_term(term));
         for node in nodes.iter_mut().filter(|node| is_tracking && node.state.answers()) {
             let is_silent = self.of(node.id, node.state, now).silent >= ctx.timing.down_after;
@@ -524,7 +528,8 @@ mod tests {
     }
 
     fn known(nodes: &[NodeRecord]) -> Known {
-        let (incarnations, levels) = ([(NodeId(1), 5)].into(), [(NodeId(1), FEATURE_LEVEL)].into());
+        let incarnations = [(NodeId(1), 5)].into();
+        let levels = [(NodeId(1), FEATURE_LEVEL)].into();
         Known { nodes: nodes.to_vec(), incarnations, levels, ..Known::default() }
     }
 
@@ -646,7 +651,8 @@ mod tests {
                 addr: format!("h{}:{id}", host(id)),
                 ..node(id, NodeState::Up)
             };
-            let (health, now) = (FailureDetector::new(Timing::default()), Instant::now());
+            let health = FailureDetector::new(Timing::default());
+            let now = Instant::now();
             health.begin(1, now);
             Scene { health, nodes: (0..count).map(place).collect(), now, recorded_ms: BTreeMap::new() }
         }
@@ -690,7 +696,8 @@ mod tests {
     fn stores_that_fail_together_are_not_lost_but_one_that_stays_away_is() {
         let [one_machine, own_machines]: [fn(u64) -> u64; 2] = [|_| 0, |id| id];
         for (count, host, failing) in [(6, own_machines, 6), (6, own_machines, 4), (10, one_machine, 4)] {
-            let (mut scene, failing) = (Scene::new(count, host), Vec::from_iter(0..failing));
+            let mut scene = Scene::new(count, host);
+            let failing = Vec::from_iter(0..failing);
             assert!(scene.run(3 * LONG, &failing, &[]).is_empty(), "{failing:?} of {count}");
             assert_eq!(scene.nodes[0].state, NodeState::Down);
             assert!(scene.run(LONG / 2, &[0, 1], &[]).is_empty(), "the grace period starts only now");

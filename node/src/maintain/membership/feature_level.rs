@@ -14,7 +14,8 @@ pub(crate) async fn raise_feature_level(ctx: &NodeContext) -> Result<(), WorkFai
     // Read a new view: a command proposed during this heartbeat may have lowered a node's level.
     let view = ctx.view()?;
     let all = attainable(&view.nodes()?, &view.node_levels()?, &ctx.consensus.status().voters);
-    let (from, to) = (view.level(), all.min(ctx.level));
+    let from = view.level();
+    let to = all.min(ctx.level);
     if to <= from {
         return Ok(());
     }

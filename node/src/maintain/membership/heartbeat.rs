@@ -209,7 +209,8 @@ impl HeartbeatWorker {
             return Ok(());
         }
         let intent = view.intent()?;
-        let (nodes, incarnations) = (view.nodes()?, view.incarnations()?);
+        let nodes = view.nodes()?;
+        let incarnations = view.incarnations()?;
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
         self.peer_health.set_reported_slow(self.health.slow(&known.nodes));
@@ -312,7 +313,8 @@ impl HeartbeatWorker {
                 self.leader_timeout = Duration::from_millis(answer.suspect_after_ms);
                 self.peer_health.set_reported_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
                 identity.check_own_incarnation(answer.incarnation);
-                let (cluster, own) = (answer.feature_level, self.ctx.level);
+                let cluster = answer.feature_level;
+                let own = self.ctx.level;
                 if cluster > own {
                     identity.fence(CatalogueError::Level { cluster, own }.to_string());
                 }

@@ -21,7 +21,8 @@ pub(crate) async fn retire_drained(
         if !is_empty(view, *node)? {
             continue;
         }
-        let (request, epoch) = (random(ctx.host.entropy.as_ref()), intent.epoch);
+        let request = random(ctx.host.entropy.as_ref());
+        let epoch = intent.epoch;
         let changes = vec![Change::Remove(*node)];
         let reply =
             ctx.consensus.propose_leading(Command::ChangeTopology { request, epoch, changes }).await?;
@@ -42,7 +43,8 @@ pub(crate) async fn finish_migrations(
 ) -> Result<(), WorkFailed> {
     for migration in view.migrations()? {
         // A node whose drain an operator has cancelled is not waited for.
-        let (mut gone, mut keep) = (true, false);
+        let mut gone = true;
+        let mut keep = false;
         for node in &migration.nodes {
             let Some(state) = view.node(*node)?.map(|node| node.state) else { continue };
             let stays =
@@ -53,7 +55,8 @@ pub(crate) async fn finish_migrations(
         if !gone {
             continue;
         }
-        let (request, epoch) = (random(ctx.host.entropy.as_ref()), intent.epoch);
+        let request = random(ctx.host.entropy.as_ref());
+        let epoch = intent.epoch;
         let from = migration.from.clone();
         let command = Command::EndMigration { request, epoch, from, keep };
         match ctx.consensus.propose_leading(command).await? {

@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_working_bucket_is_checked_rarely_and_a_failing_one_often() {
-        let (mut poll, start) = (StorePoll::every(Duration::from_secs(600)), Instant::now());
+        let mut poll = StorePoll::every(Duration::from_secs(600));
+        let start = Instant::now();
         let mut checks = |seconds: std::ops::Range<u64>, works| -> Vec<u64> {
             let is_checked = |second: &u64| {
                 let now = start + Duration::from_secs(*second);

@@ -13,11 +13,13 @@ const SKEW_MS: u64 = 60_000;
 
 /// Ticks while the log is idle, and takes a jump back once the clocks have been corrected.
 pub(super) async fn keep_time(ctx: &NodeContext) -> Result<(), WorkFailed> {
-    let (view, consensus) = (ctx.view()?, &ctx.consensus);
+    let view = ctx.view()?;
+    let consensus = &ctx.consensus;
     if view.level() < LEVEL_OPERATIONS {
         return Ok(());
     }
-    let (time_ms, witnessed_ms) = (view.time_ms(), view.witnessed_ms()?);
+    let time_ms = view.time_ms();
+    let witnessed_ms = view.witnessed_ms()?;
     // A clock that is behind even witnessed time is itself wrong.
     let is_correction = |clock_ms: &u64| (witnessed_ms..time_ms).contains(&clock_ms.saturating_add(SKEW_MS));
     if let Some(to_ms) = consensus.clock_ceiling_ms().filter(is_correction) {

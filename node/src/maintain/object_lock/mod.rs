@@ -102,7 +102,9 @@ impl LockWorker {
 
     async fn pass(&mut self) -> Result<Outcome, WorkFailed> {
         let may_delete = self.may_delete().await;
-        let (mut listing, mut outcome, mut began_ms) = (self.bucket.list(""), Outcome::default(), None);
+        let mut listing = self.bucket.list("");
+        let mut outcome = Outcome::default();
+        let mut began_ms = None;
         while let Some(names) = listing.next_page().await? {
             let now_ms = self.bucket.now_ms()?;
             let skew_ms = now_ms as i64 - self.ctx.host.clock.now_ms() as i64;

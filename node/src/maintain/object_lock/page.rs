@@ -63,8 +63,9 @@ pub(super) struct Page<'a> {
 
 impl<'a> Page<'a> {
     pub fn new(worker: &'a LockWorker, may_delete: bool) -> Result<Self, WorkFailed> {
-        let (view, now_ms, target_ms) =
-            (worker.ctx.view()?, worker.bucket.now_ms()?, worker.bucket.lock_until_ms()?);
+        let view = worker.ctx.view()?;
+        let now_ms = worker.bucket.now_ms()?;
+        let target_ms = worker.bucket.lock_until_ms()?;
         let first_pass_ms = worker.ctx.store.object_locks.first_pass_ms(now_ms)?;
         Ok(Page {
             first_pass_ms,
@@ -270,7 +271,8 @@ impl<'a> Page<'a> {
 
     /// Deletes from the oldest up, so that no hidden version becomes current.
     async fn delete(&self, name: &str, versions: &[&Version]) -> Result<(), WorkFailed> {
-        let (LockWorker { ctx, bucket, .. }, shard) = (self.worker, id_of_path(name));
+        let LockWorker { ctx, bucket, .. } = self.worker;
+        let shard = id_of_path(name);
         for (at, version) in versions.iter().enumerate() {
             ctx.store.check_may_delete().await?;
             if !bucket.delete(name, &version.id).await? {

@@ -52,7 +52,8 @@ impl BudgetGate {
         is_busy: impl Fn(&Rebuild) -> bool,
         estimate: impl Fn(&Rebuild) -> Result<Traffic, WorkFailed>,
     ) -> Result<Option<(Rebuild, Traffic)>, WorkFailed> {
-        let (mut at, mut skipped) = (0, 0);
+        let mut at = 0;
+        let mut skipped = 0;
         while let Some(task) = queue.get(at).filter(|_| skipped < SKIPPED_MAX) {
             if is_busy(task) {
                 at += 1;

@@ -123,7 +123,8 @@ impl Budgets {
     /// Applies these limits, and starts a new day if the last one is over. Returns true if the
     /// limits or the day changed, in which case deferred tasks may be able to start.
     pub fn limit(&mut self, limits: Upkeep, now: Instant) -> bool {
-        let (is_over, are_others) = (now - self.day >= DAY, limits != self.limits);
+        let is_over = now - self.day >= DAY;
+        let are_others = limits != self.limits;
         if is_over {
             (self.day, self.spent_micros) = (now, 0);
             self.carried.clear();
@@ -215,7 +216,8 @@ mod tests {
         Traffic { to: NodeId(to), bytes, links }
     }
     fn limits(bytes_s: Option<u64>, bytes_day: Option<u64>, spend: Option<u64>) -> Upkeep {
-        let (from, to) = (region(1), region(9));
+        let from = region(1);
+        let to = region(9);
         Upkeep {
             links: vec![LinkBudget { from, to, bytes_s, bytes_day, micros_gib: 1 << 20 }],
             spend_micros_day: spend,
@@ -255,10 +257,12 @@ mod tests {
         #[test]
         fn rates_hold(rate in 1u64..10_000, sizes in prop::collection::vec(1u64..5_000, 1..60), step_ms in 1u64..700) {
             let begun = Instant::now();
-            let (mut link, mut node) = (Budgets::new(begun), Budgets::new(begun));
+            let mut link = Budgets::new(begun);
+            let mut node = Budgets::new(begun);
             link.limit(limits(Some(rate), None, None), begun);
             node.limit(Upkeep { node_bytes_s: Some(rate), ..Upkeep::default() }, begun);
-            let (mut now, mut largest) = (begun, 0);
+            let mut now = begun;
+            let mut largest = 0;
             let mut given = [0, 0];
             for (at, size) in sizes.iter().enumerate() {
                 now += Duration::from_millis(step_ms);

@@ -74,7 +74,9 @@ pub(crate) async fn execute(
     let pack = ctx.view()?.pack(task.pack)?;
     let pack = pack.filter(|pack| pack.stripe.generation == task.generation);
     let pack = pack.ok_or_else(|| WorkFailed("the stripe has changed since this was planned".into()))?;
-    let (generation, index, node) = (task.generation, task.index, task.to);
+    let generation = task.generation;
+    let index = task.index;
+    let node = task.to;
     let place = Command::PlaceShard { pack: task.pack, generation, index, node };
     if mutant(Mutant::RecordFirst) {
         ctx.propose_leading(place.clone()).await?;
@@ -116,7 +118,8 @@ fn is_suspect(pack: &PackRecord, task: &Rebuild) -> bool {
 /// Fails if the target's copy is gone and too few files are left to rebuild it. Otherwise every
 /// attempt on a lost pack would download its remaining shards.
 async fn check_recoverable(ctx: &NodeContext, pack: &PackRecord, task: &Rebuild) -> Result<(), WorkFailed> {
-    let (mut files, k) = (task.from_holders.len(), pack.stripe.scheme.k());
+    let mut files = task.from_holders.len();
+    let k = pack.stripe.scheme.k();
     let suspects = ctx.view()?.with_suspects(pack.clone())?.stripe.shards;
     for ((index, suspect), record) in (0u8..).zip(suspects).zip(&pack.stripe.shards) {
         let node = if index == task.index { Some(task.to) } else { suspect.node };
@@ -167,7 +170,8 @@ fn order(
     task: &Rebuild,
 ) -> Result<(BuildOrder, Region, u64), WorkFailed> {
     let view = ctx.view()?;
-    let (mut holders, mut healthy) = (Vec::new(), Vec::new());
+    let mut holders = Vec::new();
+    let mut healthy = Vec::new();
     for (index, node) in &task.from_holders {
         if let Some(record) = view.node(*node)? {
             let holder = (*index, *node, record.region);
@@ -179,7 +183,8 @@ fn order(
     }
     let home =
         view.node(task.to)?.ok_or_else(|| WorkFailed(format!("node {} is not known", task.to)))?.region;
-    let (upkeep, k) = (view.upkeep()?, pack.stripe.scheme.k());
+    let upkeep = view.upkeep()?;
+    let k = pack.stripe.scheme.k();
     let plan = |holders: &[_]| {
         plan_sums(&pack.stripe, pack.repo, task.index, &cheapest(holders, task.index, k, &upkeep), &home)
     };
@@ -198,7 +203,8 @@ type Holder = (u8, NodeId, Region);
 /// The `k` holders that cost least to read. All of them if they cost the same, or if shard `want`
 /// can simply be copied.
 fn cheapest(holders: &[Holder], want: u8, k: usize, upkeep: &Upkeep) -> Vec<Holder> {
-    let (price, mut holders) = (|holder: &Holder| upkeep.read_price(&holder.2), holders.to_vec());
+    let price = |holder: &Holder| upkeep.read_price(&holder.2);
+    let mut holders = holders.to_vec();
     holders.sort_by_key(price);
     if holders.first().map(price) != holders.last().map(price)
         && holders.iter().all(|holder| holder.0 != want)
@@ -224,7 +230,9 @@ async fn rebuild_locally(
     }
     let record = pack.stripe.shards.get(usize::from(task.index));
     let record = record.ok_or_else(|| WorkFailed("the stripe has no such shard".into()))?;
-    let (cluster, repo, scheme) = (ctx.cluster, pack.repo, pack.stripe.scheme);
+    let cluster = ctx.cluster;
+    let repo = pack.repo;
+    let scheme = pack.stripe.scheme;
     let info = PackInfo { cluster, repo, pack: pack.id, pack_len: pack.len, scheme };
     if info.stripe() != pack.stripe.id {
         return Err(WorkFailed("the stripe uses an encoding that this node does not support".into()));
@@ -264,7 +272,8 @@ mod tests {
         let holders: Vec<Holder> =
             (0..).zip(regions).map(|(index, region)| (index, NodeId(1), region)).collect();
         let link = |(from, micros_gib): (&str, u64)| {
-            let (from, to) = (from.parse().unwrap(), Upkeep::ANY_READER.parse().unwrap());
+            let from = from.parse().unwrap();
+            let to = Upkeep::ANY_READER.parse().unwrap();
             LinkBudget { from, to, bytes_s: None, bytes_day: None, micros_gib }
         };
         let upkeep =

@@ -89,7 +89,9 @@ impl Builder {
         foreground: Arc<Foreground>,
     ) -> Self {
         let permits = || Arc::new(Semaphore::new(BUILDS_IN_FLIGHT_MAX));
-        let (health, builds, relayed) = (Arc::new(NodeHealth::new()), permits(), permits());
+        let health = Arc::new(NodeHealth::new());
+        let builds = permits();
+        let relayed = permits();
         Builder { cluster, own, home, store, io, sums, compute, foreground, health, builds, relayed }
     }
 
@@ -155,8 +157,11 @@ impl Builder {
     }
 
     fn header(&self, order: &BuildOrder) -> Result<ShardHeader, BuildFailed> {
-        let (pack, stripe) = (&order.pack, &order.pack.stripe);
-        let (cluster, repo, scheme) = (self.cluster, pack.repo, stripe.scheme);
+        let pack = &order.pack;
+        let stripe = &order.pack.stripe;
+        let cluster = self.cluster;
+        let repo = pack.repo;
+        let scheme = stripe.scheme;
         let info = PackInfo { cluster, repo, pack: pack.id, pack_len: pack.len, scheme };
         let record = stripe.shards.get(usize::from(order.index)).filter(|_| info.stripe() == stripe.id);
         let header = info.header(order.index, record.ok_or(BuildFailed::Order)?.hash);
@@ -236,13 +241,15 @@ impl Builder {
         region_of: RegionOf<'_>,
         made: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<ShardHash, BuildFailed> {
-        let (pack, home) = (&order.pack, Some(&self.home));
+        let pack = &order.pack;
+        let home = Some(&self.home);
         let distance = |node| match node {
             _ if node == self.own => 0,
             _ if region_of(node).as_ref() == home => 1,
             _ => 2,
         };
-        let (io, health) = (meter.as_ref(), self.health.as_ref());
+        let io = meter.as_ref();
+        let health = self.health.as_ref();
         let gathered = gather_shard(io, &pack.stripe, pack.repo, order.index, &distance, health).await?;
         let mut put = self.store.begin_put(header, None).await?;
         for from in (0..gathered.bytes.len()).step_by(FRAME_BYTES) {

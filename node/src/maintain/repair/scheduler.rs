@@ -160,8 +160,9 @@ impl RepairScheduler {
     fn track_term(&mut self) -> bool {
         let term = self.ctx.leading();
         if term != self.leading {
-            let (ctx, health, peer_health) =
-                (self.ctx.clone(), self.health.clone(), self.peer_health.clone());
+            let ctx = self.ctx.clone();
+            let health = self.health.clone();
+            let peer_health = self.peer_health.clone();
             *self = Self::from_parts(ctx, health, peer_health, self.orders.clone(), self.status.clone());
             self.leading = term;
             self.status.reset();
@@ -189,7 +190,8 @@ impl RepairScheduler {
             let rechecked = Instant::now();
             if unlisted == 0 {
                 let rebalancer = Rebalancer { ctx: &self.ctx, health: &self.health, leaving: &leaving };
-                let (backoff, busy) = (&self.backoff, &self.busy);
+                let backoff = &self.backoff;
+                let busy = &self.busy;
                 let may_start =
                     |task: &Rebuild| !backoff.delays(task, began) && !busy.contains_key(&task.pack);
                 self.queue = rebalancer.plan(began, may_start).await?.into();
@@ -207,7 +209,8 @@ impl RepairScheduler {
     /// Replaces the queue with the tasks for all packs that may need repair. Returns whether there
     /// were more than it holds.
     async fn plan_repairs(&mut self, began: Instant) -> Result<bool, WorkFailed> {
-        let (mut scan, mut queue_full) = (RepairScan::new(), false);
+        let mut scan = RepairScan::new();
+        let mut queue_full = false;
         // Tasks that wait for a daily budget must not crowd out the others.
         let check_budget = !self.gate.deferred().is_empty();
         self.queue.clear();
@@ -271,7 +274,8 @@ impl RepairScheduler {
         if self.rechecked_regions == now {
             return Ok(0);
         }
-        let (mut wrong, mut from) = (0, Some(PackNo(0)));
+        let mut wrong = 0;
+        let mut from = Some(PackNo(0));
         while let Some(start) = from {
             if leaving_nodes(&self.ctx)? != leaving {
                 return Ok(wrong);
@@ -344,9 +348,12 @@ impl RepairScheduler {
 
     fn start(&mut self, task: Rebuild, traffic: Traffic) {
         self.busy.insert(task.pack, (task.clone(), traffic));
-        let (ctx, peer_health, orders) = (self.ctx.clone(), self.peer_health.clone(), self.orders.clone());
+        let ctx = self.ctx.clone();
+        let peer_health = self.peer_health.clone();
+        let orders = self.orders.clone();
         self.running.push(Box::pin(async move {
-            let (made, began) = (AtomicU64::new(0), Instant::now());
+            let made = AtomicU64::new(0);
+            let began = Instant::now();
             let result =
                 AssertUnwindSafe(execute(&ctx, &peer_health, &orders, &task, &made)).catch_unwind().await;
             let result = result.unwrap_or_else(|_| Err(WorkFailed("panicked; see the node's log".into())));
@@ -382,7 +389,9 @@ impl RepairScheduler {
 
     fn publish(&self) {
         let started = self.busy.values().map(|(task, _)| task).collect();
-        let (running, queue, queue_full) = (self.running.len(), &self.queue, self.queue_full);
+        let running = self.running.len();
+        let queue = &self.queue;
+        let queue_full = self.queue_full;
         self.status.publish(Workload { running, started, queue, queue_full }, &self.gate);
     }
 }

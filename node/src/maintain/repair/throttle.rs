@@ -56,7 +56,8 @@ mod tests {
             begun.elapsed().as_millis() as u64
         };
         assert_eq!(pause(300).await, 0);
-        let (one, two) = (foreground.serve(), foreground.serve());
+        let one = foreground.serve();
+        let two = foreground.serve();
         drop(one);
         assert_eq!((pause(300).await, pause(60_000).await), (300, 500));
         drop(two);

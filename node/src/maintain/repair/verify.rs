@@ -47,7 +47,8 @@ impl MoveVerifier {
         if due.is_empty() {
             return Ok(false);
         }
-        let (mut stripes, mut found) = (Vec::new(), Vec::new());
+        let mut stripes = Vec::new();
+        let mut found = Vec::new();
         for few in due.chunks(REBUILDS_IN_FLIGHT_MAX) {
             found.extend(join_all(few.iter().map(|no| self.verify_pack(view, *no))).await);
         }
@@ -95,7 +96,8 @@ impl MoveVerifier {
                     !draining || view.packs_held_by(node, PackNo(0), 1)?.rows.is_empty()
                 }
                 Subject::Repository(repo) => {
-                    let (mut waits, mut from) = (false, Some(PackNo(0)));
+                    let mut waits = false;
+                    let mut from = Some(PackNo(0));
                     while let Some(start) = from.filter(|_| !waits) {
                         (waits, from) = view.has_pending_recode(repo, start, PAGE_ROWS_MAX)?;
                         tokio::task::yield_now().await;

@@ -31,7 +31,8 @@ pub(crate) async fn missing_of(
     repo: RepoId,
     from: PackNo,
 ) -> Result<Page<(PackNo, u32), PackNo>, WorkFailed> {
-    let (mut rows, mut next) = (Vec::new(), Some(from));
+    let mut rows = Vec::new();
+    let mut next = Some(from);
     while let Some(from) = next.filter(|_| rows.len() < PAGE_ROWS_MAX) {
         tokio::task::yield_now().await;
         let page = ctx.view()?.packs(repo, from, PAGE_ROWS_MAX)?;

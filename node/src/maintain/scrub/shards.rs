@@ -321,7 +321,8 @@ mod tests {
     /// Without deducting read time, a tenth of a 100 TB store would be verified late.
     #[test]
     fn reading_is_part_of_the_time_for_a_shard() {
-        let (day, ms) = (Duration::from_secs(86_400), Duration::from_millis);
+        let day = Duration::from_secs(86_400);
+        let ms = Duration::from_millis;
         assert_eq!(pause(day * 8, 2_592_000, ms(40)), ms(60));
         assert_eq!(pause(day * 8, 2_592_000, ms(400)), PAUSE_MIN);
         assert_eq!(pause(day * 8, 0, ms(40)), PAUSE_MAX);

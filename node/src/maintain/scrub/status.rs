@@ -48,7 +48,8 @@ pub(crate) async fn scrub_status(ctx: &NodeContext) -> Result<ScrubStatus, WorkF
     let period_ms = ctx.scrub_period()?.as_millis() as u64;
     let now_ms = ctx.host.clock.now_ms();
     let since_ms = now_ms.saturating_sub(period_ms);
-    let (mut status, mut after) = (ScrubStatus::default(), None);
+    let mut status = ScrubStatus::default();
+    let mut after = None;
     loop {
         let page = ctx.store.list(after, PAGE_ROWS_MAX)?;
         page.iter().for_each(|(_, entry)| status.note(entry, since_ms, now_ms));

@@ -153,8 +153,8 @@ impl Disk for AsOfDisk {
         Ok(self.resolve(name).await?.and_then(|version| version.size))
     }
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        let (dir, mut entries) =
-            (if dir.is_empty() { String::new() } else { format!("{dir}/") }, Vec::<String>::new());
+        let dir = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+        let mut entries = Vec::<String>::new();
         for (name, versions) in self.versions.range(dir.clone()..) {
             let Some(below) = name.strip_prefix(&dir) else { break };
             let entry = below.split_inclusive('/').next().unwrap_or_default();

@@ -33,7 +33,8 @@ impl<'a> Rollback<'a> {
     /// Checks that the stores can be rolled back to `offline`, which was opened from them.
     pub async fn prepare(stores: &'a [PastStore], offline: &'a Offline) -> io::Result<Self> {
         let rollback = Rollback { stores, offline };
-        let (mut related, mut others) = (BTreeSet::new(), Vec::new());
+        let mut related = BTreeSet::new();
+        let mut others = Vec::new();
         for store in stores {
             if let Some(past) = &store.past
                 && !past.bucket.is_versioning_enabled().await?
@@ -112,7 +113,8 @@ impl<'a> Rollback<'a> {
         id: ShardId,
         versions: &[Version],
     ) -> io::Result<()> {
-        let (bucket, is_needed) = (&past.bucket, self.offline.needs(id.stripe).map_err(io::Error::other)?);
+        let bucket = &past.bucket;
+        let is_needed = self.offline.needs(id.stripe).map_err(io::Error::other)?;
         let wanted = past.resolve(name).await?.filter(|_| is_needed || !past.is_rolled_back(versions));
         let Some(wanted) = wanted else { return bury(bucket, name, versions).await };
         let was_current = past.earlier(versions).next_back().is_some_and(|version| version.size.is_some());
@@ -125,7 +127,8 @@ impl<'a> Rollback<'a> {
 
     /// Moves away the shards that the earlier state does not have. Returns whether there were any.
     async fn move_later_shards(&self, store: &PastStore) -> io::Result<bool> {
-        let (disk, mut changed) = (&store.current, BTreeSet::new());
+        let disk = &store.current;
+        let mut changed = BTreeSet::new();
         let earlier = super::written_stripes(self.stores);
         for node in &store.nodes {
             for id in shards_of(node).await? {

@@ -55,8 +55,11 @@ pub fn timeline(stores: &[PastStore]) -> BoxFuture<'_, Result<Timeline, OfflineE
         let (mut search, mut doubts) = Search::begin(all_nodes(stores), Default::default()).await;
         // No catalogue is trusted to say which stripes are packs: it may be the attacker's.
         search.inspect_unexplained(None).await?;
-        let (written, deleted) = (written_stripes(stores), deleted_shards(stores));
-        let (mut exports, mut deletions, mut unread) = (Vec::new(), Vec::new(), 0);
+        let written = written_stripes(stores);
+        let deleted = deleted_shards(stores);
+        let mut exports = Vec::new();
+        let mut deletions = Vec::new();
+        let mut unread = 0;
         for (cluster, stripes) in by_cluster(search.found.clone(), &written) {
             let source = search.source(cluster);
             let assembled = search.assemble(cluster, &stripes).await;
@@ -92,9 +95,11 @@ fn by_cluster(stripes: FoundStripes, written: &Written) -> BTreeMap<ClusterId, F
 /// Compares each export with the one before it in its cluster and era.
 fn catalogue_events(mut exports: Vec<(u64, ClusterId, Export)>) -> Vec<Event> {
     exports.sort_by_key(|(at_ms, _, export)| (*at_ms, export.end()));
-    let (mut events, mut counts) = (Vec::new(), BTreeMap::<(ClusterId, u32), u64>::new());
+    let mut events = Vec::new();
+    let mut counts = BTreeMap::<(ClusterId, u32), u64>::new();
     for (at_ms, cluster, Export { era, snapshots, .. }) in exports {
-        let (is_first, is_known) = (counts.is_empty(), counts.keys().any(|(other, _)| *other == cluster));
+        let is_first = counts.is_empty();
+        let is_known = counts.keys().any(|(other, _)| *other == cluster);
         let (kind, count) = match counts.insert((cluster, era), snapshots) {
             Some(before) if before > snapshots => (EventKind::SnapshotsRemoved, before - snapshots),
             None if is_known => (EventKind::Recovered, snapshots),
@@ -122,7 +127,8 @@ fn overwrites(stores: &[PastStore]) -> Vec<u64> {
 
 /// The shards that are current in no store, and when each got its last delete marker.
 fn deleted_shards(stores: &[PastStore]) -> BTreeMap<ShardId, u64> {
-    let (mut deleted, mut present) = (BTreeMap::new(), BTreeSet::new());
+    let mut deleted = BTreeMap::new();
+    let mut present = BTreeSet::new();
     for (name, versions) in stores.iter().flat_map(|store| &store.past).flat_map(|past| &past.versions) {
         match shard_at(name).zip(versions.last()) {
             Some(((_, id), marker)) if marker.size.is_none() => _ = deleted.insert(id, marker.created_ms),

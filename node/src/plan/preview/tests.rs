@@ -137,7 +137,8 @@ fn a_region_that_moves_goes_where_it_shall_and_the_planner_agrees() {
     nodes.extend([20, 21].map(|id| NodeRecord { region: "q/new".parse().unwrap(), ..node(id, 3) }));
     let scheme = Scheme::new(4, 2, 2).unwrap();
     let packs = [pack(1, scheme, &[1, 2, 3, 4, 5, 6]), pack(2, scheme, &[4, 5, 6, 7, 8, 9])];
-    let (from, to) = (nodes[2].region.clone(), nodes[9].region.clone());
+    let from = nodes[2].region.clone();
+    let to = nodes[9].region.clone();
     let leaves: Vec<_> = nodes.iter().filter(|n| n.region == from).map(|n| n.id).collect();
     let changes: Vec<_> = leaves.iter().map(|id| Change::Drain(*id)).collect();
     let nodes_moved = leaves.iter().copied().collect();

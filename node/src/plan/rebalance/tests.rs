@@ -120,7 +120,8 @@ proptest! {
                 break;
             }
             for task in tasks {
-                let (from, to) = (&view.nodes[&imbalance.from].region, &view.nodes[&imbalance.to].region);
+                let from = &view.nodes[&imbalance.from].region;
+                let to = &view.nodes[&imbalance.to].region;
                 prop_assert_eq!(from, to);
                 let pack = view.packs.iter_mut().find(|pack| pack.no == task.pack).unwrap();
                 pack.stripe.shards[usize::from(task.index)].node = Some(task.to);

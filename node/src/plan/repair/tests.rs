@@ -244,7 +244,8 @@ fn a_region_gets_more_than_its_share_only_if_nodes_alone_are_to_be_survived() {
         view.policies.extend(policy);
         rebuilds(&view).iter().map(|task| task.to.0).collect::<Vec<_>>()
     };
-    let (crowded, doubled) = ([0, 3, 6, 1, 4, 2], [0, 3, 2, 1, 4, 2]);
+    let crowded = [0, 3, 6, 1, 4, 2];
+    let doubled = [0, 3, 2, 1, 4, 2];
     assert_eq!((plan(crowded, None), plan(doubled, None)), (vec![2], vec![]));
     assert_eq!((plan(crowded, Some(two_nodes())), plan(doubled, Some(two_nodes()))), (vec![], vec![6]));
 }

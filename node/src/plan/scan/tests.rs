@@ -22,7 +22,8 @@ impl Cluster {
         let mut this = Cluster { catalogue: Catalogue::open(Arc::new(MemoryKv::new())).unwrap(), index: 0 };
         (0..9).for_each(|id| this.must(Command::PutNode { node: node(id) }));
         let policy = Policy { regions: 1, nodes: 0, providers: 0, floor_nodes: 1 };
-        let (id, name) = (RepoId([1; 16]), "repo".parse().unwrap());
+        let id = RepoId([1; 16]);
+        let name = "repo".parse().unwrap();
         let repo = RepoRecord { id, name, policy, sealed_config: vec![], key_slots: vec![] };
         this.must(Command::CreateRepository { repo });
         let session = SessionId([1; 16]);
@@ -60,7 +61,10 @@ impl Cluster {
             let mut tasks = plan.tasks.into_iter().map(|Task::Rebuild(task)| task).collect::<Vec<_>>();
             tasks.retain(|task| met.insert(task.pack));
             for task in tasks {
-                let (pack, generation, index, node) = (task.pack, task.generation, task.index, task.to);
+                let pack = task.pack;
+                let generation = task.generation;
+                let index = task.index;
+                let node = task.to;
                 if task.reclaims {
                     let shard = farshore_core::id::ShardId { stripe: task.stripe, index };
                     self.must(Command::Swept { copies: vec![Condemned { node, shard }] });

@@ -19,7 +19,8 @@ fn node(id: u64, region: u64, state: NodeState) -> NodeRecord {
 }
 
 fn repo(which: u8) -> RepoRecord {
-    let (id, name) = (RepoId([which; 16]), format!("repo{which}").parse().unwrap());
+    let id = RepoId([which; 16]);
+    let name = format!("repo{which}").parse().unwrap();
     RepoRecord { id, name, policy: Policy::default(), sealed_config: vec![], key_slots: vec![] }
 }
 

@@ -12,7 +12,8 @@ fn identity(node: u64, incarnation: u64, formation: u64) -> PeerIdentity {
 }
 
 async fn call(to: &PeerIdentity, from: &PeerIdentity, purpose: Purpose) -> Result<(), ApiError> {
-    let (own, other) = (from.claim().owner.node, to.claim().owner.node);
+    let own = from.claim().owner.node;
+    let other = to.claim().owner.node;
     to.check(own, from.stamp(other, ()).metadata(), purpose).await
 }
 
@@ -22,7 +23,9 @@ fn refused(answer: Result<(), ApiError>) -> bool {
 
 #[tokio::test]
 async fn a_wiped_node_is_rejected_and_fenced() {
-    let (a, b, wiped) = (identity(1, 11, 7), identity(2, 21, 7), identity(2, 22, 0));
+    let a = identity(1, 11, 7);
+    let b = identity(2, 21, 7);
+    let wiped = identity(2, 22, 0);
     a.note(BTreeMap::from([(NodeId(1), 11), (NodeId(2), 21)]), BTreeSet::new());
     for purpose in [Purpose::Lead, Purpose::Ask] {
         call(&a, &b, purpose).await.unwrap();
@@ -33,7 +36,8 @@ async fn a_wiped_node_is_rejected_and_fenced() {
     assert_eq!(wiped.bootstrap_id(), 0, "a fenced node adopts no bootstrap id");
     // After a rebuild, a caller with the old catalogue must not fence off a node that the new one
     // confirms.
-    let (rebuilt, straggler) = (identity(3, 32, 7), identity(4, 41, 7));
+    let rebuilt = identity(3, 32, 7);
+    let straggler = identity(4, 41, 7);
     rebuilt.note(BTreeMap::from([(NodeId(3), 32)]), BTreeSet::new());
     straggler.note(BTreeMap::from([(NodeId(3), 31), (NodeId(4), 41)]), BTreeSet::new());
     call(&rebuilt, &straggler, Purpose::Lead).await.unwrap();
@@ -47,7 +51,9 @@ async fn a_wiped_node_is_rejected_and_fenced() {
 
 #[tokio::test]
 async fn nodes_of_separate_bootstraps_reject_each_other() {
-    let (a, other, joining) = (identity(1, 11, 7), identity(2, 21, 8), identity(3, 31, 0));
+    let a = identity(1, 11, 7);
+    let other = identity(2, 21, 8);
+    let joining = identity(3, 31, 0);
     for purpose in [Purpose::Lead, Purpose::Ask] {
         assert!(refused(call(&a, &other, purpose).await) && refused(call(&other, &a, purpose).await));
     }
@@ -60,7 +66,8 @@ async fn nodes_of_separate_bootstraps_reject_each_other() {
 
 #[tokio::test]
 async fn a_retired_node_is_rejected_and_stops() {
-    let (a, b) = (identity(1, 11, 7), identity(2, 21, 7));
+    let a = identity(1, 11, 7);
+    let b = identity(2, 21, 7);
     a.note(BTreeMap::new(), BTreeSet::from([NodeId(2)]));
     b.note(BTreeMap::new(), BTreeSet::from([NodeId(2)]));
     assert!(refused(call(&a, &b, Purpose::Lead).await));

@@ -98,7 +98,8 @@ async fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
         };
         let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
         let (addr, _port) = reserve_port();
-        let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
+        let kv = Arc::new(MemoryKv::new());
+        let disk = SlotDisk::default();
         machines.push(TestMachine { id: issued.id, tls, addr, _port, kv, disk, net: net.clone() });
     }
     machines
@@ -249,7 +250,8 @@ async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
     alone.raft.bootstrap(&voters).await.unwrap();
     let term = || alone.raft.status().leadership.term;
     eventually("the backoff has begun", || term() >= 14).await;
-    let (first, began) = (term(), tokio::time::Instant::now());
+    let first = term();
+    let began = tokio::time::Instant::now();
     eventually("elections go on", || term() >= first + 5).await;
     assert!(began.elapsed() >= Duration::from_millis(4 * 300), "{:?}", began.elapsed());
 }
@@ -387,7 +389,8 @@ async fn assert_leader_yields(net: Arc<dyn Net>) {
     nodes[0].raft.bootstrap(&voters).await.unwrap();
     nodes[0].raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
     let first = nodes.iter().position(|node| node.raft.is_leader()).unwrap();
-    let (leader, next) = (&nodes[first].raft, machines[(first + 1) % 3].id);
+    let leader = &nodes[first].raft;
+    let next = machines[(first + 1) % 3].id;
     let long = Duration::from_millis(500);
     tokio::time::sleep(2 * long).await;
     assert!(
@@ -541,7 +544,8 @@ fn a_repo() -> RepoRecord {
 
 #[tokio::test]
 async fn an_interrupted_recovery_is_noticed_and_inspection_changes_nothing() {
-    let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
+    let kv = Arc::new(MemoryKv::new());
+    let disk = SlotDisk::default();
     let catalogue = Catalogue::open(kv.clone()).unwrap();
     let found = inspect(kv.clone(), Arc::new(disk.clone()), &catalogue).await.unwrap();
     assert!(found.pristine && disk.file(MARK_FILE).is_none(), "a mark would make it look like an old node");
@@ -561,7 +565,8 @@ async fn an_interrupted_recovery_is_noticed_and_inspection_changes_nothing() {
 
 #[tokio::test]
 async fn a_recovery_that_stopped_short_of_its_last_step_is_finished_by_repeating_it() {
-    let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
+    let kv = Arc::new(MemoryKv::new());
+    let disk = SlotDisk::default();
     let catalogue = Catalogue::open(kv.clone()).unwrap();
     let new_era = |era| NewEra { own: NodeId(1), members: Default::default(), era, now_ms: 0 };
     let dyn_disk = || Arc::new(disk.clone());
@@ -582,7 +587,8 @@ async fn a_recovery_that_stopped_short_of_its_last_step_is_finished_by_repeating
 #[tokio::test]
 async fn a_rebuilt_catalogue_is_given_a_clean_log_wherever_the_attempt_before_was_cut_off() {
     for writes in 0.. {
-        let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
+        let kv = Arc::new(MemoryKv::new());
+        let disk = SlotDisk::default();
         let catalogue = Catalogue::open(kv.clone()).unwrap();
         let applied = LogId { index: 7, ..LogId::default() };
         let mut tx = catalogue.begin();
@@ -592,7 +598,9 @@ async fn a_rebuilt_catalogue_is_given_a_clean_log_wherever_the_attempt_before_wa
         let new_era = |era| NewEra { own: NodeId(1), members: Default::default(), era, now_ms: 0 };
         let again = |era| {
             let new_era = new_era(era);
-            let (kv, disk, catalogue) = (kv.clone(), Arc::new(disk.clone()), &catalogue);
+            let kv = kv.clone();
+            let disk = Arc::new(disk.clone());
+            let catalogue = &catalogue;
             async move { begin_era_after_rebuild(kv, disk, catalogue, &new_era).await }
         };
         disk.tear_after(writes);
@@ -710,7 +718,8 @@ impl Net for SlowNet {
         let (from_far, to_far) = tokio::io::split(TcpNet.dial(addr).await?);
         let (near, ours) = tokio::io::duplex(64 << 10);
         let (from_near, to_near) = tokio::io::split(ours);
-        let (bytes_per_ms, answer_ms) = (self.bytes_per_ms, self.answer_ms);
+        let bytes_per_ms = self.bytes_per_ms;
+        let answer_ms = self.answer_ms;
         tokio::spawn(copy_delayed(from_near, to_far, move |bytes| bytes / bytes_per_ms));
         tokio::spawn(copy_delayed(from_far, to_near, move |_| answer_ms));
         Ok(Box::new(near))

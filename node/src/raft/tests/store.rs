@@ -391,7 +391,8 @@ async fn the_peer_identity_learns_of_node_changes_as_they_are_applied() {
         let owner = Identity { cluster: ClusterId([1; 16]), node: NodeId(node) };
         PeerIdentity::new(Claim { owner, incarnation, formation: 7 }, Arc::new(SlotDisk::default()))
     };
-    let (identity, other) = (of(1, 11), of(2, 21));
+    let identity = of(1, 11);
+    let other = of(2, 21);
     let machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
     let mut machine = machine.with_peer_identity(identity.clone());
     let node = NodeRecord {

@@ -265,7 +265,8 @@ proptest! {
     #[test]
     fn steps_come_to_an_end_and_keep_the_living_in_the_majority((nodes, voters, fresh) in world()) {
         let wanted = choose_voters(&nodes, &voters, &fresh);
-        let (mut now, mut steps) = (voters.clone(), 0);
+        let mut now = voters.clone();
+        let mut steps = 0;
         while let Some(next) = next_voters(&nodes, &now, &fresh) {
             let came: Vec<_> = next.difference(&now).copied().collect();
             let went: Vec<_> = now.difference(&next).copied().collect();

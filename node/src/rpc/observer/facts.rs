@@ -123,7 +123,8 @@ fn lock_problem(LockStatus { period_ms, until_ms, error, .. }: LockStatus, now_m
 
 /// An absent export and an unreachable node have their own health codes.
 fn is_export_weak(view: &View) -> Result<bool, CatalogueError> {
-    let (exports, nodes) = (view.exports()?, view.nodes()?);
+    let exports = view.exports()?;
+    let nodes = view.nodes()?;
     let is_outage = nodes.iter().any(|node| matches!(node.state, NodeState::Suspect | NodeState::Down));
     let is_strong =
         is_chain_durable(&exports, &nodes) && chain_keeps(&view.distinct_policies()?, &exports, &nodes);

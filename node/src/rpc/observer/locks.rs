@@ -44,7 +44,8 @@ impl Coverage {
             Some(latest) if latest.began.elapsed() < 2 * RECOUNT_AFTER => *latest.result.borrow(),
             _ => None,
         };
-        let ((send, result), nodes) = (watch::channel(previous), locked.clone());
+        let (send, result) = watch::channel(previous);
+        let nodes = locked.clone();
         let _task = Owned::spawn(async move { _ = send.send(count(&view, &nodes).await.ok()) });
         latest.insert(Count { locked, began: Instant::now(), result, _task }).result.clone()
     }

@@ -34,17 +34,20 @@ async fn scan(
     added: &[NodeRecord],
 ) -> Result<RecodingPlan, CatalogueError> {
     let view = ctx.view()?;
-    let (nodes, upkeep) = (nodes_after(&view.nodes()?, changes, added), view.upkeep()?);
+    let nodes = nodes_after(&view.nodes()?, changes, added);
+    let upkeep = view.upkeep()?;
     let leader = nodes.iter().find(|node| Some(node.id) == ctx.consensus.leader()).unwrap_or(&ctx.own);
-    let (recoder, targets) =
-        (Recoder { leader: &leader.region, nodes: &nodes, upkeep: &upkeep }, targets(&view, &nodes)?);
-    let (mut automatic, mut on_request, mut next) =
-        (RecodingCost::default(), RecodingCost::default(), Some(PackNo(0)));
+    let recoder = Recoder { leader: &leader.region, nodes: &nodes, upkeep: &upkeep };
+    let targets = targets(&view, &nodes)?;
+    let mut automatic = RecodingCost::default();
+    let mut on_request = RecodingCost::default();
+    let mut next = Some(PackNo(0));
     while let Some(from) = next {
         let page = view.all_packs(from, PAGE_ROWS_MAX)?;
         for pack in &page.rows {
             let Some(target) = targets.get(&pack.repo) else { continue };
-            let (old, new) = (pack.stripe.scheme, target.scheme);
+            let old = pack.stripe.scheme;
+            let new = target.scheme;
             if old == new || view.is_condemned_pack(pack.repo, pack.no)? {
                 continue;
             }
@@ -78,7 +81,8 @@ struct Target {
 }
 
 fn targets(view: &View, nodes: &[NodeRecord]) -> Result<BTreeMap<RepoId, Target>, CatalogueError> {
-    let (mut targets, after) = (BTreeMap::new(), view.policies_on(nodes)?);
+    let mut targets = BTreeMap::new();
+    let after = view.policies_on(nodes)?;
     for ((repo, current), policy) in view.policies()?.into_iter().zip(after.into_values()) {
         if let Ok(scheme) = compile_at(view.level(), &policy, nodes) {
             let usual = usual_scheme(view, repo, &policy, nodes.to_vec())?;

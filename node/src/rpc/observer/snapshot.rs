@@ -36,17 +36,15 @@ pub(super) async fn probe(
     let live =
         read(ctx, move |view| view.snapshot(repo, id)?.map(|record| view.live_set(&record)).transpose());
     let live = Arc::new(live.await?.unwrap_or_default());
-    let (mut probe, mut next) = (
-        Probe {
-            ctx,
-            reports,
-            found: Default::default(),
-            sampled: BTreeSet::new(),
-            readable: LiveSet::default(),
-            unreadable: Vec::new(),
-        },
-        Some(PackNo(0)),
-    );
+    let mut probe = Probe {
+        ctx,
+        reports,
+        found: Default::default(),
+        sampled: BTreeSet::new(),
+        readable: LiveSet::default(),
+        unreadable: Vec::new(),
+    };
+    let mut next = Some(PackNo(0));
     while let Some(from) = next {
         let live = live.clone();
         let (packs, later) = read(ctx, move |view| needed_packs(view, repo, &live, from)).await?;
@@ -81,7 +79,8 @@ fn needed_packs(
     from: PackNo,
 ) -> Result<(Vec<Needed>, Option<PackNo>), CatalogueError> {
     let Some(from) = view.skip_unneeded(repo, live, from)? else { return Ok((Vec::new(), None)) };
-    let (page, mut needed) = (view.packs(repo, from, PAGE_ROWS_MAX)?, Vec::new());
+    let page = view.packs(repo, from, PAGE_ROWS_MAX)?;
+    let mut needed = Vec::new();
     let answering = view.node_ids(|node| node.state.answers())?;
     for pack in page.rows {
         let ordinals = view.ordinals_of(&pack)?;

@@ -39,7 +39,8 @@ impl RewriteService {
         if !allows_stale(&request) {
             self.ctx.consensus.read_index().await?;
         }
-        let (repo, view) = (repo_id(&request.get_ref().repo)?, self.ctx.view().map_err(internal)?);
+        let repo = repo_id(&request.get_ref().repo)?;
+        let view = self.ctx.view().map_err(internal)?;
         let page = view.dates(repo, opt_snapshot_id(&request.get_ref().after)?).map_err(internal)?;
         let mut reply = wire::ListDatesReply::default();
         for (id, date_ms) in page.rows {
@@ -103,7 +104,8 @@ impl RewriteService {
         if !allows_stale(&request) {
             self.ctx.consensus.read_index().await?;
         }
-        let (request, mut reply) = (request.into_inner(), wire::CheckRemovalReply::default());
+        let request = request.into_inner();
+        let mut reply = wire::CheckRemovalReply::default();
         let ids = list(request.snapshots, SNAPSHOTS_PER_COMMAND_MAX, "snapshots", |id| {
             Ok(SnapshotId::from_slice(&id)?)
         })?;

@@ -34,7 +34,8 @@ pub(super) async fn find(ctx: &NodeContext, repo: RepoId) -> Result<Remnants, Wo
 
 /// Counts the remnants in the store's index.
 async fn count(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<Remnants, WorkFailed> {
-    let (mut found, mut after) = (Remnants::default(), None);
+    let mut found = Remnants::default();
+    let mut after = None;
     while let Some(last) = count_page(ctx, view, repo, after, &mut found)? {
         after = Some(last);
         tokio::task::yield_now().await;
@@ -50,8 +51,8 @@ fn count_page(
     after: Option<ShardId>,
     found: &mut Remnants,
 ) -> Result<Option<ShardId>, WorkFailed> {
-    let (page, classifier) =
-        (ctx.store.list(after, PAGE_ROWS_MAX)?, Classifier::new(&ctx.store, view, ctx.own.id));
+    let page = ctx.store.list(after, PAGE_ROWS_MAX)?;
+    let classifier = Classifier::new(&ctx.store, view, ctx.own.id);
     for (shard, entry) in page.iter().filter(|(_, entry)| entry.repo == repo) {
         if view.pack_of_stripe(shard.stripe)?.is_some() {
             continue;
@@ -75,7 +76,8 @@ async fn versions_until_ms(
     view: &View,
     repo: RepoId,
 ) -> Result<Option<u64>, WorkFailed> {
-    let (mut listing, mut latest) = (bucket.list(""), None);
+    let mut listing = bucket.list("");
+    let mut latest = None;
     while let Some(names) = listing.next_page().await? {
         for (name, versions) in names {
             let (Some(shard), [old @ .., current]) = (id_of_path(&name), &versions[..]) else { continue };

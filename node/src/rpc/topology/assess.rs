@@ -68,9 +68,11 @@ pub(super) async fn assess(
     }
     let mut preview = scan.end();
     preview.given_up += last_copies(view, &nodes, changes, &mut garbage).map_err(internal)?;
-    let (mut outlooks, mut names) = (BTreeMap::new(), BTreeMap::new());
+    let mut outlooks = BTreeMap::new();
+    let mut names = BTreeMap::new();
     for (policy, (count, some)) in policies {
-        let (before, after) = (nodes.clone(), after.clone());
+        let before = nodes.clone();
+        let after = after.clone();
         let seen = compute(ctx.host.compute.as_ref(), move || outlook(&policy, &before, &after)).await;
         outlooks.insert(policy, (count, seen));
         names.insert(policy, some);
@@ -128,7 +130,8 @@ fn last_copies(
 ) -> Result<u64, CatalogueError> {
     let answers = |id| nodes.iter().any(|node| node.id == id && node.state.answers());
     let removed = changes.iter().filter(|change| matches!(change, Change::Remove(_)));
-    let (mut last, mut after) = (0, None);
+    let mut last = 0;
+    let mut after = None;
     for node in removed.map(|change| change.node()) {
         loop {
             let page = view.condemned(node, after, PAGE_ROWS_MAX)?;

@@ -54,7 +54,8 @@ pub(crate) async fn stage_topology(
     caller: Caller,
     request: StageTopologyRequest,
 ) -> Result<TopologyReply, ApiError> {
-    let (token, epoch) = (token(&request.request)?, request.epoch);
+    let token = token(&request.request)?;
+    let epoch = request.epoch;
     let changes = changes_of(request.changes)?;
     submit(ctx, gate, caller, epoch, Command::StageTopology { request: token, epoch, changes }).await
 }
@@ -66,7 +67,8 @@ pub(crate) async fn apply_topology(
     caller: Caller,
     request: ApplyTopologyRequest,
 ) -> Result<TopologyReply, ApiError> {
-    let (token, epoch) = (token(&request.request)?, request.epoch);
+    let token = token(&request.request)?;
+    let epoch = request.epoch;
     let view = confirmed(ctx).await?;
     let intent = view.intent().map_err(internal)?;
     // A retry after a lost reply: the staged changes are gone, but the request id identifies it.
@@ -103,7 +105,9 @@ pub(crate) async fn start_migration(
     caller: Caller,
     request: MigrateRequest,
 ) -> Result<TopologyReply, ApiError> {
-    let (token, epoch, cold) = (token(&request.request)?, request.epoch, request.cold);
+    let token = token(&request.request)?;
+    let epoch = request.epoch;
+    let cold = request.cold;
     let moved = parse_regions(&request.from, &request.to)?;
     let moved =
         moved.ok_or_else(|| ApiError::Invalid("a migration needs a source and a target region".into()))?;
@@ -128,7 +132,9 @@ pub(crate) async fn abort_migration(
     caller: Caller,
     request: CancelMigrationRequest,
 ) -> Result<TopologyReply, ApiError> {
-    let (token, epoch, from) = (token(&request.request)?, request.epoch, request.from.parse()?);
+    let token = token(&request.request)?;
+    let epoch = request.epoch;
+    let from = request.from.parse()?;
     submit(ctx, gate, caller, epoch, Command::EndMigration { request: token, epoch, from, keep: true }).await
 }
 

@@ -191,7 +191,8 @@ async fn a_vanished_disk_is_not_a_thousand_lost_shards() {
     store.check_disk().await.unwrap();
     let (late, late_payload) = shard(2, 1000, 1);
     let mut begun = store.begin_put(late.clone(), None).await.unwrap();
-    let (shards, away) = (bench.dir.path().join("shards"), bench.dir.path().join("away"));
+    let shards = bench.dir.path().join("shards");
+    let away = bench.dir.path().join("away");
     std::fs::rename(&shards, &away).unwrap();
     assert!(matches!(put(&store, &late, &late_payload).await, Err(StoreError::Vanished)));
     assert!(!shards.exists(), "nothing comes in its place");
@@ -222,7 +223,8 @@ async fn a_disk_that_vanishes_during_reconciliation_is_not_a_thousand_lost_shard
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     drop(store);
-    let (shards, away) = (bench.dir.path().join(SHARDS_DIR), bench.dir.path().join("away"));
+    let shards = bench.dir.path().join(SHARDS_DIR);
+    let away = bench.dir.path().join("away");
     let disk = FaultyDisk::healthy(&bench);
     *disk.moves.lock().unwrap() = Some([shards.clone(), away.clone()]);
     let host = bench.host(Arc::new(disk));
@@ -236,7 +238,8 @@ async fn a_disk_that_vanishes_during_reconciliation_is_not_a_thousand_lost_shard
 /// With swapped disks, each node would report its own shards lost and delete the other's.
 #[tokio::test]
 async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
-    let (bench, other) = (Bench::directory().await, Bench::directory().await);
+    let bench = Bench::directory().await;
+    let other = Bench::directory().await;
     for (bench, seed) in [(&bench, 1), (&other, 2)] {
         let (store, _) = bench.open().await;
         let (header, payload) = shard(seed, 1000, 1);
@@ -269,7 +272,8 @@ async fn a_directory_of_an_earlier_release_is_taken_as_it_is() {
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     drop(store);
-    let (place, here) = (bench.dir.path().join("place"), bench.dir.path().join(HERE_FILE));
+    let place = bench.dir.path().join("place");
+    let here = bench.dir.path().join(HERE_FILE);
     // Power may fail between the two marker writes, or during the second.
     for (own, beside) in [(false, HERE), (true, HERE), (true, &HERE[..9]), (true, &HERE[..0])] {
         if !own {
@@ -336,7 +340,8 @@ async fn a_shard_whose_disk_comes_back_during_its_removal_is_not_forgotten() {
     let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
-    let (shards, away) = (bench.dir.path().join(SHARDS_DIR), bench.dir.path().join("away"));
+    let shards = bench.dir.path().join(SHARDS_DIR);
+    let away = bench.dir.path().join("away");
     std::fs::rename(&shards, &away).unwrap();
     *disk.moves.lock().unwrap() = Some([away, shards]);
     assert!(matches!(remove(&store, header.id).await, Err(StoreError::Vanished)));
@@ -346,7 +351,8 @@ async fn a_shard_whose_disk_comes_back_during_its_removal_is_not_forgotten() {
 async fn a_bad_sector_in_a_header_does_not_keep_the_node_from_starting(backend: Backend) {
     let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
-    let ((good, payload), (bad, bad_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
+    let (good, payload) = shard(1, 1000, 1);
+    let (bad, bad_payload) = shard(2, 1000, 1);
     put(&store, &good, &payload).await.unwrap();
     put(&store, &bad, &bad_payload).await.unwrap();
     drop(store);
@@ -418,7 +424,8 @@ async fn a_bucket_that_cannot_be_used_loses_no_shard() {
     let own = Arc::new(RealDisk::new(dir.path()));
     let bench = Bench::on_bucket(dir, own, bucket.disk().await);
     let (mut store, _) = bench.open().await;
-    let ((header, payload), (other, other_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
+    let (header, payload) = shard(1, 1000, 1);
+    let (other, other_payload) = shard(2, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     for fault in [Fault::Gone, Fault::Denied, Fault::Busy, Fault::Full] {
         bucket.inject(Some(fault));

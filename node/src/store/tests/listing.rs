@@ -67,7 +67,8 @@ async fn a_bad_shard_serves_its_good_blocks_and_is_kept_if_it_recovers(backend: 
 
 #[tokio::test]
 async fn a_bucket_is_listed_in_one_request_and_a_failed_listing_loses_nothing() {
-    let (dir, bucket) = (tempfile::tempdir().unwrap(), FaultyBucket::new());
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = FaultyBucket::new();
     let own = Arc::new(RealDisk::new(dir.path()));
     let bench = Bench::on_bucket(dir, own, bucket.disk().await);
     let (store, _) = bench.open().await;
@@ -101,7 +102,8 @@ async fn bench_on(bucket: &FaultyBucket) -> Bench {
 #[tokio::test]
 async fn a_start_skips_the_listing_only_if_no_node_has_changed_the_bucket_since_a_clean_stop() {
     let bucket = FaultyBucket::new();
-    let (bench, copy) = (bench_on(&bucket).await, bench_on(&bucket).await);
+    let bench = bench_on(&bucket).await;
+    let copy = bench_on(&bucket).await;
     // Returns the shards at the start, and whether that listed them.
     let run = async |bench: &Bench, added: Option<u8>, is_clean: bool| {
         bucket.take_requests();
@@ -124,7 +126,8 @@ async fn a_start_skips_the_listing_only_if_no_node_has_changed_the_bucket_since_
 
 #[tokio::test]
 async fn a_bucket_stays_full_across_a_restart_until_it_takes_an_upload() {
-    let (bucket, (header, payload)) = (FaultyBucket::new(), shard(1, 1000, 1));
+    let bucket = FaultyBucket::new();
+    let (header, payload) = shard(1, 1000, 1);
     let bench = bench_on(&bucket).await;
     let (store, _) = bench.open().await;
     let mut put = store.begin_put(header, None).await.unwrap();
@@ -160,7 +163,9 @@ async fn a_directory_is_listed_first_after_a_crash_or_if_a_file_has_gone() {
     let bench = Bench::directory().await;
     let (header, payload) = shard(1, 1000, 1);
     let (store, _) = bench.open().await;
-    let (host, cluster, options) = (store.host.clone(), store.cluster, store.options);
+    let host = store.host.clone();
+    let cluster = store.cluster;
+    let options = store.options;
     put(&store, &header, &payload).await.unwrap();
     store.close().await.unwrap();
     drop(store);

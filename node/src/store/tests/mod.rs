@@ -117,7 +117,8 @@ async fn wrong_shards_are_refused_and_leave_nothing(backend: Backend) {
 
 async fn a_full_store_refuses_early_and_a_dropped_put_releases_its_space(backend: Backend) {
     let bench = Bench::new(&backend).await;
-    let ((first, payload), (second, _)) = (shard(1, 100_000, 1), shard(2, 100_000, 1));
+    let (first, payload) = shard(1, 100_000, 1);
+    let (second, _) = shard(2, 100_000, 1);
     let capacity = file_len(first.payload_len) * 2 - 1;
     let (store, _) = bench.open_with(StoreOptions { capacity, reserve: 0 }).await;
     let mut dropped = store.begin_put(second.clone(), None).await.unwrap();
@@ -194,7 +195,9 @@ async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(backend: Ba
     let (header, payload) = shard(1, 200_000, 1);
     let mut tasks = vec![];
     for n in 0..24 {
-        let (store, header, payload) = (store.clone(), header.clone(), payload.clone());
+        let store = store.clone();
+        let header = header.clone();
+        let payload = payload.clone();
         tasks.push(task::spawn(async move {
             match n % 3 {
                 0 => remove(&store, header.id).await.unwrap(),
@@ -225,7 +228,8 @@ async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(backend: Ba
 async fn what_cannot_be_removed_holds_up_nothing_else() {
     let bench = Bench::directory().await;
     let (store, _) = bench.open().await;
-    let ((stuck, stuck_payload), (free, payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
+    let (stuck, stuck_payload) = shard(1, 1000, 1);
+    let (free, payload) = shard(2, 1000, 1);
     put(&store, &stuck, &stuck_payload).await.unwrap();
     put(&store, &free, &payload).await.unwrap();
     // Unlinking a directory fails even for root.
@@ -242,7 +246,8 @@ async fn what_cannot_be_removed_holds_up_nothing_else() {
 async fn a_copy_put_back_during_a_sweep_is_not_removed(backend: Backend) {
     let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
-    let ((swept, payload), (spared, spared_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
+    let (swept, payload) = shard(1, 1000, 1);
+    let (spared, spared_payload) = shard(2, 1000, 1);
     put(&store, &swept, &payload).await.unwrap();
     put(&store, &spared, &spared_payload).await.unwrap();
     let mut held = store.hold([swept.id, spared.id]).await;

@@ -81,11 +81,15 @@ fn batch(args: &RunArgs) -> bool {
 /// false, no new job starts; running jobs are still reported.
 pub fn run_all(jobs: Vec<Job>, options: &RunOptions, mut on_report: impl FnMut(Report) -> bool) {
     let width = options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let (next, enough) = (AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(0);
+    let enough = AtomicBool::new(false);
     let (send, receive) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..width.clamp(1, jobs.len().max(1)) {
-            let (send, next, enough, jobs) = (send.clone(), &next, &enough, &jobs);
+            let send = send.clone();
+            let next = &next;
+            let enough = &enough;
+            let jobs = &jobs;
             scope.spawn(move || {
                 while !enough.load(Ordering::Relaxed) {
                     let at = next.fetch_add(1, Ordering::Relaxed);
@@ -102,7 +106,8 @@ pub fn run_all(jobs: Vec<Job>, options: &RunOptions, mut on_report: impl FnMut(R
             });
         }
         drop(send);
-        let (mut early, mut due) = (BTreeMap::new(), 0);
+        let mut early = BTreeMap::new();
+        let mut due = 0;
         for (at, report) in receive {
             early.insert(at, report);
             while let Some(report) = early.remove(&due) {

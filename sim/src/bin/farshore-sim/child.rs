@@ -107,7 +107,8 @@ fn read(job: &Job, options: &RunOptions, ended: Ended) -> Report {
 /// Runs a command and collects its output, with a timeout of `limit` seconds.
 fn watch(mut command: Command, limit: u64) -> Result<Ended> {
     let mut child = command.spawn().context("start a process")?;
-    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let stdout = child.stdout.take();
+    let stderr = child.stderr.take();
     let (end, ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         let guard = scope.spawn(move || wait_or_kill(child, &ended, Duration::from_secs(limit)));

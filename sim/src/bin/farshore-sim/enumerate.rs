@@ -135,7 +135,9 @@ fn run_single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         None => None,
     };
     let panics = single::watch_panics();
-    let (seed, point, wall) = (args.seed, args.at, Instant::now());
+    let seed = args.seed;
+    let point = args.at;
+    let wall = Instant::now();
     let outcome = single::in_new_thread(move || {
         shim::activate(seed);
         let outcome = enumerate::run(flow, seed, point, trace);
@@ -222,7 +224,8 @@ impl PointReport {
             eprintln!("last events before the violation:");
             self.recent.iter().for_each(|line| eprintln!("  {line}"));
             if let Some(point) = &self.point {
-                let (flow, seed) = (&self.flow, self.seed);
+                let flow = &self.flow;
+                let seed = self.seed;
                 eprintln!("replay: farshore-sim enumerate --flow {flow} --seed {seed} --at {point}");
             }
         }
@@ -261,7 +264,8 @@ fn run_flow(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         wall_seconds: 0.0,
         ok: true,
     };
-    let (mut chosen, mut running) = (chosen.into_iter(), VecDeque::new());
+    let mut chosen = chosen.into_iter();
+    let mut running = VecDeque::new();
     loop {
         let late = args.stop_after.is_some_and(|most| wall.elapsed().as_secs() >= most);
         let enough = args.stop_after_failures.is_some_and(|most| sum.failed >= most);

@@ -166,7 +166,9 @@ fn spec(args: &FleetArgs) -> Result<Spec, String> {
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let scheme = scheme(args, &labels)?;
     let mut spec = Spec::even(args.nodes, &labels, scheme).map_err(|e| e.to_string())?;
-    let (f, r, hours) = (&args.failures, &args.repair, |time: Duration| time.as_secs_f64() / 3_600.0);
+    let f = &args.failures;
+    let r = &args.repair;
+    let hours = |time: Duration| time.as_secs_f64() / 3_600.0;
     spec.groups_max = args.groups;
     spec.node_bytes = args.node_bytes.0 as f64;
     spec.failures = Failures {
@@ -211,7 +213,8 @@ fn scheme(args: &FleetArgs, labels: &[&str]) -> Result<Scheme, String> {
     if args.scheme != "auto" {
         let bad = || format!("{:?} is not a scheme: write k+m, for example 5+4, or auto", args.scheme);
         let (k, m) = args.scheme.split_once('+').ok_or_else(bad)?;
-        let (k, m): (u8, u8) = (k.parse().map_err(|_| bad())?, m.parse().map_err(|_| bad())?);
+        let k: u8 = k.parse().map_err(|_| bad())?;
+        let m: u8 = m.parse().map_err(|_| bad())?;
         let spread = u16::from(k) + u16::from(m);
         let spread = u8::try_from(usize::from(spread).div_ceil(labels.len())).map_err(|_| bad())?;
         return Scheme::new(k, m, spread).map_err(|e| e.to_string());
@@ -254,9 +257,11 @@ fn table(args: &FleetArgs) -> Result<bool, String> {
 }
 
 fn print_row(row: &Row, json: bool) {
-    let (case, found) = (&row.case, &row.found);
+    let case = &row.case;
+    let found = &row.found;
     let method = if case.rare { "tilted" } else { "plain" };
-    let (ratio, z) = (found.mean / case.exact, found.z(case.exact));
+    let ratio = found.mean / case.exact;
+    let z = found.z(case.exact);
     if json {
         let line = serde_json::json!({
             "message_type": "agreement", "code": case.name, "rates": case.rates, "method": method, "years": case.years,

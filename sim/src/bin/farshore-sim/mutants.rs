@@ -101,7 +101,9 @@ impl MutationRun<'_> {
     fn until_caught(&mut self, mutant: Defect, bound: Bound) -> Result<(u64, Ended)> {
         let seeds: Vec<u64> = (self.args.start..self.args.start.saturating_add(bound.seeds)).collect();
         let (_files, jobs) = self.jobs(bound.place, &seeds)?;
-        let (mut at, mut caught, mut broken) = (0, None, Ok(()));
+        let mut at = 0;
+        let mut caught = None;
+        let mut broken = Ok(());
         batch::run_all(jobs, &self.options(Some(mutant)), |report| {
             let seed = seeds[at.min(seeds.len() - 1)];
             if caught.is_none() && broken.is_ok() {
@@ -150,7 +152,8 @@ impl MutationRun<'_> {
     /// Builds the jobs. Pinned plans are passed in temporary files, which the caller must keep
     /// until the jobs end.
     fn jobs(&self, place: Place, seeds: &[u64]) -> Result<(Vec<Scratch>, Vec<Job>)> {
-        let (mut files, mut jobs) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut jobs = Vec::new();
         for seed in seeds {
             match place {
                 Place::Worlds(profile) => jobs.push(Job::Seed(*seed, profile)),

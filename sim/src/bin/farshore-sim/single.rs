@@ -53,7 +53,8 @@ pub fn run(script: Script, run_options: &RunOptions, outputs: &Outputs) -> Resul
 /// go unnoticed.
 pub fn watch_panics() -> Arc<Mutex<Vec<String>>> {
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let (kept, before) = (seen.clone(), std::panic::take_hook());
+    let kept = seen.clone();
+    let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         kept.lock().expect("lock poisoned").push(panic.to_string());
         before(panic);

@@ -132,7 +132,8 @@ impl Summary {
             0 => "no violation\n".to_string(),
             failed => format!("{failed} FAILED\n"),
         };
-        let (hours, wall) = (self.virtual_seconds / 3_600.0, self.wall_seconds);
+        let hours = self.virtual_seconds / 3_600.0;
+        let wall = self.wall_seconds;
         let speed = [self.simulated_hours_per_wall_second, self.simulated_hours_per_process_second];
         let time = format!("{hours:.2} simulated hours in {wall:.1} s: {:.4} hours a second,", speed[0]);
         text += &line("time", [format!("{time} {:.4} in each process", speed[1])]);

@@ -54,7 +54,8 @@ impl Span {
 /// Pairs begin and end marks. A span without an end lasts until the run ends. An end without a
 /// begin is dropped.
 fn pair(marks: &[Mark], end_us: u64) -> (Vec<Span>, Vec<Mark>) {
-    let (mut spans, mut points) = (Vec::<Span>::new(), Vec::new());
+    let mut spans = Vec::<Span>::new();
+    let mut points = Vec::new();
     let mut open: BTreeMap<(u64, &str), VecDeque<usize>> = BTreeMap::new();
     for mark in marks {
         let key = (mark.label, mark.name.as_str());
@@ -62,7 +63,9 @@ fn pair(marks: &[Mark], end_us: u64) -> (Vec<Span>, Vec<Mark>) {
             MarkKind::Point => points.push(mark.clone()),
             MarkKind::Begin => {
                 open.entry(key).or_default().push_back(spans.len());
-                let (label, from_us, name) = (mark.label, mark.at_us, mark.name.clone());
+                let label = mark.label;
+                let from_us = mark.at_us;
+                let name = mark.name.clone();
                 spans.push(Span { label, from_us, to_us: end_us.max(from_us), name, open: true });
             }
             MarkKind::End => {
@@ -162,7 +165,8 @@ mod tests {
         let mut spans: Vec<&Value> = events.iter().filter(|event| event["ph"] == "X").collect();
         spans.sort_by_key(|span| (span["ts"].as_u64(), std::cmp::Reverse(span["dur"].as_u64())));
         for span in spans {
-            let (from, dur) = (span["ts"].as_u64().unwrap(), span["dur"].as_u64().unwrap());
+            let from = span["ts"].as_u64().unwrap();
+            let dur = span["dur"].as_u64().unwrap();
             let ends = open.entry(span["tid"].as_u64().unwrap()).or_default();
             ends.retain(|end| *end > from);
             assert!(ends.iter().all(|end| *end >= from + dur), "spans of a lane nest: {span}");

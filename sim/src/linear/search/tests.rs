@@ -92,7 +92,8 @@ fn verdict(history: &[Timed<Op>]) -> Verdict {
 
 #[test]
 fn it_finds_what_trying_everything_finds() {
-    let (yes, no) = (Cell::new(0), Cell::new(0));
+    let yes = Cell::new(0);
+    let no = Cell::new(0);
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(3_000));
     let ran = runner.run(&history(), |history| {
         let possible = brute_force(&history, 0, Register.begin());

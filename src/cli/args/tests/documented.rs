@@ -22,7 +22,9 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 
 /// Splits words as a shell does, up to a pipe, a redirection or a comment.
 pub(super) fn words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     for c in text.chars() {
         match (quote, c) {
             (None, '"' | '\'') => quote = Some(c),
@@ -62,7 +64,9 @@ fn documented_commands_are_understood() {
     files(&Path::new(ROOT).join("deploy"), &mut paths);
     // The format pages quote hash contexts that start with "farshore ".
     paths.retain(|path| !path.ends_with("format.md") && !path.parent().unwrap().ends_with("format"));
-    let (mut count, mut wrong, mut parser) = (0, Vec::new(), crate::args::command());
+    let mut count = 0;
+    let mut wrong = Vec::new();
+    let mut parser = crate::args::command();
     for path in paths {
         for command in commands(&std::fs::read_to_string(&path).unwrap()) {
             let words = words(&command);

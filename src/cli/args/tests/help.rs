@@ -55,7 +55,8 @@ fn every_command_has_a_description_and_an_example() {
 
 #[test]
 fn the_first_page_lists_every_command_once_on_one_screen() {
-    let (root, page) = (Cli::command(), help("farshore"));
+    let root = Cli::command();
+    let page = help("farshore");
     let mut visible =
         Vec::from_iter(root.get_subcommands().filter(|sub| !sub.is_hide_set()).map(Command::get_name));
     let mut listed = Vec::from_iter(GROUPS.iter().flat_map(|(_, names)| names.split(' ')));

@@ -302,7 +302,8 @@ impl Meter {
         if self.lists_files && self.json {
             json::print(&BackupItem::new("scan_finished", String::new(), seconds, files, bytes));
         } else if self.lists_files {
-            let (files, bytes) = (count(files, "file"), Bytes(bytes));
+            let files = count(files, "file");
+            let bytes = Bytes(bytes);
             self.bar.suspend(|| println!("scan finished in {seconds:.3}s: {files}, {bytes}"));
         }
     }
@@ -395,7 +396,8 @@ mod tests {
             let status = meter.backup_status();
             (status.percent_done, status.percent_stored, status.bytes_sent)
         };
-        let (bytes, path) = (500, b"/new".as_slice());
+        let bytes = 500;
+        let path = b"/new".as_slice();
         progress(&[Event::Found { bytes }, Event::Found { bytes }]);
         let reused = Event::FileDone { path: b"/old", bytes, change: Change::Unmodified };
         assert_eq!(progress(&[Event::Bytes { bytes }, reused]), (0.5, 0.5, 0));

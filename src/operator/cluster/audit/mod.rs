@@ -226,11 +226,13 @@ fn describe_repo_change(act: &RepoAct) -> String {
             )
         }
         RepoAct::LockSnapshot { snapshot, lock, bypass } => {
-            let (mode, until) = (lock.mode.as_str(), rfc3339(lock.until_ms));
+            let mode = lock.mode.as_str();
+            let until = rfc3339(lock.until_ms);
             format!("{} in {mode} mode until {until}{}", snapshot.short(), bypassing(bypass))
         }
         RepoAct::Lock { lock: Some(lock), bypass } => {
-            let (mode, time) = (lock.mode.as_str(), period(lock.for_ms));
+            let mode = lock.mode.as_str();
+            let time = period(lock.for_ms);
             format!("all snapshots in {mode} mode for {time} from their commit on{}", bypassing(bypass))
         }
         RepoAct::Lock { lock: None, bypass } => format!("lifted{}", bypassing(bypass)),
@@ -247,7 +249,8 @@ fn describe_repo_change(act: &RepoAct) -> String {
         RepoAct::SetQuota { quota } => {
             let size = |max: Option<u64>| max.map_or_else(|| "none".into(), |max| Bytes(max).to_string());
             let sessions = quota.sessions.map_or_else(|| "none".into(), |max| max.to_string());
-            let (all, daily) = (size(quota.bytes), size(quota.daily_bytes));
+            let all = size(quota.bytes);
+            let daily = size(quota.daily_bytes);
             format!("size limit {all}, daily limit {daily}, session limit {sessions}")
         }
         RepoAct::Describe { snapshot, .. } => format!("{} metadata changed", snapshot.short()),

@@ -182,7 +182,8 @@ impl Explanation {
             ]);
         }
         table.row(["repair", &self.repair()]);
-        let (own, cluster) = (status.feature_level, reply.cluster_level);
+        let own = status.feature_level;
+        let cluster = reply.cluster_level;
         table.row(["level", &format!("supports feature level {own}; the cluster uses {cluster}")]);
         table.row(["clock", &self.clock_offset()]);
         let slow = if status.slow { "; slow, so it is read from last" } else { "" };
@@ -192,7 +193,8 @@ impl Explanation {
     }
 
     fn state_since(&self) -> String {
-        let (reply, state) = (&self.reply, &self.node.state);
+        let reply = &self.reply;
+        let state = &self.node.state;
         if reply.since_ms == 0 {
             return format!("{state} (no change recorded)");
         }
@@ -211,7 +213,8 @@ impl Explanation {
 
     fn storage(&self) -> String {
         let Explanation { reply, status, node, .. } = self;
-        let (shards, capacity) = (shards_of(reply.shards, reply.bytes), Bytes(node.capacity));
+        let shards = shards_of(reply.shards, reply.bytes);
+        let capacity = Bytes(node.capacity);
         let mut text = format!("{shards} in the catalogue; capacity {capacity}");
         if status.heard {
             text += &format!("; {} on disk, {} free", Bytes(status.used), Bytes(status.free));
@@ -240,8 +243,10 @@ impl Explanation {
     fn reason(&self) -> String {
         use NodeState::{Down, Draining, Lost, Retired, Suspect, Up};
         let Explanation { reply, status, .. } = self;
-        let (elapsed, left) = (period(status.silent_ms), period(status.grace_left_ms));
-        let (suspect, down) = (reply.suspect_after_ms / 1_000, reply.down_after_ms / 1_000);
+        let elapsed = period(status.silent_ms);
+        let left = period(status.grace_left_ms);
+        let suspect = reply.suspect_after_ms / 1_000;
+        let down = reply.down_after_ms / 1_000;
         let grace = period(reply.grace_ms);
         match self.state {
             Some(Up | Suspect | Down) if reply.stale => {

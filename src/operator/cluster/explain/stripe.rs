@@ -179,7 +179,8 @@ fn name(node: &Option<Node>) -> Option<String> {
 }
 
 pub fn text(found: &StripeExplained) -> String {
-    let (stripe, pack) = (hex(&found.stripe), hex(&found.pack));
+    let stripe = hex(&found.stripe);
+    let pack = hex(&found.pack);
     format!("stripe {stripe}\npack   {pack}\n\n{}\n\n{}\n", summary_table(found), shard_table(found))
 }
 
@@ -188,7 +189,8 @@ fn summary_table(found: &StripeExplained) -> Table {
     if found.stale {
         table.row(["warning", "no leader confirmed this answer, so it may be out of date"]);
     }
-    let (size, chunks) = (Bytes(found.len), count(found.chunks.into(), "chunk"));
+    let size = Bytes(found.len);
+    let chunks = count(found.chunks.into(), "chunk");
     table.row([
         "contents",
         &format!("{} pack of repository {}, {size}, {chunks}", found.kind, found.repository),
@@ -230,7 +232,9 @@ fn shard_table(found: &StripeExplained) -> Table {
 
 fn describe_scheme(found: &StripeExplained) -> String {
     let scheme = found.scheme.unwrap_or_default();
-    let (k, m, size) = (scheme.k, scheme.m, Bytes(found.shard_len));
+    let k = scheme.k;
+    let m = scheme.m;
+    let size = Bytes(found.shard_len);
     let limits = Scheme::try_from(scheme).map_or_else(|_| "limits unknown".into(), Scheme::limits);
     format!("{k}+{m}: {} shards of {size}, any {k} suffice, {limits}; generation {}", k + m, found.generation)
 }
@@ -256,7 +260,8 @@ fn describe_redundancy(found: &StripeExplained) -> String {
         (false, _) => "degraded",
     };
     let condemned = if found.condemned { "; the pack is garbage and awaits deletion" } else { "" };
-    let (now, after) = (margin(found.spare), margin(found.spare_after_region));
+    let now = margin(found.spare);
+    let after = margin(found.spare_after_region);
     format!("{level}; {now} now, {after} after the worst loss of one region{condemned}")
 }
 

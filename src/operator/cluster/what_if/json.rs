@@ -42,7 +42,8 @@ pub(super) enum Output {
 
 impl Output {
     pub fn new(p: &Prediction) -> Self {
-        let (reply, quorum) = (&p.reply, p.has_quorum());
+        let reply = &p.reply;
+        let quorum = p.has_quorum();
         Output::WhatIf {
             asked: p.outage.clone(),
             applied: reply.applied,

@@ -90,7 +90,9 @@ impl Model {
             *self = before.clone();
         }
         if let Some((act, outcome)) = audited(&before, self, &proposal.command, &reply) {
-            let (seq, time_ms, actor) = (audit.len() as u64 + 1, self.time_ms, proposal.actor.clone());
+            let seq = audit.len() as u64 + 1;
+            let time_ms = self.time_ms;
+            let actor = proposal.actor.clone();
             let entry = AuditEntry { seq, time_ms, index, actor, act, outcome };
             let previous = audit.last().map_or(AuditHash([0; 32]), |last| last.hash);
             audit.push(AuditRecord::behind(previous, entry));
@@ -179,7 +181,8 @@ impl Model {
                 Reply::Done
             }
             Command::OpenSession { session, repo, seen: _ } => {
-                let (opened_ms, first_pack) = (self.time_ms, PackNo(self.next_pack));
+                let opened_ms = self.time_ms;
+                let first_pack = PackNo(self.next_pack);
                 let new = SessionRecord { id: session, repo, opened: index, opened_ms, first_pack };
                 match self.sessions.get(&session) {
                     Some(open) if open.repo == repo => Reply::SessionOpen { opened: open.opened },
@@ -370,7 +373,8 @@ impl Model {
         }
         for change in changes {
             let id = change.node();
-            let (state, leaving) = (self.nodes[&id].state, self.intent.leaving.remove(&id));
+            let state = self.nodes[&id].state;
+            let leaving = self.intent.leaving.remove(&id);
             let empty = self.held_by(id).is_empty();
             let to = match (change, state) {
                 (Change::Drain(_), NodeState::Lost | NodeState::Retired) => None,
@@ -707,7 +711,10 @@ impl Model {
             shards: pack.shards,
         };
         let chunks = pack.chunks.len() as u32;
-        let (id, kind, len, first_ordinal) = (pack.id, pack.kind, pack.len, Ordinal(first));
+        let id = pack.id;
+        let kind = pack.kind;
+        let len = pack.len;
+        let first_ordinal = Ordinal(first);
         self.set_pack(PackRecord { no: number, id, repo, kind, len, chunks, first_ordinal, stripe });
         PackCommitted { id, no: number, ordinals }
     }

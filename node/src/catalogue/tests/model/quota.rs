@@ -20,10 +20,12 @@ impl Model {
     }
 
     pub(super) fn too_much(&mut self, repo: RepoId, before: u64) -> Option<Reply> {
-        let (now, day) = (self.bytes_of(repo), self.time_ms / DAY);
+        let now = self.bytes_of(repo);
+        let day = self.time_ms / DAY;
         let (quota, days) = self.quotas.get_mut(&repo).filter(|_| now > before)?;
         *days.entry(day).or_default() += now - before;
-        let (quota, today) = (*quota, days[&day]);
+        let quota = *quota;
+        let today = days[&day];
         match (quota.bytes, quota.daily_bytes) {
             (Some(max), _) if now > max => Some(self.over(repo, OverQuota::Bytes(max))),
             (_, Some(max)) if today > max => Some(self.over(repo, OverQuota::DailyBytes(max))),

@@ -15,7 +15,8 @@ impl Model {
 
     /// Leaves out each jump that the later steps have not outlasted.
     pub(super) fn witnessed_ms(&self) -> u64 {
-        let (mut time_ms, mut since_ms) = (self.time_ms, 0);
+        let mut time_ms = self.time_ms;
+        let mut since_ms = 0;
         for &step_ms in self.steps_ms.iter().rev() {
             if step_ms > 2 * HOUR && since_ms < step_ms.min(90 * DAY) {
                 time_ms -= step_ms;

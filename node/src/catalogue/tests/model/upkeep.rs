@@ -79,7 +79,8 @@ impl Model {
         let Some(recoding) = self.recodings.get(&repo) else { return };
         let policy = self.repos[&repo].policy;
         let is_behind = |pack: &PackRecord| {
-            let (old, scheme) = (pack.no < recoding.before, pack.stripe.scheme);
+            let old = pack.no < recoding.before;
+            let scheme = pack.stripe.scheme;
             pack.repo == repo && (!policy.admits(scheme) || (old && scheme != recoding.scheme))
         };
         let behind = from.iter().filter_map(|no| self.packs.get(&no.0)).any(is_behind);
@@ -118,7 +119,8 @@ impl Model {
                 weakest: None,
             };
             let (row, of) = self.verifications.entry(number).or_insert((begun, BTreeMap::new()));
-            let (generation, good) = (read.generation, read.good);
+            let generation = read.generation;
+            let good = read.good;
             of.insert(read.pack, VerifiedStripe { stripe: pack.stripe.id, generation, good, at_ms });
             let have = (0..32).filter(|bit| read.good & (1 << bit) != 0).count();
             row.stripes += 1;

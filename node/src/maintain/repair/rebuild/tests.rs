@@ -167,7 +167,9 @@ impl Bench {
         };
         let options = StoreOptions { capacity: 1 << 30, reserve: 0 };
         let (store, _) = ShardStore::open(&host, CLUSTER, options).await.unwrap();
-        let (order, payload, world) = (world.order(), world.payloads[0].clone(), Arc::new(world));
+        let order = world.order();
+        let payload = world.payloads[0].clone();
+        let world = Arc::new(world);
         let own = (NodeId(99), region(node(0)).unwrap());
         let relays = Arc::new(Relays(world.clone()));
         let builder = Builder::new(CLUSTER, own, store.clone(), world, relays, host.compute, Arc::default());
@@ -253,7 +255,8 @@ async fn nothing_is_kept_that_is_not_what_was_recorded() {
     world.dead = (0..8).map(node).collect();
     let bench = Bench::new(world).await;
     assert!(matches!(bench.build().await, Err(BuildFailed::Gather(GatherError::Unreadable { .. }))));
-    let (mut bench, good) = (Bench::new(World::new(9 * 1_024)).await, Scheme::new(9, 5, 5).unwrap());
+    let mut bench = Bench::new(World::new(9 * 1_024)).await;
+    let good = Scheme::new(9, 5, 5).unwrap();
     bench.order.pack.stripe.scheme = good;
     assert!(matches!(bench.build().await, Err(BuildFailed::Order)));
     tokio::time::sleep(std::time::Duration::from_millis(50)).await;
