@@ -1,8 +1,8 @@
 //! The `farshore` command: parses the arguments, runs a command and returns its exit code.
 //!
-//! To add a command, declare its flags in `cli/args/`, add it to `args::Command` with an example, and
-//! implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --workspace --lib` then regenerates the command
-//! reference and the JSON schemas.
+//! To add a command, declare its flags in `cli-io/src/args/`, add it to `args::Command` with an example,
+//! and implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --workspace --lib` then regenerates the
+//! command reference and the JSON schemas.
 
 #![cfg_attr(
     windows,

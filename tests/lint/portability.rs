@@ -23,11 +23,11 @@ const LINUX_ONLY: [&str; 21] = [
     "install/src/machines/",
     "install/src/node/installed.rs",
     "install/src/node/systemd.rs",
+    "operator-commands/",
     "sim/",
     "src/commands/mount/",
     "src/commands/nbd.rs",
     "src/commands/sim.rs",
-    "src/operator/",
 ];
 
 fn faults_in(text: &str) -> Vec<(usize, &'static str)> {

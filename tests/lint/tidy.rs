@@ -17,12 +17,12 @@ const DEPENDENCIES: [(&str, &str); 15] = [
     ("sdk/src", "core proto bucket node client"),
     ("sim/src", "core proto node client sdk"),
     ("fuzz/src", "core proto bucket node client sim"),
-    ("src/cli", "core proto bucket node client sdk"),
+    ("cli-io/src", "core proto bucket node client sdk"),
     ("monitor/src", "core proto bucket node client sdk cli"),
     ("install/src", "core proto bucket node client sdk cli monitor"),
     ("jobs/src", "core proto bucket client sdk cli monitor install"),
     ("console/src", "core proto bucket client sdk cli monitor install jobs"),
-    ("src/operator", "core proto bucket node client sdk cli monitor install"),
+    ("operator-commands/src", "core proto bucket node client sdk cli monitor install"),
     ("src", "core proto bucket node client sdk cli monitor install jobs console operator"),
 ];
 
@@ -50,7 +50,7 @@ const HOMES: [(&str, &[&str]); 37] = [
             "bucket/src/address.rs",
         ],
     ),
-    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/cli/trace.rs", "fuzz/src/node.rs"]),
+    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "cli-io/src/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
         "rustls",
@@ -94,12 +94,12 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("prost_reflect", &["fuzz/src/cluster/proxy.rs"]),
     ("x509_parser", &["proto/src/"]),
     ("notify", &["jobs/src/agent/"]),
-    ("opentelemetry", &["proto/src/trace.rs", "src/cli/trace.rs"]),
-    ("tracing_opentelemetry", &["proto/src/trace.rs", "src/cli/trace.rs"]),
+    ("opentelemetry", &["proto/src/trace.rs", "cli-io/src/trace.rs"]),
+    ("tracing_opentelemetry", &["proto/src/trace.rs", "cli-io/src/trace.rs"]),
     ("tonic_health", &["proto/src/", "node/src/rpc/health.rs"]),
     ("tonic_reflection", &["proto/src/"]),
-    ("clap", &["src/", "jobs/src/", "sim/src/"]),
-    ("indicatif", &["src/"]),
+    ("clap", &["src/", "cli-io/", "operator-commands/", "jobs/src/", "sim/src/"]),
+    ("indicatif", &["src/", "cli-io/", "operator-commands/"]),
 ];
 
 /// A longer file has more than one job.
@@ -182,7 +182,8 @@ fn crates_know_only_what_lies_below() {
     for (name, text) in sources() {
         let (folder, allowed) = crate_of(&name);
         for (other, _) in DEPENDENCIES.into_iter().filter(|(other, _)| *other != folder) {
-            let other = other.trim_start_matches("src/").trim_end_matches("/src");
+            // A crate is named after the first word of its folder.
+            let other = other.split(['-', '/']).next().unwrap();
             let word = format!("farshore_{other}");
             if !text.contains(&word)
                 || allowed.split(' ').any(|allowed| allowed == other)

@@ -45,7 +45,7 @@ pub fn tagged<T: JsonSchema>() -> Value {
 
 /// Asserts that a file, given relative to the repository's root, contains exactly `expected`.
 pub fn assert_generated(path: &str, expected: &str) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
     if std::env::var_os("FARSHORE_BLESS").is_some_and(|value| value == "1") {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, expected).unwrap();

@@ -7,7 +7,7 @@ use clap::{Arg, Command, CommandFactory};
 
 const INTRODUCTION: &str = "# Command reference
 
-Generated from the program's `--help`. To change it, edit `src/cli/args/` and run
+Generated from the program's `--help`. To change it, edit `cli-io/src/args/` and run
 `FARSHORE_BLESS=1 cargo test --workspace --lib`.
 
 The options of `farshore` itself are accepted by every command. See also the
