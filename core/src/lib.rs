@@ -5,6 +5,9 @@
 //! Chunking, compression and encryption live in the client, so nodes never see plaintext and do not
 //! link that code.
 
+#[cfg(any(test, feature = "testing"))]
+mod testing;
+
 pub mod scatter;
 
 pub mod gather;
@@ -67,6 +70,12 @@ pub mod __private {
     pub use crate::retention::lineage::{
         Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
     };
+
+    /// Support for the tests of all crates.
+    #[cfg(any(test, feature = "testing"))]
+    pub mod testing {
+        pub use crate::testing::*;
+    }
 
     /// The interface to the operating system.
     pub mod os {

@@ -293,7 +293,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn all_is_well() {
         let io = FakeIo::new();
         let health = NodeHealth::new();
@@ -305,7 +305,7 @@ mod tests {
         assert!(!floor_holds(&found.shards, scheme(), 3));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_dead_node_is_replaced_and_then_avoided() {
         let io = FakeIo::new();
         let health = NodeHealth::new();
@@ -328,7 +328,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_slow_node_is_passed_over_where_others_are_enough() {
         let health = NodeHealth::new();
         let puts = puts_of(scheme(), PACK);
@@ -341,7 +341,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_lost_region_leaves_two_shards_a_node() {
         let io = FakeIo::new();
         let health = NodeHealth::new();
@@ -355,7 +355,7 @@ mod tests {
     }
 
     /// One full disk must not put three shards of every pack in the largest region.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_neighbour_of_a_full_node_takes_two() {
         let io = FakeIo::new();
         let health = NodeHealth::new();
@@ -368,7 +368,7 @@ mod tests {
     }
 
     /// One full disk must not stop backups in a cluster with one node per region.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn full_refusing_and_faulty_nodes_are_skipped() {
         for fault in [Fault::Full, Fault::Refuse, Fault::WrongReceipt, Fault::Corrupt] {
             let io = FakeIo::new();
@@ -386,7 +386,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn all_nodes_unreachable() {
         let io = FakeIo::new();
         let health = NodeHealth::new();
@@ -404,7 +404,7 @@ mod tests {
         assert!(start.elapsed() < Duration::from_millis(PUT_RETRY_MS));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_on_its_second_try_gets_nothing_new() {
         let health = NodeHealth::new();
         let puts = puts_of(scheme(), PACK);
@@ -428,7 +428,7 @@ mod tests {
         assert_eq!(work.assign_open(), [(drawn[0].0, node)]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_transient_failure_is_retried() {
         for slow in [None, Some(NodeId(3))] {
             let io = FakeIo::new();

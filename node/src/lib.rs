@@ -51,9 +51,6 @@ pub mod disk;
 pub use run::{Node, StartError};
 
 #[cfg(test)]
-mod test_ports;
-
-#[cfg(test)]
 pub(crate) mod testkit;
 
 mod aliases;

@@ -348,7 +348,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_worker_runs_backs_off_and_stops() {
         let done = watch::Sender::new(0);
         let mut seen = done.subscribe();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     /// One malformed pack must not stop garbage collection for good.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_panic_counts_as_a_failed_step() {
         struct Panics(watch::Sender<usize>);
         #[async_trait]
@@ -392,7 +392,7 @@ mod tests {
         assert!(workers.status()["panics"].errors >= 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stuck_step_is_aborted_at_the_deadline() {
         struct Stuck;
         #[async_trait]

@@ -23,7 +23,7 @@ mod offline;
 mod slow;
 
 use farshore_core::catalogue::{JobReport, SnapshotKind, SnapshotLabel, SnapshotRecord};
-use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::host::WallClock;
 use farshore_core::id::{RepoId, SessionId, ShardId, SnapshotId, StripeId};
 use farshore_core::limits::REPORTS_QUEUED_MAX;
 use farshore_core::peer::{ShardError, ShardIo, ShardPut};
@@ -122,12 +122,11 @@ async fn is_healthy(client: &Client, repo: RepoId, tag: u8) -> bool {
         && client.read_pack(repo, tag).await == Some(pack_bytes(tag, 300_000))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_backup_survives_bit_rot_and_the_loss_of_a_node() {
     let mut cluster = formed().await;
     let mut client = cluster.client("backup", 1);
     let repo = backed_up(&cluster, &mut client, 1).await;
-    // On a busy machine a node may briefly be suspect.
     eventually(10, "the new pack is healthy", || is_healthy(&client, repo, 1)).await;
     unauthorised_calls_are_refused(&cluster, &client, repo).await;
     attack::repair_is_not_forestalled(&cluster, &client, repo).await;
@@ -231,13 +230,13 @@ async fn every_node_knows_what_time_it_is(cluster: &Cluster, repo: RepoId) {
         client.again().catalogue.report_job(planned.clone()).await.is_ok()
     })
     .await;
-    let promised_ms = SystemClock.now_ms();
+    let promised_ms = cluster.clock.now_ms();
     tokio::time::sleep(Duration::from_secs(3)).await;
     for at in 0..4 {
         let client = cluster.client("backup", at);
         eventually(10, "it knows what time it is", || async {
             let mut catalogue = client.again().catalogue;
-            let now_ms = SystemClock.now_ms();
+            let now_ms = cluster.clock.now_ms();
             let settings = catalogue.get_settings(wire::GetSettingsRequest { repo: repo.clone() }).await;
             let jobs = catalogue.list_jobs(wire::ListJobsRequest::default()).await;
             settings.is_ok_and(|settings| settings.get_ref().catalogue_ms + 1_000 > now_ms)
@@ -247,7 +246,7 @@ async fn every_node_knows_what_time_it_is(cluster: &Cluster, repo: RepoId) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused() {
     let mut cluster = Cluster::new(&REGIONS);
     cluster.session_lease = Duration::from_secs(6);
@@ -309,7 +308,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
 }
 
 /// Otherwise the node would forget its votes and report all of its shards as lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_known_node_does_not_start_on_an_empty_directory() {
     let mut cluster = formed().await;
     cluster.stop(2).await;
@@ -362,7 +361,7 @@ async fn a_node_reports_all_missing_shards(mut cluster: Cluster) {
 }
 
 /// If it stayed longer, every scrub would count a shard that no snapshot needs as corrupt.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_unrecorded_corrupt_shard_stays_until_its_session_ends() {
     let cluster = formed().await;
     let mut client = cluster.client("backup", 1);
@@ -389,7 +388,7 @@ async fn an_unrecorded_corrupt_shard_stays_until_its_session_ends() {
 }
 
 /// A disk that takes over a second per read is reported as slow to all nodes, until it recovers.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_slow_disk_is_detected_and_reported_to_all_nodes() {
     let cluster = formed().await;
     let mut client = cluster.client("operator", 1);

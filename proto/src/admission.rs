@@ -212,7 +212,7 @@ mod tests {
     use farshore_core::id::NodeId;
     use farshore_core::limits::CONNECTIONS_PER_CALLER_MAX;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_oldest_handshake_is_evicted() {
         let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
         let mut first = admission.begin_handshake("a:1").unwrap();
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(admission.state().handshakes.len(), 1);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_host_with_bad_certificates_is_blocked() {
         let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
         for port in 0..HANDSHAKE_FAILURES_MAX {
@@ -251,7 +251,7 @@ mod tests {
         assert!(admission.begin_handshake("a:9999").is_some());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn no_caller_gets_all_connections() {
         let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
         let many = Caller::Client("many".into());
@@ -265,7 +265,7 @@ mod tests {
     }
 
     /// A tenant's few certificates must not lock out the administrator who would revoke them.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_client_with_most_connections_is_evicted_for_one_with_few() {
         let admission = Admission::new(CONNECTIONS_MAX);
         let client = |no: usize| Caller::Client(format!("c{no}"));

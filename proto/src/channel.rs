@@ -199,7 +199,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_millis(200);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_attempt_that_fails_in_time_is_reported() {
         let tries = Cell::new(0);
         let result = attempt_with_timeout::<(), _>(LIMIT, || async {
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(hangs.await.unwrap_err().to_string(), "no connection within 200 ms");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_attempt_that_was_left_alone_begins_again() {
         let tries = Cell::new(0);
         let mut result = std::pin::pin!(attempt_with_timeout(LIMIT, || async {

@@ -1,5 +1,4 @@
-//! Test support: an in-memory network, cluster identities, and a shard service with fault
-//! injection.
+//! Test support: cluster identities, and a shard service with fault injection.
 #![expect(clippy::disallowed_methods, reason = "tests own their tasks")]
 
 use crate::pki::{Authority, Validity};
@@ -13,55 +12,18 @@ use crate::wire::{
 };
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use farshore_core::__private::testing::MemoryNet;
 use farshore_core::erasure::mul_add;
-use farshore_core::host::{ByteStream, Listener, Net, WallClock};
+use farshore_core::host::{Net, WallClock};
 use farshore_core::id::{ClusterId, NodeId, ShardId};
 use farshore_core::limits::{FRAME_BYTES, SHARD_BLOCK_BYTES, SUM_PIECE_BYTES};
 use farshore_core::shard::{ShardHeader, blocks_for, hash_shard};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::{Arc, Mutex};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
-
-type Accepted = (Box<dyn ByteStream>, String);
-
-/// Streams between tasks of one test.
-#[derive(Default)]
-pub(crate) struct MemoryNet(Mutex<BTreeMap<String, mpsc::UnboundedSender<Accepted>>>);
-
-#[async_trait]
-impl Net for MemoryNet {
-    async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>> {
-        let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "no listener");
-        let (near, far) = tokio::io::duplex(64 << 10);
-        let listener = self.0.lock().unwrap().get(addr).cloned().ok_or_else(refused)?;
-        listener.send((Box::new(far), "test".into())).map_err(|_| refused())?;
-        Ok(Box::new(near))
-    }
-    async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        let (send, accepted) = mpsc::unbounded_channel();
-        self.0.lock().unwrap().insert(addr.into(), send);
-        Ok(Box::new(MemoryListener { accepted, addr: addr.into() }))
-    }
-}
-
-struct MemoryListener {
-    accepted: mpsc::UnboundedReceiver<Accepted>,
-    addr: String,
-}
-
-#[async_trait]
-impl Listener for MemoryListener {
-    async fn accept(&mut self) -> io::Result<Accepted> {
-        self.accepted.recv().await.ok_or_else(|| io::ErrorKind::BrokenPipe.into())
-    }
-    fn local_addr(&self) -> String {
-        self.addr.clone()
-    }
-}
 
 pub(crate) const NOW_MS: u64 = 1_796_083_200_000;
 

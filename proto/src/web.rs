@@ -178,7 +178,7 @@ mod tests {
         start(listener, auth, answer)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn repeated_bad_certificates_are_blocked_under_load() {
         let world = World::new(1);
         let foreign = World::new(2);
@@ -196,7 +196,7 @@ mod tests {
         assert!(hung_up.await.unwrap().is_err());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_caller_leaves_slots_for_others() {
         let world = World::new(1);
         let _serving = serve_nothing(&world, Authentication::Loopback(Caller::Client("one".into()))).await;

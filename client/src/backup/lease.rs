@@ -81,7 +81,7 @@ mod tests {
     use crate::testing::MemoryCluster;
     use farshore_core::host::real;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn closing_times_out_if_the_cluster_is_unreachable() {
         let cluster = MemoryCluster::new(3, 2);
         let catalogue: Arc<dyn CatalogueApi> = cluster.clone();

@@ -616,7 +616,7 @@ async fn kinds_choose_their_parents() {
     assert_eq!(bench.backup().await.info.parent, corrupt.info.parent, "the newest that can be read");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn more_than_fits_the_memory_for_chunks_still_flows() {
     let bench = bench();
     bench.tree.dir("/src");

@@ -523,7 +523,6 @@ mod tests {
     use super::*;
     use crate::events::Update;
     use crate::testing::Planter;
-    use std::time::Duration;
 
     /// Reads from a hung file server must not occupy the shared compute pool.
     #[tokio::test]
@@ -554,6 +553,8 @@ mod tests {
                 () = found => {}
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), looked).await.expect("the file is looked at");
+        tokio::time::timeout(farshore_core::__private::testing::HANG_LIMIT, looked)
+            .await
+            .expect("the file is looked at");
     }
 }

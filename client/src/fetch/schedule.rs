@@ -117,7 +117,7 @@ mod tests {
     use crate::testing::Planter;
     use std::time::Duration;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_fetch_waits_until_the_earlier_one_leaves_room() {
         let mut p = Planter::new(1 << 20).await;
         let id = p.chunk(PackKind::Data, b"later").await;

@@ -491,8 +491,9 @@ fn is_transferring(channel: Channel) -> BoxFuture<'static, bool> {
 mod tests {
     use super::*;
 
+    use farshore_core::__private::testing::MemoryNet;
     use farshore_core::host::WallClock;
-    use farshore_core::host::real::{OsEntropy, SystemClock, TcpNet};
+    use farshore_core::host::real::{OsEntropy, SystemClock};
     use farshore_core::id::ClusterId;
     use farshore_core::topology::{NodeRecord, NodeState};
     use farshore_proto::pki::{Authority, Validity};
@@ -511,7 +512,7 @@ mod tests {
         };
         let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
         let endpoints: Vec<String> = endpoints.iter().map(|e| e.to_string()).collect();
-        FailoverConnection::new(Arc::new(TcpNet), tls, Arc::new(OsEntropy), &endpoints).unwrap()
+        FailoverConnection::new(Arc::new(MemoryNet::default()), tls, Arc::new(OsEntropy), &endpoints).unwrap()
     }
 
     /// Makes a call whose answer depends on the current address.
@@ -528,7 +529,7 @@ mod tests {
         .await
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn moves_on_from_dead_nodes_and_stays_with_a_good_one() {
         let c = connection(&["a:1", "b:1", "c:1"]);
         let calls = AtomicUsize::new(0);
@@ -692,7 +693,7 @@ mod tests {
         assert_eq!((found.await.unwrap(), began.elapsed()), (7, Duration::from_millis(LOCATE_HEDGE_MS)));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_refusal_is_final_and_a_busy_node_is_asked_again() {
         let c = connection(&["a:1", "b:1"]);
         let calls = AtomicUsize::new(0);
@@ -707,7 +708,7 @@ mod tests {
         assert_eq!(ask(&c, &calls, busy_once).await.unwrap(), 1);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn nodes_of_the_topology_outlive_the_profile() {
         let c = connection(&["a:1"]);
         let calls = AtomicUsize::new(0);
@@ -751,7 +752,7 @@ mod tests {
         assert_eq!(others, ["a:1", "newest:1", "new:1"]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn elsewhere_anybody_answers_but_the_node_that_answers_here() {
         let c = connection(&["a:1", "b:1"]);
         assert!(c.elsewhere().is_none(), "no node has answered yet");

@@ -68,7 +68,7 @@ fn some_ranges() -> Vec<PackRange> {
     pairs.into_iter().map(|(offset, len)| PackRange { offset, len }).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_healthy_range_reads_its_own_bytes_and_no_more() {
     let s = setup(10_000);
     let found = s.ranges(&[PackRange { offset: 3_000, len: 100 }]).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_healthy_range_reads_its_own_bytes_and_no_more() {
 
 /// Shards 1 and 2 are expensive. A whole pack is decoded from the others, but a small range is read
 /// directly, because decoding it needs four reads.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn expensive_shards_are_decoded_when_that_is_cheaper() {
     let s = setup(10_000);
     let expensive = [holder(1), holder(2)];
@@ -105,7 +105,7 @@ async fn expensive_shards_are_decoded_when_that_is_cheaper() {
     assert!(read(whole, 90).await, "expensive shards are the fallback");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_pattern_of_failures_up_to_m_is_survived_and_none_beyond() {
     for fault in [Fault::Missing, Fault::Corrupt, Fault::Unreachable, Fault::Refuse, Fault::ShortRead] {
         for pattern in 0u32..64 {
@@ -136,7 +136,7 @@ async fn every_pattern_of_failures_up_to_m_is_survived_and_none_beyond() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_shard_can_be_rebuilt_without_its_holder() {
     for want in 0..6u8 {
         for other in 0..6u8 {
@@ -149,7 +149,7 @@ async fn every_shard_can_be_rebuilt_without_its_holder() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_whole_pack_with_two_shards_lost_reads_k_shards_only() {
     let s = setup(10_000);
     s.io.set(holder(0), Fault::Missing);
@@ -159,7 +159,7 @@ async fn a_whole_pack_with_two_shards_lost_reads_k_shards_only() {
     assert_eq!(s.io.bytes_read(), 4 * s.stripe.shard_len);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_pack_comes_from_the_cheapest_k() {
     let s = setup(10_000);
     let expensive_data = |node: NodeId| if node.0 <= 2 { 100 } else { 1 };
@@ -174,7 +174,7 @@ async fn a_pack_comes_from_the_cheapest_k() {
     assert_eq!(s.io.calls(NodeId(1)) + s.io.calls(NodeId(2)), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_shard_is_hedged_and_a_slow_helper_too() {
     let s = setup(10_000);
     s.io.set(holder(0), Fault::Slow(Duration::from_secs(60)));
@@ -187,7 +187,7 @@ async fn a_slow_shard_is_hedged_and_a_slow_helper_too() {
     assert!(start.elapsed() < Duration::from_millis(5 * HEDGE_MS), "{:?}", start.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_link_causes_no_hedging() {
     let s = setup(8 << 20);
     let range = [PackRange { offset: 0, len: 2 << 20 }];
@@ -303,7 +303,7 @@ async fn a_recently_reachable_node_is_waited_for() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_is_better_than_nothing() {
     let s = setup(10_000);
     (0..6).for_each(|i| s.io.set(holder(i), Fault::Slow(Duration::from_millis(2 * HEDGE_MS))));
@@ -313,7 +313,7 @@ async fn slow_is_better_than_nothing() {
     assert_eq!(s.pack().await.unwrap().bytes, s.pack);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_avoided_node_is_not_asked_unless_needed() {
     let s = setup(10_000);
     s.health.record_failure(holder(0), &ShardError::Unreachable(holder(0), String::new()));
@@ -327,7 +327,7 @@ async fn an_avoided_node_is_not_asked_unless_needed() {
 }
 
 /// During a region outage, a slow node must be tried before the unreachable ones.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_nodes_are_tried_before_unreachable_ones() {
     let s = setup(10_000);
     for index in [0, 1] {
@@ -346,7 +346,7 @@ async fn slow_nodes_are_tried_before_unreachable_ones() {
     assert_eq!([0, 1].map(|index| s.io.calls(holder(index))), [1, 1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transient_failure_of_an_indispensable_node_is_retried() {
     let s = setup(10_000);
     s.io.set(holder(4), Fault::Missing);
@@ -355,7 +355,7 @@ async fn a_transient_failure_of_an_indispensable_node_is_retried() {
     assert_eq!(s.pack().await.unwrap().bytes, s.pack);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_records_are_named_and_never_panic() {
     let mut s = setup(10_000);
     s.stripe.shards[5].hash = ShardHash([0; 32]);
@@ -378,14 +378,14 @@ async fn wrong_records_are_named_and_never_panic() {
     assert!(matches!(s.pack().await, Err(GatherError::Record(..))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_asked_is_nothing_read() {
     let s = setup(100);
     assert!(s.ranges(&[]).await.unwrap().bytes.is_empty());
     assert_eq!(s.ranges(&[PackRange { offset: 100, len: 0 }]).await.unwrap().bytes, [Bytes::new()]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shards_that_are_each_bad_in_another_block_give_the_pack_and_every_shard() {
     let s = setup(11 * SHARD_BLOCK_BYTES);
     (0..6).for_each(|index| s.io.set(holder(index), Fault::BadBlocks(1 << (index % 3))));
@@ -397,7 +397,7 @@ async fn shards_that_are_each_bad_in_another_block_give_the_pack_and_every_shard
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_block_is_lost_only_if_it_is_bad_in_its_own_shard_and_in_m_others() {
     let s = setup(12 * SHARD_BLOCK_BYTES);
     let len = SHARD_BLOCK_BYTES as u64;

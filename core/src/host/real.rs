@@ -256,9 +256,12 @@ mod tests {
         let _first = TcpStream::connect(silent).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let open = listener.local_addr().unwrap();
+        let earlier = tokio::spawn(TcpStream::connect(silent));
+        tokio::task::yield_now().await;
         let dialled = first_to_answer(vec![silent, "127.0.0.1:1".parse().unwrap(), open]);
-        let stream = timeout(Duration::from_millis(CONNECT_MS), dialled).await.unwrap().unwrap();
+        let stream = dialled.await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), open);
+        assert!(!earlier.is_finished(), "the kernel has not yet given up on the silent address");
     }
 
     /// Connecting by name must eventually succeed while the first name server is down.

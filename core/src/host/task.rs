@@ -212,7 +212,7 @@ mod tests {
     use std::time::Duration;
     use tokio::time::{Instant, sleep};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_paused_scope_stands_still_and_then_catches_up() {
         const TICK: Duration = Duration::from_millis(5);
         let scope = Scope::default();
@@ -244,7 +244,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_paused_scope_can_be_killed_and_resumed_again_and_again() {
         let scope = Scope::default();
         let (send, mut receive) = tokio::sync::mpsc::unbounded_channel();

@@ -208,10 +208,11 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use farshore_core::__private::testing::HANG_LIMIT;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn paths_are_polled_without_notifications() {
         let watch = Watch { quiet: Duration::ZERO, at_most: Duration::from_secs(60) };
         let mut changes = Changes::new(&[PathBuf::from("/nowhere/at/all")], vec![], &watch, HOUR);
@@ -256,7 +257,7 @@ mod tests {
         std::fs::write(ignored.join("file"), "1").unwrap();
         assert!(tokio::time::timeout(Duration::from_millis(200), changes.next()).await.is_err());
         std::fs::rename(ignored.join("file"), dir.path().join("file")).unwrap();
-        tokio::time::timeout(Duration::from_secs(10), changes.next()).await.unwrap();
+        tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
     }
 
     #[test]
@@ -297,6 +298,6 @@ mod tests {
         tokio::time::sleep(rescan_interval).await;
         changes.start_backup().await;
         std::fs::write(dir.join("file"), "1").unwrap();
-        tokio::time::timeout(Duration::from_secs(10), changes.next()).await.unwrap();
+        tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
     }
 }

@@ -1,11 +1,11 @@
-//! A real node that is a cluster by itself, and whose catalogue is treated as large.
+//! A node on virtual time that is a cluster by itself, and whose catalogue is treated as large.
 
 use crate::Node;
 use crate::config::{Config, Seed};
 use crate::disk::RealDisk;
 use crate::kv::RealKv;
-use crate::test_ports::reserve_port;
-use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
+use farshore_core::__private::testing::{MemoryNet, VirtualClock};
+use farshore_core::host::real::{OsEntropy, Processors};
 use farshore_core::host::{Host, WallClock};
 use farshore_core::id::ClusterId;
 use farshore_proto::pki::{Authority, Validity};
@@ -17,11 +17,11 @@ use std::time::Duration;
 
 /// A clock that is ahead by this many milliseconds.
 #[derive(Default)]
-pub struct Ahead(pub AtomicU64);
+pub struct Ahead(pub AtomicU64, VirtualClock);
 
 impl WallClock for Ahead {
     fn now_ms(&self) -> u64 {
-        SystemClock.now_ms() + self.0.load(Ordering::Relaxed)
+        self.1.now_ms() + self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -32,10 +32,10 @@ pub async fn start(dir: &Path, clock: Arc<Ahead>) -> Node {
 /// Like [`start`], with further keys of the `[timing]` table.
 pub async fn start_with_timing(dir: &Path, clock: Arc<Ahead>, timing: &str) -> Node {
     let cluster = ClusterId([7; 16]);
-    let validity = Validity::days(SystemClock.now_ms(), 9);
+    let validity = Validity::days(clock.now_ms(), 9);
     let authority = Authority::create(cluster, validity).unwrap();
     let issued = authority.issue_node(validity).unwrap();
-    let (addr, _port) = reserve_port();
+    let addr = "n:7400".to_owned();
     let text = format!(
         "cluster = '{cluster}'\nname = 'n'\nregion = 'p/r'\nlisten = '{addr}'\ndata_dir = '.'\n\
          capacity = '1G'\n[credentials]\nca = ''\ncert = ''\nkey = ''\n[timing]\nexport_every = '10ms'\n{timing}"
@@ -47,7 +47,7 @@ pub async fn start_with_timing(dir: &Path, clock: Arc<Ahead>, timing: &str) -> N
     let host = Host {
         disk: Arc::new(RealDisk::new(dir)),
         kv: Arc::new(RealKv::new(dir)),
-        net: Arc::new(TcpNet),
+        net: Arc::new(MemoryNet::default()),
         clock,
         entropy: Arc::new(OsEntropy),
         compute: Arc::new(Processors::new()),

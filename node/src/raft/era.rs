@@ -98,7 +98,7 @@ mod tests {
         assert!(!is_recent(1_700_000_000, 1_700_000_010_000, 10_000) && !is_recent(0, 5, 10_000));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn replicas_of_different_eras_reject_each_other_and_the_older_stops() {
         let superseded = Superseded::default();
         assert!(check(Some(3), Some(3), &superseded).is_ok());

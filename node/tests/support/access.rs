@@ -299,7 +299,7 @@ async fn world() -> (Cluster, Client, World) {
     (cluster, operator, world)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_role_may_do_what_is_documented_and_nothing_else() {
     let (cluster, operator, world) = world().await;
     for role in Role::ALL {
@@ -354,7 +354,7 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
 }
 
 /// This includes shard reads: the shard's own repository counts, not the one in the request.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_administrator_of_one_repository_has_no_rights_in_another() {
     let (cluster, operator, world) = world().await;
     let id = RepoId([8; 16]);
@@ -384,7 +384,7 @@ async fn an_administrator_of_one_repository_has_no_rights_in_another() {
 }
 
 /// It applies on every node, including to open connections and sessions.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_revocation_works_at_once_and_everywhere() {
     let (mut cluster, operator, world) = world().await;
     grant(&operator, "laptop", Role::Backup, None).await;

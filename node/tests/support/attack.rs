@@ -4,7 +4,6 @@ use super::harness::{Client, Cluster, eventually, pack_bytes, raw, scheme};
 use super::{SESSION, backed_up, formed, is_healthy};
 use bytes::Bytes;
 use farshore_core::catalogue::{PackCommit, Quota, RepoChange};
-use farshore_core::host::real::TcpNet;
 use farshore_core::host::{Net, task};
 use farshore_core::id::{ChunkId, ClusterId, PackId, RepoId, SessionId, ShardHash};
 use farshore_core::limits::{PUTS_IN_FLIGHT_MAX, PUTS_PER_CALLER_MAX, SHARD_STALL_MS};
@@ -30,7 +29,7 @@ async fn commit(client: &Client, session: SessionId, pack: &PackCommit) -> Resul
     client.again().catalogue.commit_packs(request).await.map(drop).map_err(ApiError::from_status)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_quota_holds_under_64_writers_at_once() {
     const LEN: usize = 10_000;
     let cluster = formed().await;
@@ -107,16 +106,17 @@ pub async fn a_node_does_not_wait_behind_clients(cluster: &Cluster, repo: RepoId
 }
 
 /// Backups succeed while 1,000 connections stall in the TLS handshake.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_thousand_idle_and_slow_connections_stop_nobody() {
     let cluster = formed().await;
     let addrs: Vec<String> = cluster.slots[..3].iter().map(|slot| slot.addr.clone()).collect();
+    let net = cluster.net.clone();
     let crowd = task::spawn(async move {
         let mut idle = Vec::new();
         loop {
             for at in 0..1_000 {
                 // Send only the first byte of a TLS hello.
-                let mut stream = TcpNet.dial(&addrs[at % addrs.len()]).await.unwrap();
+                let mut stream = net.dial(&addrs[at % addrs.len()]).await.unwrap();
                 let _ = stream.write_all(&[22]).await;
                 idle.push(stream);
                 if idle.len() > 1_000 {

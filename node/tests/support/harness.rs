@@ -1,15 +1,13 @@
-//! A cluster of real nodes in this process: real disks and stores in a temporary directory, real
-//! TCP and TLS on loopback.
+//! A cluster of real nodes in this process, on virtual time. The disks and stores are real, and so is TLS,
+//! but the network is in memory.
 #![expect(clippy::disallowed_methods, reason = "a test owns its tasks and inspects files")]
-
-#[path = "../../src/test_ports.rs"]
-mod test_ports;
 
 use super::slow::Delay;
 use bytes::Bytes;
+use farshore_core::__private::testing::{MemoryNet, VirtualClock};
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, PackRecord, RepoRecord, ShardRecord};
 use farshore_core::erasure::{Codec, Scheme};
-use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
+use farshore_core::host::real::{OsEntropy, Processors};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{Host, WallClock};
 use farshore_core::id::{ChunkId, ClusterId, NodeId, PackId, RepoId, SessionId, ShardId};
@@ -37,7 +35,9 @@ use farshore_proto::wire::{self, StatusReply};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Two data shards and one parity shard, each in a different region.
 pub fn scheme() -> Scheme {
@@ -47,8 +47,10 @@ pub fn scheme() -> Scheme {
 pub struct Cluster {
     authority: Authority,
     root: tempfile::TempDir,
+    pub net: Arc<MemoryNet>,
+    pub clock: VirtualClock,
     pub slots: Vec<Slot>,
-    /// Long by default, since tests do not renew sessions and may run slowly.
+    /// Long by default, since tests do not renew sessions.
     pub session_lease: Duration,
 }
 
@@ -67,10 +69,11 @@ pub struct Slot {
 impl Cluster {
     /// Creates identities and addresses for one node per entry of `regions`.
     pub fn new(regions: &[&'static str]) -> Self {
-        let authority = Authority::create(ClusterId([5; 16]), validity()).unwrap();
+        let clock = VirtualClock::default();
+        let authority = Authority::create(ClusterId([5; 16]), validity(clock)).unwrap();
         let slots = regions.iter().map(|region| Slot {
-            identity: authority.issue_node(validity()).unwrap(),
-            addr: free_addr(),
+            identity: authority.issue_node(validity(clock)).unwrap(),
+            addr: new_addr(),
             capacity: 1 << 30,
             region,
             delay: Delay::default(),
@@ -78,7 +81,14 @@ impl Cluster {
         });
         let slots = slots.collect();
         let session_lease = Duration::from_secs(120);
-        Cluster { authority, root: tempfile::tempdir().unwrap(), slots, session_lease }
+        Cluster {
+            authority,
+            root: tempfile::tempdir().unwrap(),
+            net: Arc::default(),
+            clock,
+            slots,
+            session_lease,
+        }
     }
 
     pub fn id(&self, at: usize) -> NodeId {
@@ -122,7 +132,7 @@ impl Cluster {
 
     /// Starts a node that advertises an unreachable address.
     pub async fn start_unreachable(&mut self, at: usize) {
-        let config = Config { advertise: Some(free_addr()), ..self.config(at) };
+        let config = Config { advertise: Some(new_addr()), ..self.config(at) };
         let running = self.launch(at, &self.dir(at), config).await.unwrap();
         self.slots[at].running = Some(running);
     }
@@ -135,7 +145,7 @@ impl Cluster {
     async fn launch(&self, at: usize, dir: &Path, config: Config) -> Result<(Scope, Node), StartError> {
         let credentials =
             self.credentials(&self.slots[at].identity.cert_pem, &self.slots[at].identity.key_pem);
-        let host = host(dir, &self.slots[at].delay);
+        let host = self.host(dir, &self.slots[at].delay);
         let scope = Scope::default();
         let starting = scope.spawn(at as u64, async move { Node::start(host, config, credentials).await });
         Ok((scope, starting.await.unwrap()?))
@@ -150,12 +160,12 @@ impl Cluster {
 
     /// Gives a slot a new address.
     pub fn move_away(&mut self, at: usize) {
-        self.slots[at].addr = free_addr();
+        self.slots[at].addr = new_addr();
     }
 
     /// Gives a slot a new key, and so a new node id.
     pub fn renew_key(&mut self, at: usize) {
-        self.slots[at].identity = self.authority.issue_node(validity()).unwrap();
+        self.slots[at].identity = self.authority.issue_node(validity(self.clock)).unwrap();
     }
 
     /// Stops a node gracefully.
@@ -182,8 +192,6 @@ impl Cluster {
             peers: self.seeds(&others),
             timing: Timing {
                 heartbeat: Duration::from_millis(150),
-                // Long enough for a busy machine, since a suspect node gets neither shards nor
-                // votes.
                 suspect_after: Duration::from_millis(2_000),
                 down_after: Duration::from_millis(2_600),
                 grace: Duration::from_millis(1_000),
@@ -218,7 +226,7 @@ impl Cluster {
 
     /// A client called `name`, talking to node `at`.
     pub fn client(&self, name: &str, at: usize) -> Client {
-        let issued = self.authority.issue_client(&name.parse().unwrap(), validity()).unwrap();
+        let issued = self.authority.issue_client(&name.parse().unwrap(), validity(self.clock)).unwrap();
         self.caller(&self.credentials(&issued.cert_pem, &issued.key_pem), at)
     }
 
@@ -229,13 +237,13 @@ impl Cluster {
     }
 
     fn caller(&self, credentials: &Credentials, at: usize) -> Client {
-        let tls = Arc::new(Tls::new(credentials, Arc::new(SystemClock)).unwrap());
-        let peers = Arc::new(Peers::new(Arc::new(TcpNet), tls.clone()));
+        let tls = Arc::new(Tls::new(credentials, Arc::new(self.clock)).unwrap());
+        let peers = Arc::new(Peers::new(self.net.clone(), tls.clone()));
         for slot in &self.slots {
             peers.set(slot.identity.id, &slot.addr);
         }
         let connection =
-            channel::connect(Arc::new(TcpNet), tls, self.slots[at].addr.clone(), Expect::AnyNode);
+            channel::connect(self.net.clone(), tls, self.slots[at].addr.clone(), Expect::AnyNode);
         Client {
             cluster: self.authority.cluster(),
             catalogue: channel::catalogue(connection.clone()),
@@ -245,28 +253,27 @@ impl Cluster {
             connection,
         }
     }
-}
 
-fn validity() -> Validity {
-    Validity::ten_years(SystemClock.now_ms())
-}
-
-/// An address that stays reserved until the tests end.
-fn free_addr() -> String {
-    let (addr, reservation) = test_ports::reserve_port();
-    std::mem::forget(reservation);
-    addr
-}
-
-fn host(dir: &Path, delay: &Delay) -> Host {
-    Host {
-        disk: delay.on(RealDisk::new(dir)),
-        kv: Arc::new(RealKv::new(dir)),
-        net: Arc::new(TcpNet),
-        clock: Arc::new(SystemClock),
-        entropy: Arc::new(OsEntropy),
-        compute: Arc::new(Processors::new()),
+    fn host(&self, dir: &Path, delay: &Delay) -> Host {
+        Host {
+            disk: delay.on(RealDisk::new(dir)),
+            kv: Arc::new(RealKv::new(dir)),
+            net: self.net.clone(),
+            clock: Arc::new(self.clock),
+            entropy: Arc::new(OsEntropy),
+            compute: Arc::new(Processors::new()),
+        }
     }
+}
+
+fn validity(clock: VirtualClock) -> Validity {
+    Validity::ten_years(clock.now_ms())
+}
+
+/// An address that no node has had.
+fn new_addr() -> String {
+    static NEXT_PORT: AtomicU32 = AtomicU32::new(7400);
+    format!("127.0.0.1:{}", NEXT_PORT.fetch_add(1, Ordering::Relaxed))
 }
 
 /// A minimal client that makes the RPCs of a backup directly.
@@ -418,7 +425,7 @@ pub fn state_of(status: &StatusReply, node: NodeId) -> NodeState {
     NodeState::ALL.into_iter().find(|s| s.as_str() == found.state).unwrap()
 }
 
-/// Polls `ask` until it returns true. Panics after `seconds`.
+/// Polls `ask` until it returns true. Panics after `seconds` of virtual time.
 pub async fn eventually<F: Future<Output = bool>>(seconds: u64, what: &str, mut ask: impl FnMut() -> F) {
     let deadline = Instant::now() + Duration::from_secs(seconds);
     while !ask().await {

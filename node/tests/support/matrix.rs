@@ -170,7 +170,7 @@ fn all() -> Vec<&'static str> {
     KINDS.iter().map(|(kind, _)| *kind).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_scrub_finds_and_names_every_kind_of_damage() {
     let (cluster, client, repo) = stored().await;
     let before = client.again().status().await.repair.unwrap().bad_found;
@@ -200,7 +200,7 @@ async fn a_scrub_finds_and_names_every_kind_of_damage() {
     assert_eq!(victim.scrub().await.named.len(), 0, "nothing of it is left");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_reader_notices_every_kind_of_damage_and_is_given_no_wrong_byte() {
     let (cluster, client, repo) = stored().await;
     let damaged = damage(&cluster, &client, repo, &all()).await;
@@ -220,7 +220,7 @@ async fn a_reader_notices_every_kind_of_damage_and_is_given_no_wrong_byte() {
 
 /// The startup check reads no payloads, so that a node with a million shards starts quickly. It
 /// finds only what directory entries and headers reveal.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_audit_at_start_finds_what_shows_without_reading_payloads() {
     let (mut cluster, client, repo) = stored().await;
     cluster.stop(VICTIM).await;

@@ -70,7 +70,7 @@ async fn apply(
 
 /// With two regions and a witness, the quorum survives the loss of a region. The witness accepts no
 /// shards.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_witness_keeps_the_quorum_of_two_regions() {
     let mut cluster = Cluster::new(&["x/a", "x/a", "x/b", "x/b", "y/w"]);
     cluster.slots[4].capacity = 0;
@@ -114,7 +114,7 @@ async fn a_witness_keeps_the_quorum_of_two_regions() {
 }
 
 /// A lost region's vote moves to another region, and moves back when the region returns.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_vote_of_a_lost_region_goes_elsewhere_and_comes_back() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c", "x/a"]), &[0, 1, 2]).await;
     cluster.crash(2);
@@ -137,7 +137,7 @@ async fn the_vote_of_a_lost_region_goes_elsewhere_and_comes_back() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_drained_node_is_retired_and_stops_and_of_two_admins_one_wins() {
     let (mut cluster, mut client) =
         formed(Cluster::new(&["x/a", "x/b", "x/c", "x/a", "x/b"]), &[0, 1, 2]).await;
@@ -226,7 +226,7 @@ async fn wait_for_state(client: &Client, node: NodeId, wanted: NodeState) {
 
 /// A returning node's obsolete shard must be reused if the pack is otherwise unreadable. Deleting
 /// it would lose the pack.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
     let regions = ["x/a", "x/b", "x/c", "x/d", "x/e", "x/f", "x/g"];
     let (mut cluster, mut client) = formed(Cluster::new(&regions), &[2, 5, 6]).await;
@@ -261,7 +261,7 @@ async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
 }
 
 /// Otherwise one region would keep too many shards of the node's packs forever.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn shards_are_respread_when_their_node_returns_in_another_region() {
     let (mut cluster, mut client) =
         formed(Cluster::new(&["x/a", "x/b", "x/c", "x/c", "x/b"]), &[0, 1, 2]).await;
@@ -286,7 +286,7 @@ async fn shards_are_respread_when_their_node_returns_in_another_region() {
 
 /// The node has no peers to ask at startup, so it learns of the mismatch from the first incoming
 /// call.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_directory_is_refused_even_if_it_had_no_peers_to_ask() {
     let (mut cluster, mut client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
     cluster.stop(2).await;
@@ -319,7 +319,7 @@ async fn a_node_that_lost_its_directory_is_refused_even_if_it_had_no_peers_to_as
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_bootstrapped_once() {
     let cluster = Cluster::new(&["x/a", "x/b", "x/c", "x/d", "x/e"]);
     let mut cluster = cluster;
@@ -359,7 +359,7 @@ async fn a_cluster_is_bootstrapped_once() {
 }
 
 /// Its heartbeats still arrive, but they must not keep its vote and its shards counted.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_be_reached_becomes_lost() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
     cluster.stop(2).await;
@@ -380,7 +380,7 @@ async fn a_node_that_cannot_be_reached_becomes_lost() {
 }
 
 /// Configured addresses must override the stale ones in the catalogue.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nodes_that_all_moved_while_they_were_down_find_each_other() {
     // The last two are learners, and start once the voters have a leader.
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c", "x/a", "x/b"]), &[0, 1, 2]).await;

@@ -29,7 +29,7 @@ async fn call(channel: &Channel) -> Result<(), ApiError> {
     shards(channel.clone()).verify(request).await.map(drop).map_err(ApiError::from_status)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_request_says_who_calls() {
     let world = World::new(1);
     let store = Store::with(Behaviour::Honest);
@@ -50,7 +50,7 @@ async fn every_request_says_who_calls() {
     assert_eq!(*answering.lock().unwrap(), Some(id));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_credentials_are_distinguished_from_broken_connections() {
     let world = World::new(1);
     let foreign = World::new(2);
@@ -75,7 +75,7 @@ async fn poke(mut stream: Box<dyn ByteStream>, bytes: &[u8]) {
     let _ = stream.read_to_end(&mut Vec::new()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn garbage_closes_its_connection_and_nothing_else() {
     let world = World::new(1);
     let (id, node) = world.node();
@@ -101,7 +101,7 @@ async fn garbage_closes_its_connection_and_nothing_else() {
     call(&dial(&world, laptop, Expect::Node(id))).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_oversized_message_is_refused_with_a_typed_error() {
     let world = World::new(1);
     let (id, node) = world.node();
@@ -118,7 +118,7 @@ async fn an_oversized_message_is_refused_with_a_typed_error() {
 }
 
 /// When a whole fleet starts at once, most uploads wait. Flow control must bound their buffers.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_among_many_gets_a_small_window() {
     let world = World::new(1);
     let (id, node) = world.node();
@@ -149,7 +149,7 @@ async fn a_client_among_many_gets_a_small_window() {
     assert!(sent < STREAM_WINDOW_BYTES as usize / 2, "it sent {sent} bytes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn errors_keep_their_meaning_on_the_way() {
     let world = World::new(1);
     let store = Store::with(Behaviour::Honest);
@@ -171,7 +171,7 @@ async fn errors_keep_their_meaning_on_the_way() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopping_ends_connections_and_a_restarted_node_is_found_again() {
     let world = World::new(1);
     let (id, node) = world.node();
@@ -185,7 +185,7 @@ async fn stopping_ends_connections_and_a_restarted_node_is_found_again() {
     call(&channel).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn peers_follow_a_node_to_its_new_address() {
     let world = World::new(1);
     let (id, node) = world.node();

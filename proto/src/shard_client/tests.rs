@@ -3,10 +3,11 @@
 use super::{BuildError, GrpcShards, Progress};
 use crate::peers::Peers;
 use crate::status::ApiError;
-use crate::testing::{Behaviour, MemoryNet, Served, Store, World};
+use crate::testing::{Behaviour, Served, Store, World};
 use crate::wire::BuildRequest;
 use async_trait::async_trait;
 use bytes::Bytes;
+use farshore_core::__private::testing::MemoryNet;
 use farshore_core::catalogue::{PackKind, PackRecord, ShardRecord, StripeRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::gather::{BuildOrder, RegionSum};
@@ -69,7 +70,7 @@ impl Fixture {
 
 const BLOCK: u64 = SHARD_BLOCK_BYTES as u64;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_put_is_got() {
     let f = Fixture::new(Behaviour::Honest).await;
     let receipt = f.shards.put(f.node, f.put.clone()).await.unwrap();
@@ -90,7 +91,7 @@ async fn what_is_put_is_got() {
     f.shards.verify(f.node, f.reference()).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn corrupt_responses_are_detected() {
     for behaviour in [
         Behaviour::FlippedBit,
@@ -108,7 +109,7 @@ async fn corrupt_responses_are_detected() {
     assert!(matches!(f.shards.put(f.node, f.put.clone()).await, Err(ShardError::Corrupt(..))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn errors_arrive_as_what_they_are() {
     let f = Fixture::new(Behaviour::Honest).await;
     let whole = [ShardRange { offset: 0, len: 1 }];
@@ -130,7 +131,7 @@ async fn errors_arrive_as_what_they_are() {
     assert!(matches!(f.get(&whole).await, Err(ShardError::Unreachable(..))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sum_comes_piece_by_piece() {
     let f = Fixture::new(Behaviour::Honest).await;
     f.place();
@@ -146,7 +147,7 @@ async fn a_sum_comes_piece_by_piece() {
     assert!(matches!(f.shards.sum(f.node, &[term]).await.err(), Some(ShardError::Unreachable(..))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_of_an_older_release_is_known_by_its_answer() {
     let f = Fixture::new(Behaviour::Honest).await;
     let header = &f.put.header;
@@ -197,8 +198,8 @@ async fn a_node_of_an_older_release_is_known_by_its_answer() {
 }
 
 /// The deadline must cover buffered data, or large uploads always time out on slow links.
-#[test]
-fn what_http_still_holds_of_an_upload_has_its_time() {
+#[tokio::test(start_paused = true)]
+async fn what_http_still_holds_of_an_upload_has_its_time() {
     let left = |len| Progress::start(len).deadline() - Instant::now();
     assert!(left(8 << 20) > Duration::from_secs(200) && left(1) < Duration::from_secs(11));
     // A node with a hung disk also accepts frames. On a link known to be fast, that times out

@@ -28,7 +28,7 @@ fn is_rejected<T>(result: Result<T, TlsError>) -> bool {
     matches!(result, Err(TlsError::Stranger(_)))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn members_know_each_other() {
     let world = World::new(1);
     let (a_id, a) = world.node();
@@ -48,7 +48,7 @@ async fn members_know_each_other() {
     assert!(matches!(handshake(&laptop, &a, Expect::AnyNodeBut(a_id)).await.0, Err(TlsError::Identity(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_cluster_is_refused_by_both_sides() {
     let ours = World::new(1);
     let theirs = World::new(2);
@@ -76,7 +76,7 @@ async fn another_cluster_is_refused_by_both_sides() {
     assert!(is_rejected(dialled), "the forger's connect must fail too");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_node_at_the_address_is_refused_but_may_move_away() {
     let world = World::new(1);
     let (_, a) = world.node();
@@ -86,7 +86,7 @@ async fn another_node_at_the_address_is_refused_but_may_move_away() {
     assert_eq!(handshake(&a, &b, Expect::Node(b_id)).await.0, Ok(b_id));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_cannot_pose_as_a_node() {
     let world = World::new(1);
     let (id, node) = world.node();
@@ -95,7 +95,7 @@ async fn a_client_cannot_pose_as_a_node() {
     assert!(handshake(&node, &client, Expect::Node(id)).await.0.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn certificates_expire_by_the_host_clock() {
     let world = World::new(1);
     let issued =
@@ -132,7 +132,7 @@ fn an_authority_lives_on_in_its_files() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_loaded_authority_signs_is_accepted() {
     let world = World::new(4);
     let (id, node) = world.node();
@@ -191,7 +191,7 @@ fn days_left_counts_whole_days_of_a_valid_certificate() {
     assert_eq!(left(&world, 100_000, NOW_MS), Some(3_653), "the CA ends first");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_earlier_date_of_a_certificate_and_its_authority_counts() {
     let cluster = ClusterId([1; 16]);
     let days = |days| Validity::days(NOW_MS, days);

@@ -142,7 +142,7 @@ async fn a_rewritten_bundle_is_no_change() {
     assert!(run(&bench.ctx, &options).await.unwrap().snapshot.is_some());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_open_bundle_does_not_block_what_follows_it() {
     let mut bench = bundling();
     bench.ctx.config = RepoConfig { bundle_bytes: 64 << 10, ..RepoConfig::default() };

@@ -12,7 +12,7 @@ use farshore_core::peer::{Receipt, ShardError, ShardPut, ShardRef};
 use farshore_core::shard::ShardRange;
 use farshore_core::topology::NodeState;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_down_costs_spares_and_too_many_are_an_error_that_names_them() {
     let bench = bench();
     sample_tree(&bench.tree);
@@ -33,7 +33,7 @@ async fn a_node_down_costs_spares_and_too_many_are_an_error_that_names_them() {
 }
 
 /// A brief network outage, or the restart of one node in three, must not fail the backup.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_brief_outage_delays_a_backup_without_failing_it() {
     for (per_region, away) in [(2, 6), (1, 1)] {
         let bench = bench_of(per_region);
@@ -52,7 +52,7 @@ async fn a_brief_outage_delays_a_backup_without_failing_it() {
 }
 
 /// Full nodes must not fail the backup or leave packs degraded while a narrower scheme fits.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_full_nodes_cannot_take_is_coded_for_the_others() {
     for (per_region, code) in [(1, (1, 1, 1)), (2, (2, 2, 2))] {
         let bench = bench_of(per_region);
@@ -80,7 +80,7 @@ impl ShardIo for Closed {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_nodes_and_denied_access_give_distinct_errors() {
     let error_of = async |nodes: Closed| {
         let mut bench = bench();
@@ -138,7 +138,7 @@ async fn upload_altered(
     Ok(uploaded.recv().await.unwrap().pack)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bit_that_flips_in_an_open_pack_fails_the_upload() {
     let bench = bench();
     let topology = bench.cluster.topology().await.unwrap();

@@ -104,7 +104,7 @@ impl Drop for Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
+    use crate::__private::testing::HANG_LIMIT;
     use tokio::time::timeout;
 
     /// Disk-bound lookups must not delay votes, heartbeats or other jobs.
@@ -117,7 +117,7 @@ mod tests {
             let disk = disk.clone();
             on.submit_waiting(Box::new(move || drop(disk.blocking_lock())));
         }
-        let computed = timeout(Duration::from_secs(10), crate::host::compute(&on, || 7)).await;
+        let computed = timeout(HANG_LIMIT, crate::host::compute(&on, || 7)).await;
         drop(busy);
         assert_eq!(computed.unwrap(), 7);
     }
@@ -126,6 +126,6 @@ mod tests {
     async fn a_panic_costs_no_slot() {
         let on = Processors::new();
         (0..=on.width()).for_each(|_| on.submit(Box::new(|| std::panic::resume_unwind(Box::new(())))));
-        assert_eq!(timeout(Duration::from_secs(10), crate::host::compute(&on, || 7)).await.unwrap(), 7);
+        assert_eq!(timeout(HANG_LIMIT, crate::host::compute(&on, || 7)).await.unwrap(), 7);
     }
 }

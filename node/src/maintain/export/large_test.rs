@@ -24,7 +24,7 @@ async fn recoverable(dir: &Path) -> u64 {
     offline::open(vec![shards]).await.unwrap().view.applied()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "the test damages shard files")]
 async fn interim_increments_are_recoverable_and_a_corrupt_base_is_replaced() {
     let dir = tempfile::tempdir().unwrap();

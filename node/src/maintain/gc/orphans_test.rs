@@ -41,7 +41,7 @@ fn is_kept(node: &Node, shard: ShardId) -> bool {
         && node.store().entry(shard).unwrap().is_some()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unexplained_shards_are_counted_and_kept_for_thirty_days() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), Default::default()).await;
@@ -71,7 +71,7 @@ async fn unexplained_shards_are_counted_and_kept_for_thirty_days() {
 }
 
 /// The shards of a compacted pack must not be deleted as orphans before the pack is recorded.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_written_by_a_node_stays_while_it_may_still_be_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_with_timing(dir.path(), Default::default(), "collect_every = '300ms'").await;

@@ -1,187 +1,41 @@
-//! Complete replicas over loopback TLS: elections, forwarding, leader failure, catching up by log
-//! and by snapshot, and recovery.
-#![expect(clippy::disallowed_methods, reason = "tests bypass the host interface")]
+//! Complete replicas on virtual time: elections, forwarding, leader failure, catching up by log and by
+//! snapshot, and recovery.
 
+use super::replicas::{Node, SlowNet, TestMachine, eventually, machines, memory, tuning};
 use crate::catalogue::{Catalogue, NoteKey};
-use crate::identity::{Claim, Identity};
 use crate::kv::memory::MemoryKv;
 use crate::raft::force_new_cluster::{
     NewEra, Unfinished, begin_era, begin_era_after_rebuild, inspect, may_start, unfinished,
 };
 use crate::raft::mark::MARK_FILE;
 use crate::raft::membership::MembershipError;
-use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::snapshot::{Frozen, StreamProgress, seal_note};
 use crate::raft::testkit::SlotDisk;
 use crate::raft::types::{LogId, MESSAGE_VERSION, Types, Vote, seal_message};
-use crate::raft::{Consensus, ConsensusError, RaftStoreError, RaftTuning};
-use crate::rpc::raft::{HeartbeatSink, RaftService};
-use crate::test_ports::{ReservedPort, reserve_port};
-use async_trait::async_trait;
+use crate::raft::{ConsensusError, RaftTuning};
 use farshore_core::catalogue::{Command, Reply, RepoRecord, SnapshotKind, SnapshotRecord};
-use farshore_core::host::real::{NoStorage, OsEntropy, Processors, SystemClock, TcpNet};
-use farshore_core::host::{ByteStream, Host, Kv, KvOp, Listener, Net, WallClock};
+use farshore_core::host::{KvOp, Net};
 use farshore_core::id::{ClusterId, NodeId, RepoId, SessionId, SnapshotId};
 use farshore_core::policy::Policy;
-use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::channel::{self, connect};
-use farshore_proto::peers::Peers;
-use farshore_proto::pki::{Authority, Validity};
-use farshore_proto::serve;
-use farshore_proto::status::ApiError;
-use farshore_proto::tls::{Credentials, Expect, Tls};
+use farshore_proto::tls::Expect;
 use farshore_proto::wire::snapshot_part::Part;
-use farshore_proto::wire::{GiveUpVoteReply, HeartbeatReply, HeartbeatRequest, RaftMessage, SnapshotPart};
+use farshore_proto::wire::{RaftMessage, SnapshotPart};
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tonic::service::Routes;
 use tonic::{Code, Status};
-
-struct NoHeartbeats;
-#[async_trait]
-impl HeartbeatSink for NoHeartbeats {
-    async fn beat(&self, _: NodeId, _: HeartbeatRequest) -> Result<HeartbeatReply, ApiError> {
-        Ok(HeartbeatReply::default())
-    }
-    async fn give_up_vote(&self, _: NodeId) -> Result<GiveUpVoteReply, ApiError> {
-        Err(ApiError::NoQuorum("no leader in this test".into()))
-    }
-}
-
-fn tuning() -> RaftTuning {
-    RaftTuning {
-        heartbeat_ms: 100,
-        election_min_ms: 500,
-        election_max_ms: 1_000,
-        snapshot_logs: 20,
-        keep_logs: 5,
-        call_ms: 5_000,
-    }
-}
-
-/// The state that survives a node's restart: its key, stores and address.
-struct TestMachine {
-    id: NodeId,
-    tls: Arc<Tls>,
-    addr: String,
-    _port: ReservedPort,
-    kv: Arc<dyn Kv>,
-    disk: SlotDisk,
-    net: Arc<dyn Net>,
-}
-
-/// A running node.
-struct Node {
-    raft: Consensus,
-    stop: oneshot::Sender<()>,
-    serving: JoinHandle<()>,
-}
-
-async fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
-    let validity = Validity::days(SystemClock.now_ms(), 1);
-    let authority = Authority::create(ClusterId([7; 16]), validity).unwrap();
-    let mut machines = Vec::new();
-    for _ in 0..n {
-        let issued = authority.issue_node(validity).unwrap();
-        let credentials = Credentials {
-            cluster: authority.cluster(),
-            ca_pem: authority.ca_cert_pem().into(),
-            cert_pem: issued.cert_pem,
-            key_pem: issued.key_pem,
-        };
-        let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
-        let (addr, _port) = reserve_port();
-        let kv = Arc::new(MemoryKv::new());
-        let disk = SlotDisk::default();
-        machines.push(TestMachine { id: issued.id, tls, addr, _port, kv, disk, net: net.clone() });
-    }
-    machines
-}
-
-impl TestMachine {
-    /// Opens the stores and starts the replica, without listening.
-    async fn open(&self, all: &[TestMachine], tuning: RaftTuning) -> Result<Consensus, RaftStoreError> {
-        let host = Host {
-            disk: Arc::new(self.disk.clone()),
-            kv: Arc::new(NoStorage),
-            net: self.net.clone(),
-            clock: Arc::new(SystemClock),
-            entropy: Arc::new(OsEntropy),
-            compute: Arc::new(Processors::new()),
-        };
-        let peers = Arc::new(Peers::new(self.net.clone(), self.tls.clone()));
-        all.iter().for_each(|machine| peers.set(machine.id, &machine.addr));
-        let catalogue = Catalogue::open(self.kv.clone()).unwrap();
-        let owner = Identity { cluster: ClusterId([7; 16]), node: self.id };
-        let claim = Claim { owner, incarnation: self.id.0, formation: 1 };
-        let identity = PeerIdentity::new(claim, host.disk.clone());
-        Consensus::start(&host, self.id, catalogue, self.kv.clone(), peers, identity, tuning).await
-    }
-    async fn start(&self, all: &[TestMachine], tuning: RaftTuning) -> Node {
-        let raft = self.open(all, tuning).await.unwrap();
-        // These tests send no node heartbeats, so supply the other clocks directly.
-        all.iter().for_each(|machine| raft.note_clock(machine.id, SystemClock.now_ms()));
-        let service = Arc::new(RaftService::new(raft.clone(), Arc::new(NoHeartbeats)));
-        let listener: Box<dyn Listener> = TcpNet.listen(&self.addr).await.unwrap();
-        let (stop, stopped) = oneshot::channel::<()>();
-        let serving = serve::serve(listener, self.tls.clone(), Routes::new(serve::raft(service)), async {
-            let _ = stopped.await;
-        });
-        Node { raft, stop, serving: tokio::spawn(serving) }
-    }
-    fn record(&self, n: usize) -> NodeRecord {
-        NodeRecord {
-            id: self.id,
-            name: format!("n{n}").parse().unwrap(),
-            region: format!("p/r{n}").parse().unwrap(),
-            zone: None,
-            addr: self.addr.clone(),
-            capacity: 1,
-            state: NodeState::Up,
-        }
-    }
-}
-
-impl Node {
-    /// Returns once the listener is closed, so that the machine can start again at once.
-    async fn kill(self) {
-        drop(self.stop);
-        self.raft.shutdown().await;
-        self.serving.await.unwrap();
-    }
-    async fn put(&self, machine: &TestMachine, n: usize) -> Result<Reply, ConsensusError> {
-        self.raft.propose(Command::PutNode { node: machine.record(n) }).await
-    }
-    fn state(&self) -> (u64, String) {
-        let view = self.raft.catalogue().view().unwrap();
-        (view.applied(), view.state_hash().to_string())
-    }
-}
-
-async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    for _ in 0..200 {
-        if holds() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("never came true: {what}");
-}
 
 fn follower<'a>(nodes: &[&'a Node]) -> &'a Node {
     nodes.iter().find(|node| !node.raft.is_leader()).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_outlives_its_leader_and_a_lagging_replica_catches_up_by_snapshot() {
-    let machines = machines(4, Arc::new(TcpNet)).await;
+    let machines = machines(4, memory());
     let mut nodes = Vec::new();
     for machine in &machines[..3] {
         nodes.push(machine.start(&machines, tuning()).await);
@@ -241,9 +95,9 @@ async fn a_cluster_outlives_its_leader_and_a_lagging_replica_catches_up_by_snaps
     eventually("all replicas agree", || all.iter().all(|node| node.state() == fourth.state())).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
-    let machines = machines(3, Arc::new(TcpNet)).await;
+    let machines = machines(3, memory());
     let tuning = RaftTuning { heartbeat_ms: 20, election_min_ms: 90, election_max_ms: 100, ..tuning() };
     let alone = machines[0].start(&machines, tuning).await;
     let voters: Vec<_> = machines.iter().map(|machine| (machine.id, machine.addr.clone())).collect();
@@ -256,18 +110,18 @@ async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
     assert!(began.elapsed() >= Duration::from_millis(4 * 300), "{:?}", began.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_stops_and_keeps_its_state_if_its_leader_has_lost_entries() {
     meet_rolled_back_leader(false).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_refuses_the_snapshot_of_a_leader_that_has_lost_entries() {
     meet_rolled_back_leader(true).await;
 }
 
 async fn meet_rolled_back_leader(has_purged: bool) {
-    let mut machines = machines(2, Arc::new(TcpNet)).await;
+    let mut machines = machines(2, memory());
     let lead = async |machines: &[TestMachine], first_name: usize| {
         let leader = machines[0].start(machines, tuning()).await;
         leader.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
@@ -300,6 +154,7 @@ async fn meet_rolled_back_leader(has_purged: bool) {
     leader.put(&machines[0], 9).await.unwrap();
     while has_purged && leader.raft.entries(state.0 + 1).unwrap().is_some() {
         leader.put(&machines[0], 9).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let learner = machines[1].start(&machines, tuning()).await;
     let why = tokio::time::timeout(Duration::from_secs(20), learner.raft.stopped()).await.unwrap();
@@ -307,9 +162,9 @@ async fn meet_rolled_back_leader(has_purged: bool) {
     assert_eq!(learner.state(), state);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_discarded_its_replica_resyncs_from_the_same_leader() {
-    let mut machines = machines(2, Arc::new(TcpNet)).await;
+    let mut machines = machines(2, memory());
     let leader = machines[0].start(&machines, tuning()).await;
     leader.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
     leader.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
@@ -328,9 +183,9 @@ async fn a_learner_that_discarded_its_replica_resyncs_from_the_same_leader() {
     eventually("it goes on", || resynced.state() == leader.state()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_voter_whose_replica_is_damaged_is_taken_out_and_comes_back() {
-    let mut machines = machines(3, Arc::new(TcpNet)).await;
+    let mut machines = machines(3, memory());
     let mut nodes = Vec::new();
     for machine in &machines {
         nodes.push(machine.start(&machines, tuning()).await);
@@ -369,18 +224,19 @@ async fn a_voter_whose_replica_is_damaged_is_taken_out_and_comes_back() {
 }
 
 /// Otherwise it would stay leader forever, and no node could send it a command.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_most_voters_cannot_reach_yields() {
-    assert_leader_yields(Arc::new(TcpNet)).await;
+    assert_leader_yields(memory()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_unreachable_leader_also_yields_when_answers_take_longer_than_a_heartbeat() {
-    assert_leader_yields(Arc::new(SlowNet { bytes_per_ms: 100_000, answer_ms: 150 })).await;
+    assert_leader_yields(Arc::new(SlowNet { bytes_per_ms: 100_000, answer_ms: 150, ..SlowNet::default() }))
+        .await;
 }
 
 async fn assert_leader_yields(net: Arc<dyn Net>) {
-    let machines = machines(3, net).await;
+    let machines = machines(3, net);
     let mut nodes = Vec::new();
     for machine in &machines {
         nodes.push(machine.start(&machines, tuning()).await);
@@ -408,9 +264,9 @@ async fn assert_leader_yields(net: Arc<dyn Net>) {
 
 /// The other voter cannot win an election alone, so yielding would only leave the cluster without a
 /// leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn of_two_voters_the_leader_stays() {
-    let machines = machines(2, Arc::new(TcpNet)).await;
+    let machines = machines(2, memory());
     let nodes = [machines[0].start(&machines, tuning()).await, machines[1].start(&machines, tuning()).await];
     let voters: Vec<_> = machines.iter().map(|machine| (machine.id, machine.addr.clone())).collect();
     nodes[0].raft.bootstrap(&voters).await.unwrap();
@@ -422,9 +278,9 @@ async fn of_two_voters_the_leader_stays() {
 
 /// openraft reads these rows at startup and reports a corrupt one as plain text. Unless that counts
 /// as damage, the node restarts forever and never discards its replica.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_bad_record_that_openraft_meets_as_it_starts_is_damage() {
-    let machines = machines(1, Arc::new(TcpNet)).await;
+    let machines = machines(1, memory());
     let node = machines[0].start(&machines, tuning()).await;
     node.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
     node.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
@@ -442,9 +298,9 @@ async fn a_bad_record_that_openraft_meets_as_it_starts_is_damage() {
     machines[0].start(&machines, tuning()).await.kill().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_calls_time_out_and_name_the_unreachable_voters() {
-    let machines = machines(3, Arc::new(TcpNet)).await;
+    let machines = machines(3, memory());
     let tuning = RaftTuning { call_ms: 3_000, ..tuning() };
     let mut nodes = Vec::new();
     for machine in &machines {
@@ -469,9 +325,9 @@ async fn without_a_majority_calls_time_out_and_name_the_unreachable_voters() {
 }
 
 /// Two of three voters are lost after committing entries that the third never received.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_last_of_three_forces_a_new_cluster_and_the_others_cannot_undo_it() {
-    let mut machines = machines(3, Arc::new(TcpNet)).await;
+    let mut machines = machines(3, memory());
     let mut nodes = Vec::new();
     for machine in &machines {
         nodes.push(machine.start(&machines, tuning()).await);
@@ -632,9 +488,9 @@ fn snapshot_stream(
     frozen.parts(open, 0, StreamProgress::default(), oneshot::channel().0).take(parts)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn forged_and_malformed_messages_change_nothing() {
-    let machines = machines(2, Arc::new(TcpNet)).await;
+    let machines = machines(2, memory());
     let leader = machines[0].start(&machines, tuning()).await;
     let other = machines[1].start(&machines, tuning()).await;
     leader.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
@@ -691,48 +547,10 @@ async fn forged_and_malformed_messages_change_nothing() {
     eventually("the snapshot is installed", || other.state() == leader.state()).await;
 }
 
-/// A network with limited bandwidth and extra latency on responses.
-struct SlowNet {
-    bytes_per_ms: usize,
-    answer_ms: usize,
-}
-
-/// Copies a stream, delaying each read of `n` bytes by `ms(n)` milliseconds.
-async fn copy_delayed(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    ms: impl Fn(usize) -> usize,
-) {
-    let mut buffer = vec![0; 16 << 10];
-    while let Ok(n @ 1..) = from.read(&mut buffer).await {
-        tokio::time::sleep(Duration::from_millis(ms(n) as u64)).await;
-        if to.write_all(&buffer[..n]).await.is_err() {
-            return;
-        }
-    }
-}
-
-#[async_trait]
-impl Net for SlowNet {
-    async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>> {
-        let (from_far, to_far) = tokio::io::split(TcpNet.dial(addr).await?);
-        let (near, ours) = tokio::io::duplex(64 << 10);
-        let (from_near, to_near) = tokio::io::split(ours);
-        let bytes_per_ms = self.bytes_per_ms;
-        let answer_ms = self.answer_ms;
-        tokio::spawn(copy_delayed(from_near, to_far, move |bytes| bytes / bytes_per_ms));
-        tokio::spawn(copy_delayed(from_far, to_near, move |_| answer_ms));
-        Ok(Box::new(near))
-    }
-    async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        TcpNet.listen(addr).await
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_large_command_gets_through_a_slow_link_without_an_election() {
     // 3 MB at 2 MB/s takes 15 heartbeat intervals, which exceeds the election timeout.
-    let machines = machines(3, Arc::new(SlowNet { bytes_per_ms: 2_000, answer_ms: 0 })).await;
+    let machines = machines(3, Arc::new(SlowNet { bytes_per_ms: 2_000, answer_ms: 0, ..SlowNet::default() }));
     let mut nodes = Vec::new();
     for machine in &machines {
         nodes.push(machine.start(&machines, RaftTuning { call_ms: 20_000, ..tuning() }).await);
@@ -761,9 +579,10 @@ async fn a_large_command_gets_through_a_slow_link_without_an_election() {
 }
 
 /// Reads must work when the leader is behind a slow or congested link.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_answers_take_longer_than_a_heartbeat_is_read_from() {
-    let machines = machines(3, Arc::new(SlowNet { bytes_per_ms: 100_000, answer_ms: 150 })).await;
+    let machines =
+        machines(3, Arc::new(SlowNet { bytes_per_ms: 100_000, answer_ms: 150, ..SlowNet::default() }));
     let mut nodes = Vec::new();
     for machine in &machines {
         nodes.push(machine.start(&machines, RaftTuning { call_ms: 20_000, ..tuning() }).await);
@@ -782,9 +601,9 @@ async fn a_leader_whose_answers_take_longer_than_a_heartbeat_is_read_from() {
     assert!(written < 5, "{written} entries, each a write on every replica");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_log_of_large_entries_is_cut_before_they_are_many() {
-    let machines = machines(1, Arc::new(TcpNet)).await;
+    let machines = machines(1, memory());
     let node = machines[0].start(&machines, RaftTuning { snapshot_logs: 1_000, ..tuning() }).await;
     node.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
     node.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
@@ -799,9 +618,9 @@ async fn a_log_of_large_entries_is_cut_before_they_are_many() {
     assert!(node.raft.entries(node.raft.status().last_log - 4).unwrap().is_some(), "the last ones stay");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn oversized_commands_never_reach_the_log() {
-    let machines = machines(1, Arc::new(TcpNet)).await;
+    let machines = machines(1, memory());
     let node = machines[0].start(&machines, tuning()).await;
     node.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
     node.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
@@ -821,7 +640,7 @@ async fn single(machines: &[TestMachine]) -> Node {
     node
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn light_commands_and_reads_pass_a_heavy_command_that_waits_for_its_turn() {
     use crate::raft::admission::Load;
     use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind};
@@ -839,7 +658,7 @@ async fn light_commands_and_reads_pass_a_heavy_command_that_waits_for_its_turn()
         };
         Command::CommitPacks { session: SessionId([3; 16]), packs: vec![pack] }
     };
-    let node = single(&machines(1, Arc::new(TcpNet)).await).await;
+    let node = single(&machines(1, memory())).await;
     let raft = &node.raft;
     let load = Load::of(&commit(COMMIT_CHUNKS), raft.catalogue()).unwrap();
     let turn = raft.inner.admission.turn(load).await;
@@ -853,9 +672,9 @@ async fn light_commands_and_reads_pass_a_heavy_command_that_waits_for_its_turn()
     assert_eq!(raft.read_index().await.unwrap(), before + 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_of_a_large_catalogue_catches_up_from_the_log_within_its_budget() {
-    let machines = machines(2, Arc::new(TcpNet)).await;
+    let machines = machines(2, memory());
     let leader = single(&machines).await;
     leader.raft.raise_log_budget(200_000);
     let learner = machines[1].start(&machines, tuning()).await;

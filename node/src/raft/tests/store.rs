@@ -416,7 +416,7 @@ async fn the_peer_identity_learns_of_node_changes_as_they_are_applied() {
     assert!(identity.check(NodeId(2), asks.metadata(), Purpose::Ask).await.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn applied_state_survives_a_restart_on_fjall() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SlotDisk::default();
@@ -482,7 +482,7 @@ fn stored_bytes_never_change() {
 
 /// openraft does not wait between installing and purging. A crash there must not lose both the
 /// entries and the snapshot.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_is_not_purged_before_the_snapshot_that_replaces_it_is_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
     from.apply([members(0), command(1, form(5)), blank(1, 2)]).await.unwrap();

@@ -193,7 +193,7 @@ impl Bench {
 /// A pack size whose shards are not a whole number of pieces.
 const PACK: usize = 9 * (SUM_PIECE_BYTES * 5 / 2);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_shard_crosses_where_five_would() {
     let bench = Bench::new(World::new(PACK)).await;
     let built = bench.build().await.unwrap();
@@ -206,7 +206,7 @@ async fn one_shard_crosses_where_five_would() {
     assert_eq!((again.crossed.len(), again.hash), (0, built.hash));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_corrupting_relay_is_named_and_its_sum_not_used() {
     let mut world = World::new(PACK);
     world.corrupting = (1..=NODES.into()).map(NodeId).collect();
@@ -222,7 +222,7 @@ async fn a_corrupting_relay_is_named_and_its_sum_not_used() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sources_that_fail_are_worked_around() {
     type Fail = fn(&mut World, NodeId);
     let cases: [Fail; 4] = [
@@ -245,7 +245,7 @@ async fn sources_that_fail_are_worked_around() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_kept_that_is_not_what_was_recorded() {
     let mut world = World::new(9 * 1_024);
     world.stripe.shards[0].hash.0[3] ^= 1;
@@ -263,7 +263,7 @@ async fn nothing_is_kept_that_is_not_what_was_recorded() {
     assert_eq!((bench.store.stats().shards, bench.store.stats().reserved), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_build_leaves_nothing_behind() {
     let bench = Arc::new(Bench::new(World::new(PACK)).await);
     let building = bench.clone();
