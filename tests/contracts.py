@@ -21,7 +21,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from account import Account
+from harness.account import Account
 
 ROOT = Path(__file__).resolve().parent.parent
 HOME = ROOT / "target" / "contracts"
@@ -32,7 +32,7 @@ START_S = 60
 
 # They take a disaster: a lost catalogue, and a check that finds something.
 UNSEEN = ["cluster-rebuild-catalogue summary", "cluster-history history", "stderr error 3", "http "]
-# They take restic; tests/restic_import.py checks them.
+# They take restic; tests/restic/imports.py checks them.
 UNSEEN += ["import-restic status", "import-restic imported", "import-restic summary"]
 # They take a loss, and are the same types as the lines of rewrite.
 UNSEEN += ["repair-snapshots removed", "repair-snapshots changed"]

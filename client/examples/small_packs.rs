@@ -1,5 +1,5 @@
 //! Creates a repository with smaller packs than `farshore init` permits, so that two gigabytes of small files
-//! have the chunks and packs of a terabyte. `tests/benchmarks/terabyte.py` runs it.
+//! have the chunks and packs of a terabyte. `benchmarks/terabyte.py` runs it.
 
 use farshore_client::format::RepoConfig;
 use farshore_client::{Client, KdfParams, Result};

@@ -1,5 +1,5 @@
 //! Adds synthetic packs and two full exports to the stores of a stopped cluster of six nodes, for
-//! the `disaster` section of `tests/benchmark.py`. The cluster cannot be started again.
+//! the `disaster` section of `benchmarks/run`. The cluster cannot be started again.
 //!
 //! ```text
 //! stores DATA_DIR STORE/NODE... packs=300000

@@ -1,4 +1,4 @@
-//! Buckets as sources and targets, against a mock. tests/clouds.py uses real servers.
+//! Buckets as sources and targets, against a mock. tests/buckets/clouds.py uses real servers.
 
 use crate::harness::objects::{Object, Objects, PAGE_KEYS};
 use crate::harness::runner::{failed, passed};

@@ -1,5 +1,5 @@
 //! Stores as they really are: throttled, priced, moved, given twice, or inside the backed-up tree.
-//! tests/stores.py uses real servers.
+//! tests/buckets/stores.py uses real servers.
 
 use crate::cluster::up::{bucket, from_stores};
 use crate::harness::objects::{Object, Objects};

@@ -1,4 +1,4 @@
-//! `import restic`, with a script in place of restic. tests/restic_import.py uses the real one.
+//! `import restic`, with a script in place of restic. tests/restic/imports.py uses the real one.
 
 use crate::harness::json_line;
 use crate::harness::runner::Ran;

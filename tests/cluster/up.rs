@@ -102,7 +102,7 @@ fn the_stores_and_the_passphrase_are_enough() {
 }
 
 #[test]
-#[ignore = "needs the servers of tests/buckets.py or tests/garage"]
+#[ignore = "needs the servers of tests/buckets.py or tests/buckets/garage"]
 fn the_stores_are_enough_on_real_servers() {
     let work = temp_dir();
     let variables = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));

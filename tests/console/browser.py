@@ -8,7 +8,7 @@ import tarfile
 import zipfile
 from pathlib import Path
 
-from harness import browser, cluster, machine, running
+from fixtures import browser, cluster, machine, running
 from playwright.sync_api import expect
 
 MARKUP = "<img src=x onerror=alert(1)>"

@@ -13,12 +13,12 @@ from pathlib import Path
 
 from aiosmtpd.controller import Controller
 from browser import HOSTILE, Visitor, read_tree
-from harness import Account, browser, running
+from fixtures import Account, browser, running
 from playwright.sync_api import expect
 
 # isort: split
-from daily import free_port, is_listening
-from runner import run, wait_for
+from daily.nightly import free_port, is_listening
+from harness.runner import run, wait_for
 
 KEY = "the-secret-of-the-buckets"
 NEW_KEY = "their-next-secret"

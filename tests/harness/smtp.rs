@@ -1,4 +1,4 @@
-//! A mail server on loopback. `tests/daily.py` uses a real one, with TLS.
+//! A mail server on loopback. `tests/daily/nightly.py` uses a real one, with TLS.
 
 use super::wait_up_to;
 use std::io::{self, BufRead, BufReader, Write};

@@ -1,4 +1,4 @@
-//! A working directory and two buckets, on mocks or on the server that `tests/stores.py` has started.
+//! A working directory and two buckets, on mocks or on the server that `tests/buckets/stores.py` has started.
 
 use crate::harness::runner::{bare, passed};
 use crate::harness::s3::S3;
@@ -33,7 +33,7 @@ impl Site {
 
     pub fn on_server(prefix: &str) -> Self {
         let endpoint =
-            std::env::var("FARSHORE_TEST_LOCKING").expect("tests/stores.py starts a server and runs this");
+            std::env::var("FARSHORE_TEST_LOCKING").expect("tests/buckets/stores.py starts a server and runs this");
         let buckets = [0, 1].map(|at| (format!("s3://locked{at}/{prefix}"), endpoint.clone()));
         let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
             .map(|name| format!("{name}={}", std::env::var(name).unwrap()));

@@ -9,7 +9,7 @@ import subprocess
 import threading
 import time
 
-from runner import TIMEOUT_S, run, wait_for
+from harness.runner import TIMEOUT_S, run, wait_for
 
 from jobs import podman
 

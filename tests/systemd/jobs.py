@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
-from runner import run, wait_for
+from harness.runner import run, wait_for
 
 LINK = "/usr/local/bin/farshore"
 STORES = "home/nas=$HOME/nas office/server=$HOME/server desk/usb=$HOME/usb"

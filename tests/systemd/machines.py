@@ -15,10 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import object_stores
+from harness.runner import wait_for
 from hosts import GATEWAY, Network, say
 from mistakes import interrupted, outages, wrong_paths
 from object_stores import KEYS, in_azure, in_s3
-from runner import wait_for
 
 ODD_DIR = "/srv/it's \"far\" $(reboot) %i é"
 NODES = "aws/eu=node://admin@a.example.org/srv/farshore gcp/eu=node://admin@b.example.org/srv/farshore"

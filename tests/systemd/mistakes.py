@@ -5,9 +5,9 @@ import json
 import re
 import time
 
+from harness.runner import wait_for
 from hosts import ip, number, say
 from object_stores import KEYS, in_s3
-from runner import wait_for
 
 # Kills its caller before that hears the answer to the request whose name and number are in ~/cut.
 CUTTING_SSH = r"""#!/bin/bash

@@ -4,8 +4,8 @@ import json
 import signal
 import subprocess
 
-from account import running
-from runner import wait_for
+from harness.account import running
+from harness.runner import wait_for
 
 from .machine import DISK, SIZE, assert_incremental
 from .peers import GuestAgent

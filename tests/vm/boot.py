@@ -20,7 +20,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from runner import wait_for
+from harness.runner import wait_for
 from vm.devices import loop_device
 from vm.peers import Relay
 from vm.qemu import MIB, Monitor, compare, connect, tool

@@ -10,8 +10,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from account import running
-from runner import wait_for
+from harness.account import running
+from harness.runner import wait_for
 from vm.qemu import Monitor, tool
 from vm.user import new_user
 

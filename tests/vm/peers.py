@@ -7,7 +7,7 @@ import socket
 import socketserver
 import threading
 
-from runner import wait_for
+from harness.runner import wait_for
 
 NBD_REQUEST_MAGIC = bytes.fromhex("25609513")
 

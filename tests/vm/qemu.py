@@ -6,7 +6,7 @@ import random
 import socket
 import subprocess
 
-from runner import TIMEOUT_S, run, wait_for
+from harness.runner import TIMEOUT_S, run, wait_for
 
 KIB, MIB = 1 << 10, 1 << 20
 CHUNK = 4 * MIB

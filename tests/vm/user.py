@@ -6,8 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from account import Account, running
-from runner import TIMEOUT_S
+from harness.account import Account, running
+from harness.runner import TIMEOUT_S
 
 from .qemu import compare, connect, nbd_url
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from hosts import Wine, Wsl
 
 # isort: split
-from account import Account, running
-from runner import run, wait_for
+from harness.account import Account, running
+from harness.runner import run, wait_for
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 AWKWARD = [b"..\\x", b"a:b", b"CON", b"dot", b"dot.", b"README", b"readme", b"\xff", b"Dir/file", b"dir/file", b"aux/what?"]

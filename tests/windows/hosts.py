@@ -10,7 +10,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
-from runner import run, wait_for
+from harness.runner import run, wait_for
 
 # Rust's standard library needs this function, which Wine 8 lacks.
 PROCESS_PRNG = """

@@ -2,7 +2,7 @@
 
 import sys
 
-from account import Account
+from harness.account import Account
 
 from . import data
 from .markdown import print_table, ratio

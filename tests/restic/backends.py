@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Imports from restic repositories on S3, SFTP and REST servers, all on this host.
 
-    tests/garage tests/restic_backends.py target/debug/farshore
+    tests/buckets/garage tests/restic/backends.py target/debug/farshore
 
 restic and rclone must be on the PATH.
 """
@@ -20,8 +20,9 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 from contracts import START_S
-from restic_import import compare, fails, main, restic, skips
+from restic.imports import compare, fails, main, restic, skips
 
 # A restic that logs the packs that it downloads.
 COUNTING = """#!/bin/sh

@@ -8,13 +8,13 @@ import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from runner import wait_for
+from harness.runner import wait_for
 
 from .markdown import print_table, ratio
 from .tools import FarshoreUp, Restic
 from .up import STORES
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[1]
 RELEASE = "793b38a"
 POLICY = ["--keep-daily=7", "--keep-weekly=4", "--keep-monthly=12"]
 CAPTION = (

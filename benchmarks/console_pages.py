@@ -1,15 +1,20 @@
 """Times the console's pages in Chromium, on a large directory and on many snapshots.
 
-Each page is opened by a new console without a local cache. Start it with tests/console/run.
+Each page is opened by a new console without a local cache.
+
+    tests/console/run ../../benchmarks/console_pages.py target/release/farshore
 """
 
 import argparse
 import os
 import statistics
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from harness import browser, cluster
+sys.path[0] = str(Path(__file__).resolve().parents[1] / "tests/console")
+from fixtures import browser, cluster
 
 HOSTS = 10
 RUNS = 5

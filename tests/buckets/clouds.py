@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Moves objects between real servers with Farshore, and compares them with boto3.
 
-    tests/buckets.py tests/garage target/buckets/python/bin/python tests/clouds.py FARSHORE
+    tests/buckets.py tests/buckets/garage target/buckets/python/bin/python tests/buckets/clouds.py FARSHORE
 
 Garage is the S3 server. Each object goes from there to Azurite and to fake-gcs-server, and back. With
 `--objects N`, it instead benchmarks backups of N small objects beside rclone.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the commands of docs/recipes/postgresql.md against Debian's PostgreSQL.
 
-    tests/postgresql.py target/debug/farshore
+    tests/recipes/postgresql.py target/debug/farshore
 
 Backs up under write load, loses a region, restores into new servers and queries them. The servers
 listen only on a socket in a temporary directory. Started as root, it runs as `postgres`.
@@ -20,6 +20,7 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 from contracts import ROOT, Cluster
 
 # Each pgbench transaction adds the same amount to all four.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the time and the peak memory of one backup through the command and through the library.
 
-usage: library_benchmark.py FARSHORE NIGHTLY_EXAMPLE TREE [RUNS]; TMPDIR holds the stores
+usage: library.py FARSHORE NIGHTLY_EXAMPLE TREE [RUNS]; TMPDIR holds the stores
 """
 
 import os

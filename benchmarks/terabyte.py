@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from account import Account
+from harness.account import Account
 from wan import run
 
 from .markdown import mib, print_table

@@ -6,7 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from runner import run, wait_for
+from harness.runner import run, wait_for
 
 
 def private_env(root):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures which real changes make a backup warn of encryption.
 
-    tests/false_alarms.py FARSHORE
+    tests/ransomware/false_alarms.py FARSHORE
 
 It downloads packages with pip, and needs git, cc, gzip, xz and openssl.
 """
@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 FARSHORE = Path(sys.argv[1]).resolve()
-REPO = Path(__file__).resolve().parent.parent
+REPO = Path(__file__).resolve().parents[2]
 PIP = f"{sys.executable} -m pip --quiet --disable-pip-version-check"
 INSTALL = f"{PIP} install --no-deps --only-binary=:all: --upgrade --root-user-action=ignore"
 DOWNLOAD = f"{PIP} download --no-deps --only-binary=:all:"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Imports three years of history, and compares what 200 seeded policies keep with what restic keeps.
 
-    tests/restic_retention.py FARSHORE [SEED]
+    tests/restic/retention.py FARSHORE [SEED]
 
 Needs restic. Farshore must keep the same, except that it keeps more in a group with a suspect snapshot.
 """
@@ -15,7 +15,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-from account import Account
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness.account import Account
 
 POLICIES = 200
 PERIODS = ["hourly", "daily", "weekly", "monthly", "yearly"]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that Farshore and restic select the same files, for seeded trees and pattern lists.
 
-    tests/restic_patterns.py target/debug/farshore [--lists 500] [--start 0]
+    tests/restic/patterns.py target/debug/farshore [--lists 500] [--start 0]
 
 Each list is given to `backup`, and every other one to `restore` too. restic must be on the PATH.
 """
@@ -17,7 +17,8 @@ import tempfile
 import time
 from pathlib import Path
 
-import runner
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness import runner
 
 NAMES = ["a", "b", "ab", "A", "doc", "Doc", "x.txt", "y.TXT", "z.log", "é", "É.txt", "日本", "ж.log", "a b", "[x]", ".hid"]
 WILDCARDS = ["*", "?", "??", "*.txt", "*.log", "?.*", "a*", "*b", "[a-c]", "[^a]", "[à-ÿ]*", "[A-F]*", "É*", ".*", r"\[x\]"]

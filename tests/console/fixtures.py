@@ -15,8 +15,8 @@ from pathlib import Path
 from playwright.sync_api import expect, sync_playwright
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
-from account import Account, private_env, running
-from runner import run
+from harness.account import Account, private_env, running
+from harness.runner import run
 
 TIMEOUT_S = 90
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sets up nightly backups as an ordinary user, over Garage, an rclone remote and a directory.
 
-    tests/garage tests/daily.py FARSHORE
+    tests/buckets/garage tests/daily/nightly.py FARSHORE
 
 It needs rclone, openssl and aiosmtpd. Started as root, it runs the commands as `nobody`.
 """
@@ -23,10 +23,12 @@ import time
 import urllib.request
 from pathlib import Path
 
-from account import Account, running
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
-from runner import wait_for
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness.account import Account, running
+from harness.runner import wait_for
 
 CAUSE = "pg_dump: connection refused"
 MAILTO = "mailto:me@example.org"

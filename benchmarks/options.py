@@ -5,7 +5,7 @@ import os
 import shutil
 from pathlib import Path
 
-RELEASE = Path(__file__).resolve().parents[2] / "target/release"
+RELEASE = Path(__file__).resolve().parents[1] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One conformance run against each real server, on loopback.
 
-    tests/buckets.py tests/garage target/buckets/python/bin/python tests/stores.py FARSHORE [SERVER...]
+    tests/buckets.py tests/buckets/garage target/buckets/python/bin/python tests/buckets/stores.py FARSHORE [SERVER...]
 
 The two wrappers start Azurite and Garage. This starts MinIO, SeaweedFS, and rclone's SFTP and WebDAV
 servers. Each server holds two of a cluster's three stores. If LOCK_TESTS is set, it is a command that is run
@@ -24,9 +24,11 @@ from pathlib import Path
 import boto3
 import botocore.config
 import botocore.exceptions
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 from buckets import ACCOUNT, BUCKET, KEY, free_port
 from clouds import HEADERS, KEYS, objects_below
-from runner import run, wait_for
+from harness.runner import run, wait_for
 
 FARSHORE = Path(sys.argv[1]).resolve()
 ID, SECRET = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the commands of docs/recipes/databases.md against Debian's SQLite and MariaDB.
 
-    tests/databases.py target/debug/farshore
+    tests/recipes/databases.py target/debug/farshore
 
 Backs up under write load, lets the dump fail, restores and checks the result. The servers listen
 only on a socket in a temporary directory. Started as root, it runs the commands as `nobody`.
@@ -21,10 +21,11 @@ import threading
 import time
 from pathlib import Path
 
-from account import Account, running
-from runner import wait_for
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness.account import Account, running
+from harness.runner import wait_for
 
-PAGE = Path(__file__).resolve().parent.parent / "docs/recipes/databases.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/recipes/databases.md"
 # Enough for many commits to fall into one dump.
 ACCOUNTS = 200_000
 TABLES = """

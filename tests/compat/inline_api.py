@@ -3,7 +3,7 @@
 
 cargo-semver-checks follows no re-export across crates, and would call those items removed instead of comparing them.
 
-    tests/inline_api.py DIR
+    tests/compat/inline_api.py DIR
 """
 
 import json

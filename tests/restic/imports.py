@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Imports a restic repository with ten snapshots, and compares each restore with restic's own.
 
-    tests/restic_import.py target/debug/farshore
+    tests/restic/imports.py target/debug/farshore
 
 Also checks failures, resuming and the JSON schema. restic must be on the PATH. Devices and owners
 are covered only as root.
@@ -20,6 +20,7 @@ import tempfile
 from datetime import datetime
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 from contracts import Cluster, Contract, install, of_type
 
 # A restic that downloads a few packs and then breaks off in the middle of one.

@@ -1,0 +1,1 @@
+"""The parts of benchmarks/run. Start reading at `main`."""

@@ -1,1 +1,0 @@
-"""The parts of tests/benchmark.py. Start reading at `main`."""
