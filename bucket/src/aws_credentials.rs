@@ -41,7 +41,7 @@ pub(crate) async fn configure(
     let settings = settings.and_then(|settings| Source::of(&settings).map(|_| settings));
     match settings {
         Ok(settings) => {
-            let endpoint = settings.get("endpoint_url").filter(|_| !has(Endpoint));
+            let endpoint = if has(Endpoint) { None } else { settings.get("endpoint_url") };
             let builder = endpoint.into_iter().fold(builder, AmazonS3Builder::with_endpoint);
             let provider = ProfileCredentials { profile, env: env.clone(), cached: Mutex::default() };
             Ok((builder.with_credentials(Arc::new(provider)), tried))

@@ -86,7 +86,10 @@ impl HttpService for Layer {
         self.sign_for_azure(&mut request).await.map_err(permanent)?;
         let is_amazon = request.uri().host().is_some_and(|host| host.ends_with(".amazonaws.com"));
         let mut response = self.below.execute(request).await?;
-        let Some(extra) = extra.filter(|_| response.status().is_success()) else { return Ok(response) };
+        if !response.status().is_success() {
+            return Ok(response);
+        }
+        let Some(extra) = extra else { return Ok(response) };
         if is_amazon
             || ["x-goog-generation", "x-guploader-uploadid"]
                 .iter()

@@ -43,7 +43,7 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
         entries.iter().filter(|entry| entry.get("ResourceType").is_none_or(|kind| kind != "directory"));
     let objects = objects.map(|entry| listed(entry, Encoding::of(&page))).collect::<Option<_>>();
     let next = page.get("NextContinuationToken").or(page.get("NextMarker")).filter(|token| !token.is_empty());
-    let next = next.filter(|_| page.get("IsTruncated").is_none_or(|flag| flag != "false"));
+    let next = if page.get("IsTruncated").is_none_or(|flag| flag != "false") { next } else { None };
     let is_cut =
         page.get("IsTruncated").is_some_and(|flag| flag == "true") && !page.contains_key("MaxUploads");
     if is_cut && next.is_none() {

@@ -151,7 +151,8 @@ impl Writer {
     async fn leader(&self) -> String {
         loop {
             if let Ok(status) = self.api.status().await
-                && let Some(leader) = status.leader.filter(|_| !status.stale)
+                && let Some(leader) = status.leader
+                && !status.stale
                 && let Some(node) = status.nodes.iter().find(|n| n.node.id == leader)
             {
                 return node.node.name.to_string();

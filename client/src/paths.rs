@@ -17,7 +17,10 @@ pub fn overlap(one: &[u8], other: &[u8]) -> bool {
 /// The path and the directories above it, innermost first.
 pub(crate) fn ancestors(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::successors(Some(path), |path| {
-        let end = path.iter().rposition(|byte| *byte == b'/').filter(|_| path.len() > 1)?;
+        if path.len() <= 1 {
+            return None;
+        }
+        let end = path.iter().rposition(|byte| *byte == b'/')?;
         Some(&path[..end.max(1)])
     })
 }

@@ -49,12 +49,14 @@ impl FromStr for GroupBy {
     type Err = BadGroupBy;
     fn from_str(text: &str) -> Result<Self, BadGroupBy> {
         let mut by = GroupBy { host: false, paths: false, tags: false };
-        for word in text.split(',').map(str::trim).filter(|_| !text.trim().is_empty()) {
-            match word {
-                "host" | "hosts" => by.host = true,
-                "path" | "paths" => by.paths = true,
-                "tag" | "tags" => by.tags = true,
-                _ => return Err(BadGroupBy(word.into())),
+        if !text.trim().is_empty() {
+            for word in text.split(',').map(str::trim) {
+                match word {
+                    "host" | "hosts" => by.host = true,
+                    "path" | "paths" => by.paths = true,
+                    "tag" | "tags" => by.tags = true,
+                    _ => return Err(BadGroupBy(word.into())),
+                }
             }
         }
         Ok(by)
@@ -166,7 +168,7 @@ impl ForgetPlan {
     }
     /// A hold is the last reason of its verdict.
     fn hold_of(&self, verdict: &Verdict, reason: &Reason) -> Option<&Hold> {
-        self.held.get(&verdict.id).filter(|_| verdict.reasons.last() == Some(reason))
+        if verdict.reasons.last() == Some(reason) { self.held.get(&verdict.id) } else { None }
     }
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
@@ -181,7 +183,9 @@ impl ForgetPlan {
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
     fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {
         for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {
-            if let Some(hold) = holds.remove(&verdict.id).filter(|_| !self.held.contains_key(&verdict.id)) {
+            if let Some(hold) = holds.remove(&verdict.id)
+                && !self.held.contains_key(&verdict.id)
+            {
                 let end = End { ends: true, by_newer: hold.end_ms().is_none(), not_before_ms: hold.end_ms() };
                 verdict.reasons.push(Reason::OwnPolicy { end });
                 self.held.insert(verdict.id, hold);

@@ -69,7 +69,7 @@ impl Command {
             .kill_on_drop(true);
         let own = self.passphrase.clone().map(|passphrase| console.with_login(None, passphrase));
         pass_flags(&own.unwrap_or_else(|| console.with_typed()), &mut process);
-        let adopted = self.passphrase.filter(|_| !self.arguments.contains(&"--dry-run".into()));
+        let adopted = if self.arguments.contains(&"--dry-run".into()) { None } else { self.passphrase };
         let typed = console.typed.clone();
         let kind = if self.keys.is_some() { Kind::Setup } else { Kind::Command };
         let input =

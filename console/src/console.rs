@@ -79,8 +79,9 @@ impl Console {
         if (global.profile.is_none() || global.is_default_profile)
             && let Ok(Some(defaults)) = Defaults::load()
         {
-            global.repo =
-                global.repo.filter(|_| global.given.iter().any(|given| given.long.starts_with("repo")));
+            if !global.given.iter().any(|given| given.long.starts_with("repo")) {
+                global.repo = None;
+            }
             profile::apply_defaults(defaults, &mut global);
         }
         let new = Self::of(global, self.secrets.clone(), self.tasks.clone());

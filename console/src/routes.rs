@@ -50,7 +50,10 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
     if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == route) {
         return Ok(([(header::CONTENT_TYPE, *kind)], *content).into_response());
     }
-    if let Some(setup) = console.tasks.running().first().filter(|_| route != "task" && !console.is_set_up()) {
+    if let Some(setup) = console.tasks.running().first()
+        && route != "task"
+        && !console.is_set_up()
+    {
         return Ok(redirect(task::link("task", setup)));
     }
     let page = match route {

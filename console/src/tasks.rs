@@ -149,7 +149,9 @@ impl Tasks {
     {
         let mut tasks = lock(&self.remembered);
         let running = Vec::from_iter(tasks.iter().filter(|task| task.outcome().is_none()));
-        if let Some(other) = running.first().filter(|_| running.len() >= RUNNING_MAX || kind == Kind::Setup) {
+        if let Some(other) = running.first()
+            && (running.len() >= RUNNING_MAX || kind == Kind::Setup)
+        {
             let why = format!(
                 "other work is running ({}): wait for it, or cancel it on the overview",
                 other.subject
@@ -161,8 +163,8 @@ impl Tasks {
         let (counts, outcome, cancelled) = Default::default();
         let task = Arc::new(Task { id, kind, subject, began_ms, bytes_total, counts, outcome, cancelled });
         tasks.push_front(task.clone());
-        if let Some(oldest) =
-            tasks.iter().rposition(|task| task.outcome().is_some()).filter(|_| tasks.len() > REMEMBERED_MAX)
+        if let Some(oldest) = tasks.iter().rposition(|task| task.outcome().is_some())
+            && tasks.len() > REMEMBERED_MAX
         {
             tasks.remove(oldest);
         }

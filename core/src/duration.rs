@@ -71,7 +71,7 @@ impl Term {
     pub(crate) fn times(self, factor: u64) -> Option<u64> {
         let product = u128::from(self.digits) * u128::from(factor);
         let scale = 10u128.pow(self.decimals);
-        u64::try_from(product / scale).ok().filter(|_| product % scale == 0)
+        if product % scale == 0 { u64::try_from(product / scale).ok() } else { None }
     }
 }
 
@@ -102,7 +102,10 @@ fn next_term(text: &str) -> Option<(Term, &str)> {
     let (number, rest) = split_while(text, |c| c.is_ascii_digit() || c == '.');
     let (word, rest) = split_while(rest.trim_start(), |c| c.is_ascii_alphabetic());
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits = format!("{whole}{fraction}").parse().ok().filter(|_| fraction.len() <= DECIMALS_MAX)?;
+    if fraction.len() > DECIMALS_MAX {
+        return None;
+    }
+    let digits = format!("{whole}{fraction}").parse().ok()?;
     Some((Term { digits, decimals: fraction.len() as u32, unit: Unit::named(word)? }, rest))
 }
 

@@ -284,7 +284,7 @@ impl<'a> Problem<'a> {
             order.iter().enumerate().map(|(rank, node)| (node.id, rank)).collect();
         let stays = |index: usize| {
             let node = held.get(index).copied().flatten()?;
-            rank.get(&node).copied().filter(|_| !barred(node, index as u8))
+            if barred(node, index as u8) { None } else { rank.get(&node).copied() }
         };
         Problem {
             n,

@@ -72,7 +72,10 @@ async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
         for at in 0..node.len().saturating_sub(31) {
             let n = node[at + 31];
             let place = &mut node[at..at + 32];
-            if let Some(id) = ids.get(usize::from(n)).filter(|_| left > 0 && *place == placeholder_id(n).0) {
+            if let Some(id) = ids.get(usize::from(n))
+                && left > 0
+                && *place == placeholder_id(n).0
+            {
                 place.copy_from_slice(&id.0);
                 left -= 1;
             }

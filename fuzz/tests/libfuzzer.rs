@@ -39,8 +39,10 @@ fn prepare() {
     for (number, seed) in seeds.iter().enumerate() {
         write(&home.join(format!("corpus/seed-{number}")), seed);
     }
-    for number in NUMBERS.into_iter().filter(|_| !IS_CLUSTER) {
-        sweep(&seeds, number, |bytes| _ = feed(bytes));
+    if !IS_CLUSTER {
+        for number in NUMBERS {
+            sweep(&seeds, number, |bytes| _ = feed(bytes));
+        }
     }
 }
 

@@ -291,7 +291,10 @@ fn fill_in_times(args: &mut JobArgs, old: Option<&Job>) -> Result<(), Exit> {
     let follows = old.is_none_or(|old| {
         old.promised_ms() == old.schedule.as_deref().and_then(promised_hours).map(|hours| hours * HOUR_MS)
     });
-    if let Some(at) = args.at.as_ref().filter(|_| follows && args.promised.is_none()) {
+    if let Some(at) = args.at.as_ref()
+        && follows
+        && args.promised.is_none()
+    {
         args.promised = Some(promised_hours(at).map(|hours| format!("{hours}h")).unwrap_or_default());
     }
     Ok(())
@@ -334,7 +337,9 @@ pub(crate) fn set_cluster(
     let Some(repo) = global.repo.as_ref() else { return Ok(()) };
     if config.jobs.is_empty() || config.repository.is_none() && !global.repo_typed {
         edit::set(document.as_table_mut(), "repository", Some(repo.into()));
-    } else if let Some((name, _)) = job.filter(|_| is_new || global.repo_typed) {
+    } else if let Some((name, _)) = job
+        && (is_new || global.repo_typed)
+    {
         let own = (config.repository.as_ref() != Some(repo)).then(|| repo.into());
         edit::set(edit::job(document, name.as_str())?, "repository", own);
     }
@@ -355,8 +360,8 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<
         return Err(Exit::failure(format!("{} does not exist", path.display())));
     }
     let mut mounts = Vec::new();
-    if let Some(mut backup) =
-        job.backup().filter(|_| old.is_none_or(|old| old.flags != job.flags || old.paths != job.paths))
+    if let Some(mut backup) = job.backup()
+        && old.is_none_or(|old| old.flags != job.flags || old.paths != job.paths)
     {
         let excludes = &mut backup.exclusions.excludes;
         [&mut excludes.exclude_file, &mut excludes.iexclude_file]

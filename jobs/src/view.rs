@@ -87,10 +87,10 @@ impl JobView {
                 Due::Never => None,
             });
         let is_running = last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
-        let retry = record.memory.retry_ms.filter(|_| !is_running);
+        let retry = if is_running { None } else { record.memory.retry_ms };
         let hold = config.state_of(job).describe_hold();
         let paused = job.paused || hold.is_some();
-        let next_ms = scheduled.into_iter().chain(retry).min().filter(|_| !paused);
+        let next_ms = if paused { None } else { scheduled.into_iter().chain(retry).min() };
         let global = config.global(global, job);
         let has_agent = state::is_claimed(&config.state);
         let overdue = next_ms
@@ -191,7 +191,7 @@ fn install_timer(job: &Job) -> String {
 
 pub(crate) fn describe_source(job: &Job) -> String {
     let dump = job.dump_command();
-    let backup = job.backup().filter(|_| job.paths.is_empty());
+    let backup = if job.paths.is_empty() { job.backup() } else { None };
     match backup.map(|backup| backup.disks.qmp) {
         _ if !dump.is_empty() => format!("the output of {}", dump[0]),
         Some(Some(socket)) => format!("the machine at {}", socket.display()),

@@ -238,7 +238,9 @@ impl Node {
         refuse_without_replica(&host, &state, &catalogue, audit.report.shards).await?;
 
         let mut replica_owner = None;
-        if let Some(neighbours) = neighbours.filter(|_| config.bootstrap.is_none()) {
+        if let Some(neighbours) = neighbours
+            && config.bootstrap.is_none()
+        {
             if neighbours.release(id, &catalogue).await {
                 drop((state, catalogue));
                 claim = guest::discard_replica(&host, claim).await?;
@@ -412,7 +414,8 @@ impl Node {
             why = self.shared.consensus.stopped(), if has_replica => format!("the catalogue replica stopped: {why}"),
             why = self.shared.store.failed() => why,
         };
-        if let Some(damage) = self.shared.consensus.damage().filter(|_| has_replica)
+        if let Some(damage) = self.shared.consensus.damage()
+            && has_replica
             && let Err(error) = damage::note_damage(self.shared.host.disk.as_ref(), &damage).await
         {
             tracing::error!(%error, "note that the replica is damaged");

@@ -84,7 +84,11 @@ impl Connector {
     /// Chooses the repository.
     pub fn repository(self, name: impl Into<String>) -> Self {
         let repository = Some(name.into());
-        Connector { key_file: self.key_file.filter(|_| repository == self.repository), repository, ..self }
+        Connector {
+            key_file: if repository == self.repository { self.key_file } else { None },
+            repository,
+            ..self
+        }
     }
 
     /// Gives the path of the `farshore` program that starts the cluster, if it is not on the `PATH`.

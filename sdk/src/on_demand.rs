@@ -141,7 +141,9 @@ async fn attach(dir: &Path, starter: &Starter) -> Result<Option<Connection>, Err
                 return Err(cannot_start(why));
             }
             None => {
-                if let Some(right) = right_to_start(dir)?.filter(|_| !is_running(dir)) {
+                if let Some(right) = right_to_start(dir)?
+                    && !is_running(dir)
+                {
                     started = Some((start(dir, starter)?, Some(right)));
                 }
             }

@@ -26,7 +26,7 @@ const INHERITED: [&str; 9] = [
 /// The variables to save for a later start.
 pub fn inherited(env: &Environment) -> BTreeMap<String, String> {
     let pair = |(name, value): (&String, &String)| {
-        let file = std::path::absolute(value).ok().filter(|_| name == "SSL_CERT_FILE");
+        let file = if name == "SSL_CERT_FILE" { std::path::absolute(value).ok() } else { None };
         (name.clone(), file.map_or(value.clone(), |file| file.display().to_string()))
     };
     env.0.iter().filter(|(name, _)| INHERITED.contains(&&*name.to_uppercase())).map(pair).collect()

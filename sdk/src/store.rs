@@ -228,7 +228,10 @@ impl Store {
 
     /// Says so if it is a directory that is plainly not there.
     pub fn absence(&self) -> Option<&'static str> {
-        let path = Some(PathBuf::from(&self.location)).filter(|_| self.is_directory())?;
+        if !self.is_directory() {
+            return None;
+        }
+        let path = PathBuf::from(&self.location);
         match with_deadline(move || {
             path.read_dir().map(|mut entries| entries.next().is_none()).map_err(|why| why.kind())
         }) {
@@ -322,7 +325,10 @@ impl Store {
     pub async fn versioned(&self) -> Result<Option<Arc<VersionedBucket>>, Error> {
         let env = self.environment()?;
         let is_s3 = self.url().is_some_and(|url| url.provider == Provider::S3);
-        let Some(remote) = self.remote(&env).filter(|_| is_s3) else { return Ok(None) };
+        if !is_s3 {
+            return Ok(None);
+        }
+        let Some(remote) = self.remote(&env) else { return Ok(None) };
         Ok(BucketDisk::connect(&remote, &env).await.map_err(Error::failure)?.versioned())
     }
 

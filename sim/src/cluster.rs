@@ -555,7 +555,7 @@ impl Cluster {
     pub fn reset_link(&self, from: Label, to: Label) {
         let region = |label| self.machines.iter().find(|m| m.label == label).map(|m| m.region_no);
         let near = region(from).is_some() && region(from) == region(to);
-        let near = self.settings.near_us.filter(|_| near);
+        let near = if near { self.settings.near_us } else { None };
         self.hub.set_link(from, to, near.map(|us| (us, us * 3)));
     }
 

@@ -62,7 +62,9 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
              run `farshore schedule remove JOB` as that user, or choose another name"
         )));
     }
-    if let Some(registry) = registry.as_mut().filter(|_| args.operator) {
+    if let Some(registry) = registry.as_mut()
+        && args.operator
+    {
         Box::pin(appoint(way, registry, &client, args, global)).await?;
     } else {
         let next = next_step(&way, args);

@@ -33,7 +33,9 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
         listing.unreadable.retain(|s| ids.contains(&s.id));
     }
     // A snapshot with unreadable metadata has no JSON form, so it is reported in a warning.
-    if let Some(notice) = listing.notice().filter(|_| global.json) {
+    if let Some(notice) = listing.notice()
+        && global.json
+    {
         terminal::warn(global, &notice);
     }
     let Listing { snapshots: mut rows, unreadable } = listing;

@@ -193,12 +193,14 @@ impl Deref for Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         // The directory is about to be removed, with the only log of a node that failed to start.
-        for name in self.single.keys().filter(|_| std::thread::panicking()) {
-            let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
-            eprintln!(
-                "last lines of {name}, newest first: {:#?}",
-                log.lines().rev().take(10).collect::<Vec<_>>()
-            );
+        if std::thread::panicking() {
+            for name in self.single.keys() {
+                let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
+                eprintln!(
+                    "last lines of {name}, newest first: {:#?}",
+                    log.lines().rev().take(10).collect::<Vec<_>>()
+                );
+            }
         }
         // Nodes that still ran would write to the directory during its removal.
         let _ = self.interrupt();

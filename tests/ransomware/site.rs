@@ -32,8 +32,8 @@ impl Site {
     }
 
     pub fn on_server(prefix: &str) -> Self {
-        let endpoint =
-            std::env::var("FARSHORE_TEST_LOCKING").expect("tests/buckets/stores.py starts a server and runs this");
+        let endpoint = std::env::var("FARSHORE_TEST_LOCKING")
+            .expect("tests/buckets/stores.py starts a server and runs this");
         let buckets = [0, 1].map(|at| (format!("s3://locked{at}/{prefix}"), endpoint.clone()));
         let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
             .map(|name| format!("{name}={}", std::env::var(name).unwrap()));

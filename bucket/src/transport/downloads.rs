@@ -123,7 +123,9 @@ async fn size_of(layer: &Layer, request: &HttpRequest, response: &HttpResponse) 
     *head.method_mut() = Method::HEAD;
     head.headers_mut().remove(RANGE);
     let head = layer.send(head).await?;
-    if let Some(size @ 1..) = length(&head).filter(|_| head.status() == StatusCode::OK) {
+    if let Some(size @ 1..) = length(&head)
+        && head.status() == StatusCode::OK
+    {
         return Ok(size);
     }
     let first = layer.send(first_byte(request)).await?;

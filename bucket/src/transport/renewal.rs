@@ -43,7 +43,8 @@ impl Renewal {
     /// Returns whether there is a newer token than that of a request which began at this time.
     pub(super) async fn renew(&self, began: Instant) -> bool {
         let (renewed, tokens) = &mut *self.last.lock().await;
-        if let Some(obtain) = self.obtain.as_ref().filter(|_| renewed.is_none_or(|at| at.elapsed() >= PAUSE))
+        if let Some(obtain) = self.obtain.as_ref()
+            && renewed.is_none_or(|at| at.elapsed() >= PAUSE)
         {
             *tokens = obtain().await;
             *renewed = Some(Instant::now());

@@ -124,7 +124,8 @@ impl VersionedBucket {
             Err(why) if matches!(why.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => return Ok(0),
             answer => answer?,
         };
-        let until = element(&xml, "RetainUntilDate").filter(|_| element(&xml, "Mode") == Some("COMPLIANCE"));
+        let until =
+            if element(&xml, "Mode") == Some("COMPLIANCE") { element(&xml, "RetainUntilDate") } else { None };
         Ok(until
             .and_then(|text| text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok())
             .unwrap_or(0))
@@ -162,8 +163,8 @@ impl VersionedBucket {
         set_header(&mut request, "content-length", "0")?;
         // Without it, some servers refuse a copy onto the same key.
         set_header(&mut request, "x-amz-metadata-directive", "REPLACE")?;
-        if let Some(class) =
-            self.shards.class.as_ref().filter(|_| version.size >= Some(BUCKET_CLASS_BYTES_MIN))
+        if let Some(class) = self.shards.class.as_ref()
+            && version.size >= Some(BUCKET_CLASS_BYTES_MIN)
         {
             set_header(&mut request, "x-amz-storage-class", class)?;
         }

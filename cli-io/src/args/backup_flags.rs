@@ -77,10 +77,14 @@ impl BackupFlags {
                 arg.filter(|_| TRANSFER_FLAGS.contains(&&**long)).map(|arg| setting(arg, [value.clone()])),
             );
         }
-        for arg in NIGHTLY.iter().filter(|_| is_new) {
-            let set =
-                arg.get_env().and_then(|name| std::env::var(name).ok()).map(|value| setting(arg, [value]));
-            self.0.extend(set.filter(|set| self.get(&set.long).is_none()));
+        if is_new {
+            for arg in NIGHTLY.iter() {
+                let set = arg
+                    .get_env()
+                    .and_then(|name| std::env::var(name).ok())
+                    .map(|value| setting(arg, [value]));
+                self.0.extend(set.filter(|set| self.get(&set.long).is_none()));
+            }
         }
     }
 

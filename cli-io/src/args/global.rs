@@ -192,7 +192,10 @@ impl Global {
 
 pub(super) fn given(matches: &ArgMatches) -> Vec<Given> {
     let given = |arg: &Arg| {
-        let id = Some(arg.get_id().as_str()).filter(|_| arg.is_global_set())?;
+        if !arg.is_global_set() {
+            return None;
+        }
+        let id = arg.get_id().as_str();
         let source = matches.value_source(id).filter(|source| *source != ValueSource::DefaultValue)?;
         let value = matches.get_raw(id)?.next_back()?.to_string_lossy().into();
         Some(Given { long: arg.get_long()?.into(), value, is_typed: source == ValueSource::CommandLine })
@@ -224,7 +227,7 @@ fn summarize(command: Command, flags: &[Arg], summary: &str) -> Command {
 
 fn summary_line(flag: &Arg) -> String {
     let short = flag.get_short().map_or("    ".into(), |short| format!("-{short}, "));
-    let value = flag.get_value_names().filter(|_| flag.get_action().takes_values());
+    let value = if flag.get_action().takes_values() { flag.get_value_names() } else { None };
     let value = value.map(|names| format!(" <{}>", names[0])).unwrap_or_default();
     let name = format!("{short}--{}{value}", flag.get_long().unwrap_or_default());
     format!("  {name:<32}  {}", flag.get_help().unwrap_or_default())

@@ -144,10 +144,18 @@ pub fn parse() -> Result<Cli, clap::Error> {
     // A credential given by a flag overrides every credential in the environment.
     if ["password_file", "password_command", "key_file", "recovery_key_file"].into_iter().any(typed) {
         global.password = None;
-        global.password_file = global.password_file.take().filter(|_| typed("password_file"));
-        global.password_command = global.password_command.take().filter(|_| typed("password_command"));
-        global.key_file = global.key_file.take().filter(|_| typed("key_file"));
-        global.recovery_key_file = global.recovery_key_file.take().filter(|_| typed("recovery_key_file"));
+        if !typed("password_file") {
+            global.password_file = None;
+        }
+        if !typed("password_command") {
+            global.password_command = None;
+        }
+        if !typed("key_file") {
+            global.key_file = None;
+        }
+        if !typed("recovery_key_file") {
+            global.recovery_key_file = None;
+        }
     }
     Ok(cli)
 }
@@ -185,7 +193,7 @@ fn expand_verbose_level(args: impl Iterator<Item = OsString>) -> impl Iterator<I
     let mut before_separator = true;
     args.map(move |arg| {
         before_separator &= arg != "--";
-        let text = arg.to_str().filter(|_| before_separator);
+        let text = if before_separator { arg.to_str() } else { None };
         let level = text.and_then(|text| text.strip_prefix("--verbose=").or(text.strip_prefix("-v=")));
         match level.and_then(|level| level.parse().ok()) {
             Some(level @ 1..=9) => format!("-{}", "v".repeat(level)).into(),

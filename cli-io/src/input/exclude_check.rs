@@ -56,7 +56,10 @@ impl<'a> ExcludeCheck<'a> {
 
     pub fn warning(&mut self, text: &[u8], case: Case) -> Option<String> {
         self.checks_left = self.checks_left.checked_sub(self.sources.len().max(1))?;
-        let pattern = Pattern::parse(text, case).ok().filter(|_| !text.starts_with(b"!"))?;
+        if text.starts_with(b"!") {
+            return None;
+        }
+        let pattern = Pattern::parse(text, case).ok()?;
         let text = os::from_bytes(text);
         let why = self
             .misses_its_spelling(&pattern, &text)
@@ -76,7 +79,10 @@ impl<'a> ExcludeCheck<'a> {
 
     fn cannot_match(&self, pattern: &Pattern, text: &OsStr) -> Option<String> {
         let spelled = PathBuf::from(pattern.to_string());
-        let rest = spelled.strip_prefix("/").ok().filter(|_| !self.sources.is_empty())?;
+        if self.sources.is_empty() {
+            return None;
+        }
+        let rest = spelled.strip_prefix("/").ok()?;
         let goes_below = |source: &Path| {
             spelled.iter().count() > source.iter().count() || rest.iter().any(|name| name == "**")
         };

@@ -133,7 +133,9 @@ pub async fn with_store_faults(mut exit: Exit, global: &Global) -> Exit {
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.
 pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
-    if let Some(text) = describe_outage(&exit).filter(|_| is_plain(global)) {
+    if let Some(text) = describe_outage(&exit)
+        && is_plain(global)
+    {
         exit.message = text;
     }
     let global = &Global { is_passive: true, ..global.clone() };

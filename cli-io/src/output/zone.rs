@@ -48,9 +48,11 @@ fn parse_unix_ms(text: &str) -> Option<i64> {
 
 /// Parses an unsigned number with this many digits.
 fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
-    text.parse()
-        .ok()
-        .filter(|_| digits.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()))
+    if digits.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        text.parse().ok()
+    } else {
+        None
+    }
 }
 
 /// Returns the equivalent date in the years 2000 to 2399, and the cycles from there to the real

@@ -122,8 +122,11 @@ impl ClusterView {
 
     /// A scheme that keeps the policy, for a pack that does not.
     pub fn narrower(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
-        narrower_scheme(&self.policy, &self.topology.nodes, &self.unusable(self.failed(scattered)), tried)
-            .filter(|_| scattered.level > Level::Shared)
+        if scattered.level > Level::Shared {
+            narrower_scheme(&self.policy, &self.topology.nodes, &self.unusable(self.failed(scattered)), tried)
+        } else {
+            None
+        }
     }
 
     /// A scheme in which a pack fares better than it did. Later packs get it too.

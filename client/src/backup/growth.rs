@@ -33,10 +33,13 @@ impl Growth {
             }
             return self.give_up();
         };
-        let Some(was) = self.first.get(*repeated).filter(|_| !self.is_disproved) else { return };
+        if self.is_disproved {
+            return;
+        }
+        let Some(was) = self.first.get(*repeated) else { return };
         *repeated += 1;
         // The last chunk ended with the file, and now goes on.
-        let start = plain.get(..was.len as usize).filter(|_| *repeated == self.first.len());
+        let start = if *repeated == self.first.len() { plain.get(..was.len as usize) } else { None };
         self.is_disproved =
             id != was.id && start.is_none_or(|start| keys.chunk_id(PackKind::Data, start) != was.id);
     }

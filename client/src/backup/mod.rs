@@ -317,7 +317,9 @@ async fn attempt(
     let confirm = async {
         let mut summary = done?;
         // The parent stands for a snapshot that was skipped as unchanged.
-        if let Some(id) = summary.snapshot.or(summary.info.parent).filter(|_| !options.dry_run) {
+        if let Some(id) = summary.snapshot.or(summary.info.parent)
+            && !options.dry_run
+        {
             let degraded = confirm::restorable(&run, id, extras.expected_absent).await?;
             summary.under_target = summary.under_target.max(degraded);
         }
@@ -480,7 +482,10 @@ impl<'a> Run<'a> {
 
     /// Starts writing the tree cache for the next backup, if the key is put-only.
     async fn begin_tree_cache(&self) -> Option<TreeCacheWriter> {
-        let own_list = self.ctx.own_list.as_ref().filter(|_| !self.options.dry_run)?;
+        if self.options.dry_run {
+            return None;
+        }
+        let own_list = self.ctx.own_list.as_ref()?;
         let begun = own_list.begin().await;
         begun.map_err(|e| self.report_cache_error(Err(Error::local("write it", e)))).ok().flatten()
     }

@@ -60,7 +60,7 @@ pub(super) async fn choose_as_of(
     date_ms: u64,
 ) -> Result<(ParentChoice, Scope)> {
     if let Some(own_list) = &ctx.own_list {
-        let base = own_list.base().filter(|_| options.kind != SnapshotKind::Full);
+        let base = if options.kind != SnapshotKind::Full { own_list.base() } else { None };
         return Ok((ParentChoice { base, checkpoints: Vec::new() }, own_list.scope()));
     }
     let fits = |s: &SnapshotRecord| match (options.kind, options.parent) {

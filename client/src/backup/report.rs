@@ -116,7 +116,9 @@ impl Report {
     /// Records a path that no file system snapshot has covered. False if no file was saved from it.
     pub(super) fn note_live(&self, path: &[u8]) -> bool {
         let has_files = self.lock().watched.iter().all(|(watched, [files, _])| watched != path || *files > 0);
-        if let Some(paths) = self.incomplete.as_ref().filter(|_| has_files) {
+        if let Some(paths) = self.incomplete.as_ref()
+            && has_files
+        {
             paths.note(path, Some("not from a file system snapshot, only live"));
         }
         has_files

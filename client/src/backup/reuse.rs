@@ -148,7 +148,10 @@ impl Reuse<'_> {
 
     async fn leave(&self, open: &mut Vec<HeldDir>, proof: Proof) {
         // A put-only key's tree cache needs every node again.
-        if let Some(proof) = proof.filter(|_| !open.is_empty() && self.ctx.own_list.is_none()) {
+        if let Some(proof) = proof
+            && !open.is_empty()
+            && self.ctx.own_list.is_none()
+        {
             self.record(proof);
             // The root has no entry, so it is encoded again.
             if let Some(dir) = open.pop_if(|dir| dir.was.is_some()) {

@@ -276,7 +276,10 @@ impl Comparison<'_> {
         self.report.found(&stat);
         let was = self.was(top, &name).await;
         let same = was.as_ref().is_some_and(|was| self.has_same_contents(&path, &stat, was));
-        if let Some(was) = was.as_ref().filter(|_| same && self.source.holds_objects()) {
+        if let Some(was) = was.as_ref()
+            && same
+            && self.source.holds_objects()
+        {
             stat.meta.xattrs.clone_from(&was.meta.xattrs);
         }
         let step = match was {

@@ -321,7 +321,10 @@ impl TreeCacheWriter {
         self.write_waiting().await;
         let host = self.host.clone();
         let keys = self.keys.clone();
-        let file = self.file.written().filter(|_| self.failed.is_none())?;
+        if self.failed.is_some() {
+            return None;
+        }
+        let file = self.file.written()?;
         Some(Arc::new(ChunkFile { host, keys, places: self.places.clone(), file }))
     }
 

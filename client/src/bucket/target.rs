@@ -356,7 +356,7 @@ impl<'a> Run<'a> {
             let in_snapshot = RelPath::from_path(&absolute(&root, &path)).ok()?;
             let is_extra =
                 self.selector.admits(&path) && saved.matches(&in_snapshot.parts().collect::<Vec<_>>());
-            Some((path, key_of(&whole[url.bucket_path().len() + 1..])?)).filter(|_| is_extra)
+            if is_extra { Some((path, key_of(&whole[url.bucket_path().len() + 1..])?)) } else { None }
         };
         let mut reader = index.reader();
         let mut batch = Vec::new();

@@ -130,7 +130,9 @@ impl Current {
             self.note(sent.unwrap_or_else(|why| Err(why.into())));
         }
         let mut slot = unfinished.lock().await;
-        if let Some(upload) = slot.as_mut().filter(|_| self.result.is_ok()) {
+        if let Some(upload) = slot.as_mut()
+            && self.result.is_ok()
+        {
             self.result = upload.complete().await;
         }
         slot.take_if(|_| self.result.is_ok());

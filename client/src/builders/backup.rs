@@ -219,7 +219,9 @@ impl Backup {
     /// Names the machine and the job. A machine's jobs record its lasting name as their host.
     #[doc(hidden)]
     pub fn origin(mut self, origin: Origin) -> Self {
-        if let Some(own) = origin.installation.as_ref().filter(|_| origin.job.is_some()) {
+        if let Some(own) = origin.installation.as_ref()
+            && origin.job.is_some()
+        {
             self.options.host_name = self.options.host_name.replacen(&local::host_name(), &own.machine, 1);
         }
         self.origin = origin;
@@ -468,12 +470,15 @@ impl Backup {
         let mut options = self.options.clone();
         let mut known = BTreeSet::new();
         options.paths.extend(BTreeSet::from_iter(urls.iter().map(|url| url.path().into_bytes())));
-        for path in self.paths.iter().filter(|_| urls.is_empty()) {
-            if path.as_os_str().is_empty() {
-                return Err(Error::Invalid("a path is empty; the current directory is \".\"".into()));
+        if urls.is_empty() {
+            for path in self.paths.iter() {
+                if path.as_os_str().is_empty() {
+                    return Err(Error::Invalid("a path is empty; the current directory is \".\"".into()));
+                }
+                let path =
+                    absolute(path.as_os_str()).map_err(|e| Error::local(path.display().to_string(), e))?;
+                options.paths.push(path);
             }
-            let path = absolute(path.as_os_str()).map_err(|e| Error::local(path.display().to_string(), e))?;
-            options.paths.push(path);
         }
         options.paths.retain(|path| known.insert(path.clone()));
         for pattern in &self.exclude {

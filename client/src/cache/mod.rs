@@ -61,7 +61,9 @@ impl Cache {
         for dir in self.own_dirs() {
             for (entry, stat) in entries(&dir)? {
                 let repo = entry.file_name().to_str().and_then(|name| name.parse().ok());
-                if let Some(repo) = repo.filter(|_| stat.is_dir()) {
+                if let Some(repo) = repo
+                    && stat.is_dir()
+                {
                     let used_ms = found.entry(repo).or_default();
                     *used_ms = modified_ms(&stat).max(*used_ms);
                 }

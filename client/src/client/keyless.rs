@@ -67,7 +67,7 @@ impl Client {
         let api = self.0.api.as_ref();
         let (settings, now_ms) = self.expiry_settings(repo).await?;
         let is_locked = |(record, marks): &Listed| {
-            let from_repo = settings.lock.filter(|_| !record.label.partial);
+            let from_repo = if record.label.partial { None } else { settings.lock };
             let locks = [marks.lock, from_repo.map(|lock| lock.of(record.committed_ms))];
             let is_binding = |lock: Lock| lock.holds(now_ms) && lock.mode == LockMode::Compliance;
             locks.into_iter().flatten().any(is_binding)

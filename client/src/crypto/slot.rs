@@ -442,7 +442,10 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
         });
     }
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
-    let (form, rest) = rest.split_first().filter(|_| version == VERSION)?;
+    if version != VERSION {
+        return None;
+    }
+    let (form, rest) = rest.split_first()?;
     let (theirs, rest) = match *form {
         FORM_OWN => (None, rest),
         FORM_FOR | FORM_UNAUTHENTICATED => {

@@ -334,7 +334,10 @@ impl Root {
         let path = super::as_path(path.as_bytes());
         let link = self.path.join(path);
         let is_link = error.kind() == io::ErrorKind::NotADirectory && link.is_dir();
-        let Some(spec) = self.options.spec.as_ref().filter(|_| is_link) else { return error };
+        if !is_link {
+            return error;
+        }
+        let Some(spec) = self.options.spec.as_ref() else { return error };
         let command =
             format!("farshore restore {} --target {}", shell_quoted(&spec.join(path)), shell_quoted(&link));
         io::Error::new(

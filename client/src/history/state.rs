@@ -288,7 +288,9 @@ impl LastState {
                 .rev()
                 .filter_map(|one| Some(((one.machine.clone(), one.job()?.into()), one.info().paths.clone()))),
         );
-        if let Some(root) = roots.get(&None).filter(|_| !stack[0].is_dump()) {
+        if let Some(root) = roots.get(&None)
+            && !stack[0].is_dump()
+        {
             let files = self.files.insert(Part::new(layers[0], *root).snapshot);
             files.info.paths = used.iter().flat_map(|layer| layer.saved.info().paths.clone()).collect();
         }

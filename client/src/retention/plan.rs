@@ -64,7 +64,7 @@ pub fn plan_history(
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
     let own = stored(settings)?;
     let is_stored = own.as_ref().is_some_and(is_own);
-    let own = own.filter(|_| !is_stored);
+    let own = if is_stored { None } else { own };
     let kept = own.map(|own| kept_by(&own, keys, &all, &selection.jobs, now_ms)).unwrap_or_default();
     let mut groups = Vec::new();
     for (key, members) in group(&all, &series, keep.group_by, selection) {

@@ -356,8 +356,9 @@ impl FailoverConnection {
     /// answered, every endpoint gets one. After that, a hedged call gets one.
     fn hedge_pause_ms(&self, hedge_ms: Option<u64>, failed: usize, running: usize) -> Option<u64> {
         let answered = self.answered.load(Ordering::Relaxed);
-        let pause_ms = if answered { hedge_ms.filter(|_| running == 1) } else { Some(CONTACT_STEP_MS) };
-        pause_ms.filter(|_| failed + running < self.ring().round())
+        let pause_ms =
+            if answered { if running == 1 { hedge_ms } else { None } } else { Some(CONTACT_STEP_MS) };
+        if failed + running < self.ring().round() { pause_ms } else { None }
     }
 
     /// Advances past endpoint `at`, unless another call already has. Returns the number of

@@ -77,7 +77,9 @@ impl RealSource {
         let file = win32::open_attributes(&local, 0, self.requested.has_below(path))?;
         let found = file.metadata()?;
         let mut meta = read_meta(&file)?;
-        meta.atime = meta.atime.filter(|_| self.saves_atime);
+        if !self.saves_atime {
+            meta.atime = None;
+        }
         // Linux allows none on a link, and the root of a drive would be restored as a hidden folder.
         if found.is_symlink() || local.parent().is_none() {
             meta.xattrs.clear();

@@ -120,7 +120,9 @@ impl<'a> Watch<'a> {
             } else {
                 self.compare(&mut samples)
             };
-            if let Some(lag) = lag.filter(|_| self.began.elapsed() >= extra_delay) {
+            if let Some(lag) = lag
+                && self.began.elapsed() >= extra_delay
+            {
                 return lag;
             }
             sleep(Duration::from_millis(TRANSFER_POLL_MS / 2)).await;

@@ -38,7 +38,7 @@ pub async fn test(
         return Err(Exit::failure(format!("it overlaps {}; {advice}", other.address())));
     }
     // A mistyped mount point would become a folder on this machine's own disk.
-    let parent = Path::new(&store.location).parent().filter(|_| store.is_directory());
+    let parent = if store.is_directory() { Path::new(&store.location).parent() } else { None };
     if let Some(missing) = parent.filter(|parent| matches!(parent.try_exists(), Ok(false))) {
         return Err(Exit::failure(format!(
             "{} does not exist; is it mistyped, or its disk not mounted?",

@@ -94,7 +94,9 @@ pub(super) async fn upgrade_all(roster: &Roster, cluster: ClusterId, global: &Gl
 async fn upgrade(roster: &Roster, name: &Name, cluster: ClusterId, global: &Global) -> Result<(), Exit> {
     let mut session = reach(roster, name, true, global).await?;
     let version = crate::version::with_commit();
-    if let Some(path) = session.foreign_program.as_ref().filter(|_| session.is_staged) {
+    if let Some(path) = session.foreign_program.as_ref()
+        && session.is_staged
+    {
         // Its timer would go on calling that path.
         warn(
             global,

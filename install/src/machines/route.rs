@@ -12,7 +12,9 @@ const JUMPS_MAX: usize = 8;
 pub(super) async fn resolve(login: &Login) -> Login {
     let mut route = Settings::of(login).await.route(login);
     let mut pending = std::mem::take(&mut route.jumps);
-    while let Some(hop) = pending.pop().filter(|_| route.jumps.len() < JUMPS_MAX) {
+    while let Some(hop) = pending.pop()
+        && route.jumps.len() < JUMPS_MAX
+    {
         let mut hop = Settings::of(&hop).await.route(&hop);
         let earlier = std::mem::take(&mut hop.jumps);
         // `ssh` follows the configured jumps of only the first hop.

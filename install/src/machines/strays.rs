@@ -87,7 +87,10 @@ pub(super) async fn take_back(
         if let Some(node) = installed {
             let session = survey.session(&address.login)?;
             // It may have been about to join.
-            if let Some(client) = client.filter(|_| node.keys.is_some() && node.is_active) {
+            if let Some(client) = client
+                && node.keys.is_some()
+                && node.is_active
+            {
                 session.ask(Request::Stop(node.dir.clone())).await?;
                 sleep(ADMISSION_WAIT).await;
                 if client.topology().await?.nodes.iter().any(|known| known.name == *name) {

@@ -204,17 +204,24 @@ pub(super) async fn update_clients(
     let ca_pem = trusted(dir)?;
     let cluster = authority(dir)?.cluster().to_string();
     let mut missed = Vec::new();
-    for name in roster.clients.keys().filter(|_| keys(&ca_pem).len() > 1) {
-        let Ok(Holder { name, cert_pem, place: Place::Client(mut session) }) =
-            reach_client(roster, name, &cluster, global).await
-        else {
-            missed.push(name.to_string());
-            continue;
-        };
-        session
-            .ask(Request::UpdateProfile { cluster: cluster.clone(), name, ca_pem: ca_pem.clone(), cert_pem })
-            .await?;
-        session.close().await;
+    if keys(&ca_pem).len() > 1 {
+        for name in roster.clients.keys() {
+            let Ok(Holder { name, cert_pem, place: Place::Client(mut session) }) =
+                reach_client(roster, name, &cluster, global).await
+            else {
+                missed.push(name.to_string());
+                continue;
+            };
+            session
+                .ask(Request::UpdateProfile {
+                    cluster: cluster.clone(),
+                    name,
+                    ca_pem: ca_pem.clone(),
+                    cert_pem,
+                })
+                .await?;
+            session.close().await;
+        }
     }
     Ok(missed)
 }

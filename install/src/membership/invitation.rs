@@ -134,7 +134,9 @@ pub async fn check(
                  machine, add --listen 127.0.0.1:7499"
         )));
     }
-    if let Some(up) = up.filter(|_| on_demand::maintained_ms(dir).is_some()) {
+    if let Some(up) = up
+        && on_demand::maintained_ms(dir).is_some()
+    {
         warn(
             global,
             &format!("another machine can back up only while this cluster runs; keep it running with `{up}`"),

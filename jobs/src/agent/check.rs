@@ -112,7 +112,10 @@ pub(crate) fn longest_gap_ms(calendar: &Schedule, now_ms: u64) -> Option<u64> {
 }
 
 fn promise_warning(job: &Job, now_ms: u64) -> Option<String> {
-    let promised = job.promised_ms().filter(|_| job.watch.is_none())?;
+    if job.watch.is_some() {
+        return None;
+    }
+    let promised = job.promised_ms()?;
     let plan = job.plan().ok()??;
     let gap = longest_gap_ms(&plan.calendar, now_ms).filter(|gap| *gap > promised)?;
     Some(format!("a backup is promised every {}, but runs are up to {} apart", span(promised), span(gap)))

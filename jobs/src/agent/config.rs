@@ -461,7 +461,7 @@ impl Job {
 
     /// The flags with which it applies its retention after making this snapshot.
     pub fn forget(&self, snapshot: SnapshotId) -> Option<ForgetArgs> {
-        parse_forget(forget_args(self, snapshot)).filter(|_| !self.keep.is_empty())
+        if self.keep.is_empty() { None } else { parse_forget(forget_args(self, snapshot)) }
     }
 
     pub fn promised_ms(&self) -> Option<u64> {

@@ -145,7 +145,7 @@ async fn report_state(config: &ConfigFile, error: Option<&Exit>) {
 /// Takes up changes to the file: a service on request, and a timer's call by itself, since it may last days.
 async fn reload(path: &Path, text: String, agent: &Agent) {
     let state = agent.config().state.clone();
-    let mut seen = Some(text).filter(|_| agent.config_error.borrow().is_none());
+    let mut seen = if agent.config_error.borrow().is_none() { Some(text) } else { None };
     loop {
         let is_requested = Request::reload(&state).take();
         if is_requested && agent.scope != Scope::Requested {

@@ -124,8 +124,8 @@ pub(super) fn includes_upkeep(runner: &Runner) -> bool {
 /// Runs the `finally` hook once a cluster that runs on demand has stopped.
 pub(super) async fn finish(runner: &Runner<'_>, run: Option<&Active<'_>>, code: u8) -> Result<(), Exit> {
     let is_alone = runner.agent.turns.running() <= usize::from(run.is_some());
-    if let Some(dir) =
-        local_cluster::on_demand(runner.global.profile()).filter(|_| runner.job.hooks.finally.is_some())
+    if let Some(dir) = local_cluster::on_demand(runner.global.profile())
+        && runner.job.hooks.finally.is_some()
         && !(is_alone && holds::release(&dir).await)
     {
         run.inspect(|run| run.log.note("the stores are still in use by another command or job"));
@@ -246,7 +246,7 @@ impl Backup<'_> {
         let sources = self.unless_stopped(sources::check_before(job, &runner.agent.store)).await?;
         let own_tag = tag(&lease.name);
         let mut flags = further.to_vec();
-        let failed_tag = BackupResult::Failed.tag().filter(|_| sources.is_err());
+        let failed_tag = if sources.is_err() { BackupResult::Failed.tag() } else { None };
         for tag in (lease.name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
             flags.extend(["--tag", tag]);
         }
@@ -265,8 +265,11 @@ impl Backup<'_> {
         };
         let ended = runner.farshore(backup_args(job, &flags), run, pending(), &mut on_line).await?;
         // With these codes a snapshot was saved, even if files were unreadable or packs are degraded.
-        let summary =
-            summary.filter(|_| matches!(ended.code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET));
+        let summary = if matches!(ended.code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET) {
+            summary
+        } else {
+            None
+        };
         let Some((id, summary)) = summary.and_then(|summary| Some((summary.snapshot()?, summary))) else {
             return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
@@ -341,20 +344,25 @@ impl Backup<'_> {
         self.note_result(result);
         let has_failed = result == BackupResult::Failed;
         store.update_results(name, |results| results.was_tag_refused &= has_failed);
-        for (id, tag) in store.results(name).untagged.into_iter().filter(|_| self.snapshot.is_some()) {
-            let stop = async {
-                runner.stopped(Some(self.run)).await;
-                tokio::time::sleep(TAG_AFTER_STOP_MAX).await;
-            };
-            let args = ["tag", "--quiet", "--add", &tag, &id].map(OsString::from);
-            match runner.farshore_until(args.into(), self.run, stop, &mut drop).await.map(|ended| ended.code)
-            {
-                Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
-                // The snapshot may be gone, or the key put-only.
-                Ok(code) => store.update_results(name, |results| {
-                    results.untagged.remove(&id);
-                    results.was_tag_refused |= has_failed && code != exit::OK;
-                }),
+        if self.snapshot.is_some() {
+            for (id, tag) in store.results(name).untagged {
+                let stop = async {
+                    runner.stopped(Some(self.run)).await;
+                    tokio::time::sleep(TAG_AFTER_STOP_MAX).await;
+                };
+                let args = ["tag", "--quiet", "--add", &tag, &id].map(OsString::from);
+                match runner
+                    .farshore_until(args.into(), self.run, stop, &mut drop)
+                    .await
+                    .map(|ended| ended.code)
+                {
+                    Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
+                    // The snapshot may be gone, or the key put-only.
+                    Ok(code) => store.update_results(name, |results| {
+                        results.untagged.remove(&id);
+                        results.was_tag_refused |= has_failed && code != exit::OK;
+                    }),
+                }
             }
         }
     }
@@ -368,11 +376,14 @@ impl Backup<'_> {
         let is_safe = runner.agent.config_error.borrow().is_none()
             && results.untagged.is_empty()
             && !runner.was_stopped(run);
-        let Some(snapshot) = self.snapshot.as_ref().filter(|_| is_safe && !runner.job.keep.is_empty()) else {
+        if !is_safe || runner.job.keep.is_empty() {
+            return Ok(());
+        }
+        let Some(snapshot) = self.snapshot.as_ref() else {
             return Ok(());
         };
         run.log.note("applying retention");
-        let failed = result.tag().filter(|_| result == BackupResult::Failed);
+        let failed = if result == BackupResult::Failed { result.tag() } else { None };
         let mut args = forget_args(runner.job, snapshot.id);
         args.extend(failed.map(|tag| format!("--tag={tag}").into()));
         let ended = runner.farshore(args, run, pending(), &mut drop).await?;
@@ -403,7 +414,7 @@ impl Backup<'_> {
             &runner.job.name,
             problem.as_ref(),
         );
-        let saved = self.snapshot.as_ref().filter(|_| outcome.is_saved());
+        let saved = if outcome.is_saved() { self.snapshot.as_ref() } else { None };
         let saved = saved.map(|snapshot| JobReport::Saved { run: lease.run, snapshot: snapshot.id });
         let failed = problem.map(|exit| JobReport::Failed { run: lease.run, code: exit.code });
         for report in saved.into_iter().chain(failed).filter(|_| self.may_connect()) {

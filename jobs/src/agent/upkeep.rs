@@ -87,7 +87,10 @@ async fn register_and_maintain(agent: &Agent, has_run: bool, maintenance_max: Du
     if dir.is_some() {
         sheet::update(&global(agent, &config)).await;
     }
-    let Some(dir) = dir.filter(|_| may_maintain) else { return true };
+    if !may_maintain {
+        return true;
+    }
+    let Some(dir) = dir else { return true };
     let Ok(done) = tokio::time::timeout(maintenance_max, on_demand::maintain(&dir, |_| {})).await else {
         return false;
     };

@@ -88,7 +88,10 @@ impl<'a> Recorded<'a> {
         for flag in flags {
             let word = flag.as_str().unwrap_or_default();
             let path = word.split_once('=').filter(|_| word.starts_with("--")).map_or(word, |(_, path)| path);
-            let Some(text) = self.record.lists.get(path).filter(|_| !Path::new(path).exists()) else {
+            if Path::new(path).exists() {
+                continue;
+            }
+            let Some(text) = self.record.lists.get(path) else {
                 continue;
             };
             let copy =
@@ -102,8 +105,11 @@ impl<'a> Recorded<'a> {
     /// Adds the settings for all jobs that the document lacks. Returns the secrets that must be given again.
     pub fn add_settings(&self, document: &mut DocumentMut, file: &JobsFile) -> Vec<String> {
         for key in ["at_once", "notify_after", "summary"] {
-            let value =
-                self.document.get(key).and_then(Item::as_value).filter(|_| !document.contains_key(key));
+            let value = if document.contains_key(key) {
+                None
+            } else {
+                self.document.get(key).and_then(Item::as_value)
+            };
             value.into_iter().for_each(|value| edit::set(document.as_table_mut(), key, Some(value.clone())));
         }
         if !file.config.notify.is_empty() || self.config.notify.is_empty() {
@@ -118,7 +124,10 @@ impl<'a> Recorded<'a> {
     pub fn add_cluster_targets(&self, global: &Global) -> Result<Vec<String>, Exit> {
         let (targets, mut missing) =
             with_passwords(&Target::from_saved(&self.record.cluster_notify)?, "setup");
-        let Some(dir) = local_cluster::up(global.profile()).filter(|_| !targets.is_empty()) else {
+        if targets.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Some(dir) = local_cluster::up(global.profile()) else {
             return Ok(Vec::new());
         };
         State::change(

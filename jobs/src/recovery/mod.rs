@@ -59,7 +59,7 @@ fn restored_jobs(config: &ConfigFile) -> Vec<Name> {
 
 /// Like [`run`]. It also finishes a `setup --recover` that was interrupted before its jobs.
 pub async fn resume(file: &mut JobsFile, mut choices: Choices, global: &Global) -> Result<Notes, Exit> {
-    let dir = local_cluster::on_demand(global.profile()).filter(|_| file.is_usual());
+    let dir = if file.is_usual() { local_cluster::on_demand(global.profile()) } else { None };
     let state = dir.as_deref().map(State::load).transpose()?.flatten();
     let Some((dir, pending)) = dir.zip(state.and_then(|state| state.pending_setup)) else {
         return Box::pin(run(file, &choices, global)).await;
@@ -113,7 +113,9 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     if let Some(first) = jobs.first() {
         notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
     }
-    if let Some(snapshot) = snapshot.filter(|_| !jobs.is_empty()) {
+    if let Some(snapshot) = snapshot
+        && !jobs.is_empty()
+    {
         take_over(&config, history, snapshot, record.as_ref())?;
     }
     for job in &jobs {

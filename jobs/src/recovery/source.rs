@@ -95,7 +95,10 @@ pub(super) async fn release_present(
 
 /// Whether every file of a job has the size and the time of the last state. It stops at the first that has not.
 async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool {
-    let Some(files) = plan.state.files.as_ref().filter(|_| is_settled(&plan.state, job)) else {
+    if !is_settled(&plan.state, job) {
+        return false;
+    }
+    let Some(files) = plan.state.files.as_ref() else {
         return false;
     };
     let repository = plan.repository();

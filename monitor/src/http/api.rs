@@ -183,7 +183,7 @@ impl Handler {
     async fn ready(self) -> Outcome {
         let (status, _) = detailed_status_of(self.admin().status(StatusRequest {}).await?.into_inner())?;
         let own = status.nodes.iter().find(|node| node.node.id == self.node);
-        let leader = status.leader.filter(|_| !status.stale);
+        let leader = if status.stale { None } else { status.leader };
         let reasons = unready(leader, own.map(|node| node.node.state));
         if !reasons.is_empty() {
             return Err(HttpError { code: StatusCode::SERVICE_UNAVAILABLE, message: reasons.join("; ") });

@@ -228,7 +228,7 @@ impl State {
         let outbox = self.outboxes.entry(target.id()).or_default();
         let good_backups = if target.format == Format::Healthchecks { outbox.good_backups } else { 0 };
         // To a dead man's switch, a summary would stand for a backup.
-        let summary = outbox.summary.clone().filter(|_| target.format != Format::Healthchecks);
+        let summary = if target.format != Format::Healthchecks { outbox.summary.clone() } else { None };
         if outbox.changes.is_empty() && good_backups == 0 && summary.is_none() {
             return Next::Idle;
         }

@@ -86,7 +86,10 @@ impl Target {
 
     /// The target without the password of its mail server, or the file that has it.
     pub fn without_password(&self) -> String {
-        let Some((to, options)) = self.text.split_once('?').filter(|_| self.mail.is_some()) else {
+        if self.mail.is_none() {
+            return self.text.clone();
+        }
+        let Some((to, options)) = self.text.split_once('?') else {
             return self.text.clone();
         };
         let strip = |option: &str| match option.strip_prefix("smtp=").and_then(|url| Url::parse(url).ok()) {

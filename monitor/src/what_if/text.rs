@@ -89,9 +89,11 @@ fn snapshots(p: &Prediction) -> Vec<String> {
 fn margins(p: &Prediction) -> Vec<String> {
     let reply = &p.reply;
     let mut lines: Vec<String> = p.packs.spare.iter().map(margin).collect();
-    for repo in reply.repositories.iter().filter(|_| reply.repositories_total > 1) {
-        let rows = repo.packs.as_ref().map_or(&[][..], |packs| &packs.spare);
-        lines.push(format!("{}: {}", repo.name, margin_summary(rows)));
+    if reply.repositories_total > 1 {
+        for repo in reply.repositories.iter() {
+            let rows = repo.packs.as_ref().map_or(&[][..], |packs| &packs.spare);
+            lines.push(format!("{}: {}", repo.name, margin_summary(rows)));
+        }
     }
     let others = reply.repositories_total.saturating_sub(reply.repositories.len() as u64);
     lines.extend((others > 0).then(|| format!("and {others} repositories that are no worse off")));

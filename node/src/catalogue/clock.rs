@@ -44,7 +44,9 @@ impl Clock {
     /// Takes back up to `by_ms` of the jumps, the longest first, and returns how much.
     pub fn take_back(&mut self, by_ms: u64) -> u64 {
         let mut left_ms = by_ms;
-        while let Some(jump) = self.jumps.iter_mut().max_by_key(|jump| jump.by_ms).filter(|_| left_ms > 0) {
+        while let Some(jump) = self.jumps.iter_mut().max_by_key(|jump| jump.by_ms)
+            && left_ms > 0
+        {
             let taken_ms = jump.by_ms.min(left_ms);
             (jump.by_ms, left_ms) = (jump.by_ms - taken_ms, left_ms - taken_ms);
             jump.probation_ms = jump.probation_ms.min(jump.by_ms);

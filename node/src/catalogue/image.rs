@@ -34,7 +34,7 @@ pub struct ImageRow {
 impl ImageRow {
     /// The stripe, if this row says which pack a stripe holds.
     pub(crate) fn stripe_of_pack(&self) -> Option<StripeId> {
-        StripeId::from_slice(&self.key).ok().filter(|_| self.table == Stripes::TABLE)
+        if self.table == Stripes::TABLE { StripeId::from_slice(&self.key).ok() } else { None }
     }
 
     /// Whether this row comes after all such rows.

@@ -265,7 +265,7 @@ pub(crate) async fn rebuild_history(
 
     let mut unusable = BTreeMap::<ExportId, String>::new();
     refuse_if_occupied(left(), choose(&exports, &unusable).map(|chain| chain.last(&exports).end()))?;
-    let store = replica.0.clone().filter(|_| context.remains.free);
+    let store = if context.remains.free { replica.0.clone() } else { None };
     let store = store.ok_or_else(|| RecoverError::Occupied(context.remains.words.clone()))?;
     let source = inventory::Source { report: &report, ..context.into() };
     let found = Found { source, exports: &exports, stripes: &stripes };

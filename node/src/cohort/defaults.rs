@@ -18,7 +18,9 @@ store_poll = "15m"
 /// and polling differ: they are free in a directory.
 pub fn default_settings(has_bucket: bool) -> toml::Table {
     let mut tables: toml::Table = REMOTE_TIMING.parse().expect("it is valid TOML");
-    if let Some(toml::Value::Table(timing)) = tables.get_mut("timing").filter(|_| !has_bucket) {
+    if let Some(toml::Value::Table(timing)) = tables.get_mut("timing")
+        && !has_bucket
+    {
         timing.remove("scrub_period");
         timing.remove("store_poll");
     }

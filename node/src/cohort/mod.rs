@@ -238,7 +238,10 @@ impl Members {
 
     /// Whether the whole cluster is here, up and caught up, and every store works.
     fn is_settled(&self) -> bool {
-        let Some(leader) = self.leader().filter(|_| self.is_complete()) else { return false };
+        if !self.is_complete() {
+            return false;
+        }
+        let Some(leader) = self.leader() else { return false };
         let Ok(mut known) = leader.view().and_then(|view| view.nodes()) else { return false };
         known.retain(|node| node.state != NodeState::Retired);
         let last = leader.consensus.status().last_log;
@@ -253,7 +256,9 @@ impl Members {
     fn release_log(&self) {
         let exported = |node: &Shared| Some(node.view().ok()?.exports().ok()?.last()?.to);
         // A replica that knows an export has applied all that is in it.
-        if let Some(index) = self.nodes().map(exported).min().flatten().filter(|_| self.is_complete()) {
+        if let Some(index) = self.nodes().map(exported).min().flatten()
+            && self.is_complete()
+        {
             self.nodes().for_each(|node| node.consensus.release_log(index));
         }
     }

@@ -69,7 +69,7 @@ impl Neighbours for Cohort {
             let hosts = self.hosts();
             // The nodes of a store tend to fail together, and a host takes its guests with it.
             let nearest = hosts.iter().find(|host| host.node.own.region == *region);
-            let other = hosts.first().filter(|_| is_final || began.elapsed() >= START_MAX);
+            let other = if is_final || began.elapsed() >= START_MAX { hosts.first() } else { None };
             match nearest.or(other).map(|host| &host.node.consensus) {
                 Some(host) if self.may_be_guest(node, host) => return Some(host.clone()),
                 None if !is_final => drop(hosts),

@@ -300,7 +300,7 @@ impl<L: Launcher> Supervised<L> {
 
     /// Why it has failed, unless it has started since.
     pub fn error(&self) -> Option<String> {
-        self.last_error.borrow().clone().filter(|_| !self.has_started())
+        if self.has_started() { None } else { self.last_error.borrow().clone() }
     }
 
     fn has_failed(&self) -> bool {
@@ -354,8 +354,10 @@ impl<L: Launcher> Supervised<L> {
             let error = ended.err().map(|why| why.replace('\n', " "));
             self.last_error.send_replace(error.clone());
             self.set_running(false);
-            let Some(why) = error.filter(|_| self.launcher.outdated().is_none() && !*self.stop.borrow())
-            else {
+            if self.launcher.outdated().is_some() || *self.stop.borrow() {
+                return;
+            }
+            let Some(why) = error else {
                 return;
             };
             if timeout(self.note_failure(began, &why), self.stopping()).await.is_ok() {

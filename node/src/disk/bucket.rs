@@ -109,7 +109,7 @@ impl BucketDisk {
     /// The bucket, if this file gets a lock. Only shards do: the other files are rewritten all day.
     fn locking(&self, name: &str) -> Option<&VersionedBucket> {
         let locks = |bucket: &&VersionedBucket| bucket.active_period().is_some();
-        self.versioned.as_deref().filter(locks).filter(|_| name.ends_with(".shard"))
+        if name.ends_with(".shard") { self.versioned.as_deref().filter(locks) } else { None }
     }
 
     fn data_attributes(&self) -> Attributes {

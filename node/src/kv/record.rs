@@ -169,7 +169,9 @@ impl Records {
     pub async fn failed(&self) -> String {
         let mut failed = self.failed.subscribe();
         loop {
-            if let Some(why) = failed.borrow_and_update().clone().filter(|_| !mutant(Mutant::FailedStays)) {
+            if let Some(why) = failed.borrow_and_update().clone()
+                && !mutant(Mutant::FailedStays)
+            {
                 return why;
             }
             // `self` owns the sender, so the channel cannot close.

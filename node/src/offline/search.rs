@@ -127,7 +127,8 @@ impl Search {
             let ((first, _), header, bytes) = &heads[0];
             let copies = heads.iter().map(|(copy, ..)| *copy).chain(untried);
             self.found.insert(first.stripe, found_stripe(info_of(header), copies.collect()));
-            let part = PartHeader::peek(&bytes[SHARD_HEADER_BYTES..]).ok().filter(|_| first.index == 0);
+            let part =
+                if first.index == 0 { PartHeader::peek(&bytes[SHARD_HEADER_BYTES..]).ok() } else { None };
             self.peeked.extend(part.map(|(part, _)| (first.stripe, part)));
             self.shards.keep_whole(heads);
         }

@@ -14,7 +14,9 @@ impl Consensus {
     pub(crate) fn note_client_version(&self, client: &str, version: Option<&str>) {
         let mut all = self.inner.client_versions.lock().expect("lock poisoned");
         all.remove(client);
-        if let Some(version) = version.filter(|_| all.len() < CLIENTS_MAX) {
+        if let Some(version) = version
+            && all.len() < CLIENTS_MAX
+        {
             all.insert(client.into(), (version.into(), Instant::now()));
         }
     }

@@ -61,7 +61,7 @@ impl Consensus {
     fn known_to_leader(&self, append: &Append) -> Option<LogId> {
         let metrics = self.inner.replica.metrics();
         let metrics = metrics.borrow();
-        metrics.last_applied.filter(|_| append.vote.leader_id >= metrics.vote.leader_id)
+        if append.vote.leader_id >= metrics.vote.leader_id { metrics.last_applied } else { None }
     }
 }
 

@@ -376,7 +376,9 @@ impl Consensus {
     /// timeouts count as zero, because voters without a leader are in contact only during
     /// elections.
     pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
-        if let Some(owner) = self.inner.replica_owner.as_ref().filter(|_| node != self.inner.own) {
+        if let Some(owner) = self.inner.replica_owner.as_ref()
+            && node != self.inner.own
+        {
             return owner.time_since_contact(node);
         }
         let timeout = Duration::from_millis(3 * self.inner.tuning.election_max_ms);

@@ -17,7 +17,10 @@ use tokio::time::{sleep, timeout};
 pub(super) async fn run(replica: &Replica, network: Network, own_last: Option<LogId>, patience: Duration) {
     let mut metrics = replica.metrics();
     let at_start = metrics.borrow().clone();
-    let Some(own_last) = own_last.filter(|_| is_sole_voter(&at_start)) else { return };
+    if !is_sole_voter(&at_start) {
+        return;
+    }
+    let Some(own_last) = own_last else { return };
     // The nodes of one process hold their election at once.
     let has_campaigned =
         |now: &Metrics| now.current_term > at_start.current_term && now.vote.leader_id.node_id == now.id;

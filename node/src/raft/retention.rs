@@ -68,7 +68,7 @@ impl Retention {
     /// The last entry to purge when the replica has stopped.
     pub fn purge_at_stop(&self) -> Option<u64> {
         let bytes = self.0.written.get()?.upgrade()?.load(Ordering::Relaxed);
-        self.0.released.get().copied().filter(|_| bytes > STOPPED_LOG_BYTES_MAX)
+        if bytes > STOPPED_LOG_BYTES_MAX { self.0.released.get().copied() } else { None }
     }
 
     /// The delay of a compaction that begins now, if it has one.

@@ -99,7 +99,7 @@ impl AccessService {
                 let repo = Bytes::copy_from_slice(id.as_bytes());
                 repos.push(RepoGrant { repo, name, role: role.to_string() });
             }
-            let cluster = grants.cluster.filter(|_| sees_all);
+            let cluster = if sees_all { grants.cluster } else { None };
             let cluster = cluster.map_or_else(String::new, |role| role.to_string());
             if sees_all || !repos.is_empty() {
                 clients.push(ClientGrants { client: client.into(), cluster, repos });

@@ -190,7 +190,9 @@ impl Gate {
             // The previous holder of the lock brought the replica up to date.
             return Ok(());
         }
-        if let Some(consensus) = self.consensus.as_ref().filter(|_| !self.denials.is_rate_limited(&client)) {
+        if let Some(consensus) = self.consensus.as_ref()
+            && !self.denials.is_rate_limited(&client)
+        {
             consensus.read_index().await?;
         }
         let Some(refusal) = self.lacks(&client, right, reach)? else { return Ok(()) };

@@ -245,7 +245,10 @@ impl ShardService {
 
     /// Returns a guard that throttles repair, if the caller is a client.
     fn served(&self, caller: &Caller) -> Option<Served> {
-        let writer = self.writer.as_ref().filter(|_| matches!(caller, Caller::Client(_)))?;
+        if !matches!(caller, Caller::Client(_)) {
+            return None;
+        }
+        let writer = self.writer.as_ref()?;
         Some(writer.foreground.serve())
     }
 

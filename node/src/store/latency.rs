@@ -30,7 +30,7 @@ impl DiskLatency {
             samples.iter().filter(|(at, _)| at.elapsed() < Duration::from_millis(DISK_LATENCY_WINDOW_MS));
         let mut took: Vec<_> = fresh.map(|(_, took)| *took).collect();
         took.sort_unstable();
-        took.get(took.len() / 2).copied().filter(|_| took.len() >= DISK_LATENCY_SAMPLES_MIN)
+        if took.len() >= DISK_LATENCY_SAMPLES_MIN { took.get(took.len() / 2).copied() } else { None }
     }
 }
 

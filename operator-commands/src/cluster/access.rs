@@ -53,7 +53,7 @@ struct ClientsOutput {
 
 /// Describes the scope of a grant.
 fn scope_text(repo: Option<RepoId>, global: &Global) -> String {
-    let name = global.repo.as_deref().filter(|_| repo.is_some());
+    let name = if repo.is_some() { global.repo.as_deref() } else { None };
     name.map_or_else(|| "the whole cluster".into(), |name| format!("repository {name}"))
 }
 
@@ -65,7 +65,7 @@ pub async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
     let repo = scope(&client, global).await?;
     let first = client.operator()?.grant(&name, role, repo).await?;
     if global.json {
-        let repo = global.repo.clone().filter(|_| repo.is_some());
+        let repo = if repo.is_some() { global.repo.clone() } else { None };
         let grant = Grant { client: name.to_string(), role: role.as_str().into(), repo };
         json::print(&GrantOutput::Grant { grant, first });
     } else if !global.quiet {

@@ -71,7 +71,10 @@ impl GrpcShards {
 
     /// Opens a side channel for a transfer of `len` bytes, if the node is on this machine.
     async fn side_channel<T>(&self, node: NodeId, len: u64, request: &mut Request<T>) -> Option<SideChannel> {
-        let dir = self.peers.socket_dir().filter(|_| len >= SIDE_TRANSFER_BYTES_MIN)?;
+        if len < SIDE_TRANSFER_BYTES_MIN {
+            return None;
+        }
+        let dir = self.peers.socket_dir()?;
         let connecting = SideChannel::connect(dir, node, request);
         tokio::time::timeout(Duration::from_millis(CONNECT_MS), connecting).await.ok()?.ok()
     }

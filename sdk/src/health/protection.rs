@@ -22,7 +22,7 @@ impl Protection {
         let locking = || details.facts.values().filter(|facts| facts.lock_period_ms > 0);
         let unprotected = details.facts.values().find_map(|facts| facts.unprotected_stripes);
         let is_complete = unprotected == Some(0) && locking().all(|facts| facts.missing_shards == 0);
-        let until_ms = earliest_end(locking()).filter(|_| is_complete);
+        let until_ms = if is_complete { earliest_end(locking()) } else { None };
         Protection {
             locking_nodes: locking().count(),
             expiring_nodes: locking().filter(|facts| facts.lock_problem.is_some()).count(),

@@ -193,7 +193,10 @@ impl StoreStatus<'_> {
 
     /// When a store that is down last worked.
     pub fn last_seen(&self) -> Option<String> {
-        let unseen = self.info.unseen.filter(|_| self.is_down())?;
+        if !self.is_down() {
+            return None;
+        }
+        let unseen = self.info.unseen?;
         Some(format!("last seen {} ago; it lacks the backups since", span(unseen.as_millis() as u64)))
     }
 

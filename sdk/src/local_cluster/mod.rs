@@ -198,7 +198,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         let seen_ms = known.get(&store.address()).and_then(|store| store.seen_ms);
         StoreInfo {
             // A disk that is mounted and fails is not away.
-            away: store.away().filter(|_| absence.is_some() || !store.is_directory()),
+            away: if absence.is_some() || !store.is_directory() { store.away() } else { None },
             unseen: seen_ms.map(|ms| Duration::from_millis(SystemClock.now_ms().abs_diff(ms))),
             new_keys: keys::advice(dir, &label, &store),
             label: label.to_string(),

@@ -134,7 +134,9 @@ pub async fn plan(
         .take_if(|name| added.iter().any(|(_, store)| part_of(store, name).location != store.location));
     state.add_witness_if_needed()?;
     layout::check(dir, &state)?;
-    state.needed_domains = state.needed_domains.filter(|_| state.lacks_store());
+    if !state.lacks_store() {
+        state.needed_domains = None;
+    }
     describe_settings(&state, description.as_ref()).iter().for_each(|line| (request.inform)(line));
     Ok(Plan {
         state,
@@ -180,7 +182,7 @@ fn describe_settings(state: &State, description: Option<&Description>) -> Vec<St
     };
     let set = state.settings.iter().map(|(key, value)| format!("The cluster has --set {key}={value}"));
     let advertised =
-        description.and_then(|found| found.advertise.as_ref()).filter(|_| state.advertise.is_none());
+        if state.advertise.is_none() { description.and_then(|found| found.advertise.as_ref()) } else { None };
     let lacking = advertised.map(|host| {
         let host = host.escape_debug();
         format!("Other machines reached the lost one as {host}. Give --advertise, and invite them again.")

@@ -219,7 +219,9 @@ fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTr
     let mut by_node = BTreeMap::new();
     let mut seen_dirs = BTreeSet::new();
     let mut next = Some(PackNo(0));
-    while let Some(from) = next.filter(|_| seen_dirs.len().min(by_node.len()) < prices.len()) {
+    while let Some(from) = next
+        && seen_dirs.len().min(by_node.len()) < prices.len()
+    {
         let page = offline.view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
         for stripe in page.rows.iter().filter(|pack| pack.repo == repo).map(|pack| &pack.stripe) {
             for (shard, index) in stripe.shards.iter().zip(0..) {

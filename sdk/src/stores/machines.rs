@@ -72,14 +72,16 @@ pub async fn check_is_store(store: &Store) -> Result<(), Error> {
         return Err(Error::failure("it holds no backups"));
     }
     let mut seen = BTreeMap::new();
-    for folder in folders.iter().filter(|_| !folders.contains(TOP)) {
-        // An unreadable folder may be another machine's.
-        let Some(node) = nodes_of(&store.below(folder)).await.unwrap_or_default().pop() else { continue };
-        for cluster in clusters_in(&*node.disk, &node.prefix).await.unwrap_or_default() {
-            if let Some(other) = seen.insert(cluster, folder) {
-                return Err(Error::failure(format!(
-                    "its folders {other} and {folder} are stores; give the address of each"
-                )));
+    if !folders.contains(TOP) {
+        for folder in folders.iter() {
+            // An unreadable folder may be another machine's.
+            let Some(node) = nodes_of(&store.below(folder)).await.unwrap_or_default().pop() else { continue };
+            for cluster in clusters_in(&*node.disk, &node.prefix).await.unwrap_or_default() {
+                if let Some(other) = seen.insert(cluster, folder) {
+                    return Err(Error::failure(format!(
+                        "its folders {other} and {folder} are stores; give the address of each"
+                    )));
+                }
             }
         }
     }

@@ -94,7 +94,8 @@ impl Stores {
             }
             warn(&format!("reading the first of the machines that share these stores; {choice}"));
         }
-        if let Some(shared) = self.shared.as_ref().filter(|_| loaded.is_err())
+        if let Some(shared) = self.shared.as_ref()
+            && loaded.is_err()
             && self.as_of_ms.is_none()
         {
             machines::check_exists(shared, &self.stores).await.map_err(Error::unavailable)?;

@@ -71,7 +71,9 @@ async fn refuse_used(
     let Some((_, (_, store))) = found.iter().zip(added).find(|(nodes, _)| !nodes.is_empty()) else {
         return Ok(());
     };
-    if let Some(name) = machine.filter(|_| is_new) {
+    if let Some(name) = machine
+        && is_new
+    {
         return Err(Error::failure(format!(
             "the name {name} is taken: {store} holds that machine's backups. Give this machine a name of its own \
              with --machine. If it replaces {name}, add --recover"

@@ -182,7 +182,7 @@ impl State {
         if self.detached.is_none() && self.hidden.contains(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let error = self.detached.filter(|_| name.split('/').next() == Some(SHARDS_DIR));
+        let error = if name.split('/').next() == Some(SHARDS_DIR) { self.detached } else { None };
         error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
     }
     fn drops_sync_of(&self, name: &str) -> bool {

@@ -390,7 +390,10 @@ fn scan(
     limit: usize,
     bytes_max: usize,
 ) -> Vec<KvPair> {
-    let Some(rows) = tables.get(&table).filter(|_| from < to) else { return Vec::new() };
+    if from >= to {
+        return Vec::new();
+    }
+    let Some(rows) = tables.get(&table) else { return Vec::new() };
     let mut found = Vec::new();
     let mut bytes = 0;
     for (key, value) in rows.range::<[u8], _>((Included(from), Excluded(to))) {
@@ -404,7 +407,10 @@ fn scan(
 }
 
 fn last(tables: &Tables, table: Table, from: &[u8], to: &[u8]) -> Option<KvPair> {
-    let rows = tables.get(&table).filter(|_| from < to)?;
+    if from >= to {
+        return None;
+    }
+    let rows = tables.get(&table)?;
     rows.range(from.to_vec()..to.to_vec()).next_back().map(|(k, v)| (k.clone(), v.clone()))
 }
 

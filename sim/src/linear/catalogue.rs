@@ -323,7 +323,7 @@ impl Catalogue {
             Call::CommitSnapshot { session, snapshot, replaces } => {
                 // A replaced snapshot that a replayed commit records again gets a new commit time.
                 let known = state.repo(snapshot.repo).is_some_and(|r| r.snapshots.contains_key(&snapshot.id));
-                let reported = self.committed_ms.get(&snapshot.id).copied().filter(|_| !known);
+                let reported = if known { None } else { self.committed_ms.get(&snapshot.id).copied() };
                 state.commit_snapshot(*session, snapshot, *replaces, reported)
             }
             Call::Change { repo, change } => state.change(*repo, |repo| repo.change(change, None, false)),
@@ -513,7 +513,7 @@ impl State {
         }
         self.change(repo, |repo| {
             let inside = |id: &SnapshotId| after.is_none_or(|after| *id > after);
-            let last = rows.last().map(|row| row.id).filter(|_| more);
+            let last = if more { rows.last().map(|row| row.id) } else { None };
             let mut rows = rows.iter().peekable();
             let may_be = |known: &Snapshot| {
                 let stale = place == Place::Trash && known.place == Place::Listed && !known.stays();

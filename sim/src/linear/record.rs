@@ -167,13 +167,15 @@ impl History {
             let log = self.log();
             (log.ops.clone(), log.lease, log.skipped)
         };
-        for timed in ops.iter_mut().filter(|_| !dated) {
-            match &mut timed.op.answer {
-                Some(Answer::SnapshotCommitted(at)) => *at = UNDATED,
-                Some(Answer::Snapshots(page)) => {
-                    page.snapshots.iter_mut().for_each(|row| row.committed_ms = UNDATED)
+        if !dated {
+            for timed in ops.iter_mut() {
+                match &mut timed.op.answer {
+                    Some(Answer::SnapshotCommitted(at)) => *at = UNDATED,
+                    Some(Answer::Snapshots(page)) => {
+                        page.snapshots.iter_mut().for_each(|row| row.committed_ms = UNDATED)
+                    }
+                    _ => {}
                 }
-                _ => {}
             }
         }
         check(ops, lease).map(|report| LinearReport { skipped, ..report })

@@ -146,7 +146,9 @@ impl AsyncRead for End {
             let mut state = this.hub.lock();
             let mut pipe = this.reads.lock().expect("lock poisoned");
             let cut = state.cuts.contains(&(pipe.from, pipe.to));
-            this.unacked_since = this.unacked_since.filter(|_| !state.carries(pipe.to, pipe.from));
+            if state.carries(pipe.to, pipe.from) {
+                this.unacked_since = None;
+            }
             let gives_up = this.unacked_since.map(|since| since + ACK_TIMEOUT_US);
             if gives_up.is_some_and(|at| at <= now) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));

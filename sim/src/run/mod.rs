@@ -341,7 +341,10 @@ impl<'a> Run<'a> {
         self.check_detached_volumes()?;
         self.poll_status().await?;
         for slot in &self.slots {
-            let Some(busy) = slot.busy.as_ref().filter(|_| !slot.away) else { continue };
+            if slot.away {
+                continue;
+            }
+            let Some(busy) = slot.busy.as_ref() else { continue };
             let since =
                 busy.since_us.max(self.healthy_since.unwrap_or(u64::MAX - OPERATION.as_micros() as u64));
             if self.world.now_us() > since + OPERATION.as_micros() as u64 {

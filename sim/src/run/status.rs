@@ -26,8 +26,10 @@ pub(super) type StatusCall = BoxFuture<'static, Result<(ClusterStatus, StatusDet
 impl Run<'_> {
     /// Sends the next status request, or checks the answer if it is still current.
     pub(super) async fn poll_status(&mut self) -> Result<(), Violation> {
-        let Some(Newest { view, .. }) = self.newest.as_ref().filter(|_| self.script.export_every_ms > 0)
-        else {
+        if self.script.export_every_ms == 0 {
+            return Ok(());
+        }
+        let Some(Newest { view, .. }) = self.newest.as_ref() else {
             return Ok(());
         };
         self.listed_since.retain(|id, _| self.promises.iter().any(|promise| promise.id == *id));

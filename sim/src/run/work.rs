@@ -148,7 +148,9 @@ impl Run<'_> {
         match work {
             Work::Incremental | Work::Differential | Work::Full | Work::Unchanged => {
                 let reused = self.rng.below(4 * FORGOTTEN_TREES_MAX as u64) as usize;
-                if let Some(tree) = self.forgotten_trees.get(reused).filter(|_| work != Work::Unchanged) {
+                if let Some(tree) = self.forgotten_trees.get(reused)
+                    && work != Work::Unchanged
+                {
                     self.slots[slot].tree = tree.clone();
                 } else if work != Work::Unchanged {
                     tree::edit(&mut self.rng, &mut self.slots[slot].tree, now_secs(&self.world));

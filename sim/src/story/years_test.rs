@@ -71,7 +71,9 @@ async fn two_disks_by_turns(nights: usize) {
         let disk = night / 7 % 2;
         work(&home, night);
         home.plug_only(&[disk]);
-        if let Some(saved) = last[disk].as_ref().filter(|_| night % 7 == 0) {
+        if let Some(saved) = last[disk].as_ref()
+            && night % 7 == 0
+        {
             home.restore(saved).await;
         }
         let saved = last[disk].insert(home.back_up().await);

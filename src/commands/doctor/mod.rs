@@ -60,7 +60,7 @@ impl Output {
             return json::print(self);
         }
         let Output::Finding { severity, code, what, found, next } = self;
-        let code = code.filter(|_| !crate::input::profile::is_plain(global));
+        let code = if crate::input::profile::is_plain(global) { None } else { *code };
         println!(
             "{severity:<6} {what}: {found}{}",
             code.map(|code| format!(" ({code})")).unwrap_or_default()
@@ -317,11 +317,13 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
             checks.pass(format!("store {} at {}", store.info.label, store.info.address), store.state());
         }
     }
-    for node in report.members().filter(|_| stores.is_empty()) {
-        let what = format!("connection to {} in {}", node.node.name, node.node.region);
-        match dial(&node.node.addr, &profile.credentials(), Expect::Node(node.node.id)).await {
-            Ok(took) => checks.pass(what, format!("{:.1} ms", took.as_secs_f64() * 1e3)),
-            Err(why) => checks.fail(Code::NodeUnreachable, what, why, advice),
+    if stores.is_empty() {
+        for node in report.members() {
+            let what = format!("connection to {} in {}", node.node.name, node.node.region);
+            match dial(&node.node.addr, &profile.credentials(), Expect::Node(node.node.id)).await {
+                Ok(took) => checks.pass(what, format!("{:.1} ms", took.as_secs_f64() * 1e3)),
+                Err(why) => checks.fail(Code::NodeUnreachable, what, why, advice),
+            }
         }
     }
     // Catalogue time stands still between commits, so only a clock that is behind can be detected.

@@ -41,7 +41,9 @@ pub(super) async fn run(given: &[String], global: &Global) -> Result<u8, Exit> {
             )
         };
         // The mount point of an absent disk would pass.
-        if let Some(why) = store.absence().filter(|_| own.iter().any(|member| member.store.is_same(&store))) {
+        if let Some(why) = store.absence()
+            && own.iter().any(|member| member.store.is_same(&store))
+        {
             print(Err(why.into()));
         } else if try_every_operation(&store, Box::pin(stop.clone()), &report).await {
             return Err(Exit::code(exit::INTERRUPTED, "interrupted"));

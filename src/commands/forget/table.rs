@@ -54,7 +54,9 @@ fn print_rows(plan: &ForgetPlan, rows: &[&(Snapshot, Verdict)], args: &ForgetArg
         while let Some(line) = lines.next_if(|line| line.is_empty() || line.starts_with(' ')) {
             println!("{line}");
         }
-        if let Some(verdict) = verdict.filter(|_| args.explain) {
+        if let Some(verdict) = verdict
+            && args.explain
+        {
             print_explanation(plan, verdict);
         }
     }

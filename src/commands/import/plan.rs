@@ -114,7 +114,7 @@ async fn changed_blobs(blobs: &Blobs, root: Hash, parent: Option<Hash>) -> Resul
 }
 
 fn subtree(node: &Node) -> Option<Hash> {
-    node.subtree.filter(|_| node.stat.kind == FileKind::Dir)
+    if node.stat.kind == FileKind::Dir { node.subtree } else { None }
 }
 
 /// The inode number stands for the contents; see [`Node`].

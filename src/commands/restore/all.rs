@@ -34,7 +34,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let history = repository.history().await?;
     let wanted = wanted(request, &history).await?;
     let is_in_place = os::is_top(&args.target);
-    let file = JobsFile::read(None).ok().filter(|_| is_in_place);
+    let file = if is_in_place { JobsFile::read(None).ok() } else { None };
     let forgotten = forgotten_jobs(request, &history, &wanted);
     let mut plan =
         interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
@@ -61,7 +61,10 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
-    if let Some(file) = file.filter(|_| !args.dry_run && request.options.select == Select::default()) {
+    if let Some(file) = file
+        && !args.dry_run
+        && request.options.select == Select::default()
+    {
         let is_last = args.before.is_none()
             && !matches!(request.options.overwrite, Overwrite::Never | Overwrite::IfNewer);
         let notes =
@@ -111,7 +114,10 @@ fn forgotten_jobs(request: &Request<'_>, history: &History, wanted: &Wanted) -> 
     let Request { repository, filter, global, .. } = *request;
     let is_all =
         filter.tags.is_empty() && filter.paths.is_empty() && request.options.select.include.is_empty();
-    let Some(JobsFile { config, .. }) = JobsFile::read(None).ok().filter(|_| is_all) else {
+    if !is_all {
+        return Vec::new();
+    }
+    let Some(JobsFile { config, .. }) = JobsFile::read(None).ok() else {
         return Vec::new();
     };
     let is_forgotten = |job: &&Job| {

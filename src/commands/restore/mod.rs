@@ -49,7 +49,9 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     }
     let spec = Spec::parse(args.snapshot.as_deref().unwrap_or(LATEST).as_bytes());
     let select = select(&args.selection, spec.path.as_deref().unwrap_or_default(), global)?;
-    if let Some(name) = args.snapshot.as_ref().filter(|_| BlockTarget::is_disk(&args.target)) {
+    if let Some(name) = args.snapshot.as_ref()
+        && BlockTarget::is_disk(&args.target)
+    {
         if select != Select::default()
             || args.delete
             || matches!(overwrite, Overwrite::IfNewer | Overwrite::Never)
@@ -277,7 +279,10 @@ async fn restore(
 /// Counts the totals of a subtree, which the snapshot does not record. It runs beside the restore
 /// and does not delay it.
 async fn count_subtree(meter: &Meter, repository: &Repository, snapshot: &Snapshot, options: &Options) {
-    let Some(part) = options.root.as_deref().filter(|_| options.select == Select::default()) else { return };
+    if options.select != Select::default() {
+        return;
+    }
+    let Some(part) = options.root.as_deref() else { return };
     let mut entries = 0;
     let mut bytes = 0;
     let mut each = |entry: ListedEntry| {

@@ -44,7 +44,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let before = State::load(&args.dir)?;
     let roster = Roster::load(&args.dir)?;
     let mut repository = roster.repository.clone().unwrap_or(Settings::load(&args.dir)?.repository);
-    if let Some(name) = global.repo.as_ref().filter(|_| global.repo_typed) {
+    if let Some(name) = global.repo.as_ref()
+        && global.repo_typed
+    {
         repository = name.parse::<Name>().map_err(Exit::failure)?.into();
     }
     let exists = before.is_some() || args.dir.join(roster::FILE).exists();
@@ -124,7 +126,9 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     if !lacks_store && before.as_ref().is_some_and(State::lacks_store) {
         recover::fill_new_store(&dir, global).await?;
     }
-    if let Some(state) = state.as_ref().filter(|_| !args.recover) {
+    if let Some(state) = state.as_ref()
+        && !args.recover
+    {
         Box::pin(still_refusing(&client, state)).await.iter().for_each(|warning| warn(global, warning));
     }
     let notes = match (is_created, args.recover) {
@@ -217,7 +221,9 @@ async fn set_up_stores(
     let dir =
         run::run(args, Mode::Setup, &|plan| Box::pin(approval.ask(plan, flags, global)), global).await?;
     let pending = State::load(&dir)?.and_then(|state| state.pending_setup);
-    if let Some(recovered) = pending.filter(|_| !on_demand::is_enabled(&dir)) {
+    if let Some(recovered) = pending
+        && !on_demand::is_enabled(&dir)
+    {
         settings.linger_seconds = recovered.linger_seconds;
         if !global.repo_typed {
             repository.clone_from(&recovered.repository);

@@ -49,7 +49,9 @@ impl Locks {
     pub(super) fn add(&mut self, id: u64, headers: &HeaderMap) {
         self.created.insert(id, self.now());
         let until = headers.get("x-amz-object-lock-retain-until-date");
-        if let Some(until) = until.filter(|_| self.flaw != Some(Flaw::IgnoresHeaders)) {
+        if let Some(until) = until
+            && self.flaw != Some(Flaw::IgnoresHeaders)
+        {
             assert_eq!(headers["x-amz-object-lock-mode"], "COMPLIANCE");
             assert!(headers.contains_key("content-md5") || headers.contains_key("x-amz-copy-source"));
             self.until.insert(id, until.to_str().unwrap().parse().unwrap());

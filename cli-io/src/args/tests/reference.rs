@@ -67,7 +67,7 @@ fn argument_row(arg: &Arg) -> (String, String) {
         });
         let values: Vec<String> = values.collect();
         sentences.extend((!values.is_empty()).then(|| format!("Values: {}", values.join(", "))));
-        let default = arg.get_default_values().first().filter(|_| !arg.is_hide_default_value_set());
+        let default = if arg.is_hide_default_value_set() { None } else { arg.get_default_values().first() };
         sentences.extend(default.map(|value| format!("Default: `{}`", value.display())));
     }
     sentences.extend(arg.get_env().map(|name| format!("Environment: `{}`", name.display())));

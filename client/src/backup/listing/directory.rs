@@ -294,7 +294,9 @@ impl<'a> Lister<'a> {
         // to one.
         let mut whole = is_target || (in_target && !is_excluded(&self.excludes, &path, dir.target_depth));
         let mut is_skipped = false;
-        if let Some(mount) = Unexamined::of(&stat).filter(|_| whole || !below.is_empty()) {
+        if let Some(mount) = Unexamined::of(&stat)
+            && (whole || !below.is_empty())
+        {
             is_skipped = !is_target
                 && (mount.is_kernel
                     || self.rules.one_file_system && mount.is_boundary
@@ -344,7 +346,9 @@ impl<'a> Lister<'a> {
         let whole = whole && !left_out && !elsewhere;
         // Ancestors of a requested path need only search permission, so their attribute errors are
         // ignored.
-        if let Some(error) = attribute_error.filter(|_| whole) {
+        if let Some(error) = attribute_error
+            && whole
+        {
             draft.unreadable(&path, error);
         }
         if is_dir {

@@ -59,7 +59,9 @@ impl ReadAhead {
         let mut stack = lock(&self.expected).clone();
         let mut order = vec![first];
         let mut seen = BTreeSet::from([first]);
-        while let Some(id) = stack.pop().filter(|_| seen.len() < CHUNKS_MAX) {
+        while let Some(id) = stack.pop()
+            && seen.len() < CHUNKS_MAX
+        {
             if !seen.insert(id) {
                 continue;
             }

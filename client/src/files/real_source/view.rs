@@ -82,7 +82,10 @@ impl View {
     pub fn unexamined(&self, live: &[u8], dir: &OwnedFd) -> Option<Unexamined> {
         let mount = self.table.at(as_path(live))?;
         let is_kernel = self.table.is_kernel(mount);
-        let name = mount.point.file_name().filter(|_| is_kernel || mount.may_hang())?;
+        if !is_kernel && !mount.may_hang() {
+            return None;
+        }
+        let name = mount.point.file_name()?;
         let is_file = crate::files::syscalls::is_listed_as_file(dir, name.as_bytes());
         let placeholder = Stat {
             kind: if is_file { FileKind::File { size: 0 } } else { FileKind::Dir },

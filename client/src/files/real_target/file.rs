@@ -486,7 +486,7 @@ impl TargetFile for RealFile {
         self.file.temp.is_none()
     }
     fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
-        self.written().filter(|_| self.file.begun)
+        if self.file.begun { self.written() } else { None }
     }
     fn written(&self) -> Option<Arc<dyn ReadAt>> {
         Some(self.file.clone())

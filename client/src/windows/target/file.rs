@@ -181,7 +181,7 @@ impl TargetFile for Arc<NewFile> {
     }
 
     fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
-        self.written().filter(|_| self.is_resumed)
+        if self.is_resumed { self.written() } else { None }
     }
 
     fn written(&self) -> Option<Arc<dyn ReadAt>> {

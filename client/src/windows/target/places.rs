@@ -71,7 +71,7 @@ impl Places {
         let (parent, name) = path.split().ok_or(ErrorKind::IsADirectory)?;
         if self.is_virtual(&parent) {
             let is_plain = path.parts().all(|name| is_possible(name) && is_ordinary(name));
-            let volume = locate(&join(b"/", path.as_bytes())).ok().filter(|_| is_plain);
+            let volume = if is_plain { locate(&join(b"/", path.as_bytes())).ok() } else { None };
             return volume
                 .ok_or_else(|| io::Error::other("it is on no drive or share; restore it into a directory"));
         }
@@ -119,7 +119,10 @@ impl Places {
 
     /// Like [`Self::write`], for a dry run. The file system cannot compare names that it has not got.
     pub fn preview(&mut self, path: &RelPath) -> io::Result<()> {
-        let Some((parent, name)) = path.split().filter(|_| !self.is_virtual(path)) else { return Ok(()) };
+        if self.is_virtual(path) {
+            return Ok(());
+        }
+        let Some((parent, name)) = path.split() else { return Ok(()) };
         match self.write(path, |_| Ok(())) {
             Ok(place) if place.symlink_metadata().is_ok() => return Ok(()),
             Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {

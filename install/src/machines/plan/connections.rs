@@ -28,11 +28,11 @@ pub(super) async fn check(plan: &Plan, survey: &mut Survey<'_>) -> Result<(), Ex
             "{failures}. Open the port, or add ?advertise=HOST:PORT; see docs/cluster/deploy.md. Nothing was changed"
         )));
     }
-    for Endpoint { advertise, .. } in
-        endpoints.iter().filter(|_| std::env::var_os("FARSHORE_PROXY").is_none())
-    {
-        if let Err(exit) = dial(advertise).await {
-            warn(survey.global, &format!("this machine cannot reach {advertise}: {}", exit.message));
+    if std::env::var_os("FARSHORE_PROXY").is_none() {
+        for Endpoint { advertise, .. } in endpoints.iter() {
+            if let Err(exit) = dial(advertise).await {
+                warn(survey.global, &format!("this machine cannot reach {advertise}: {}", exit.message));
+            }
         }
     }
     Ok(())
@@ -77,7 +77,7 @@ fn endpoints(plan: &Plan) -> Vec<Endpoint<'_>> {
         let listen = &member.wanted_config.listen;
         let has_new_port = *listen != member.config.listen;
         if has_new_port || member.has_moved() {
-            let port = port_of(listen).filter(|_| has_new_port || !member.installed.is_active);
+            let port = if has_new_port || !member.installed.is_active { port_of(listen) } else { None };
             endpoints.push(Endpoint { login: &member.address.login, advertise: member.advertise(), port });
         }
     }

@@ -17,7 +17,9 @@ impl Plan {
     pub async fn describe(&self, survey: &Survey<'_>, client: Option<&Client>) -> Result<String, Exit> {
         let steps = self.steps(survey);
         let mut lines = Vec::from_iter(steps.iter().map(|step| format!("  {step}")));
-        if let Some(client) = client.filter(|_| self.changes_nodes()) {
+        if let Some(client) = client
+            && self.changes_nodes()
+        {
             lines.extend(self.traffic(client).await?);
         }
         lines.extend(self.voids_sheet.then(|| VOIDS_SHEET.into()));

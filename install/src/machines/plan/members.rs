@@ -108,7 +108,9 @@ fn compare(
     let mut wanted = NodeConfig::parse(&installed.config)?;
     let mut new_keys = None;
     // A node without its data can only be replaced, and the options are then those of its successor.
-    if let Some(given) = given.filter(|_| installed.has_data) {
+    if let Some(given) = given
+        && installed.has_data
+    {
         let host = given.host.clone().or(moved_host(&config, address, roster, survey));
         new_keys = options::apply(&GivenNode { host, ..given.clone() }, &mut wanted)?;
     }
@@ -148,12 +150,14 @@ fn tell_of_moves(members: &mut [Member]) -> Result<(), Exit> {
     let moved = Vec::from_iter(
         members.iter().filter(|one| one.has_moved()).map(|one| (one.id, one.advertise().to_owned())),
     );
-    for member in members.iter_mut().filter(|_| !moved.is_empty()) {
-        let stayed = member.config.peers.iter().filter(|peer| moved.iter().all(|(id, _)| *id != peer.id));
-        let peers = stayed.map(|peer| (peer.id, peer.addr.clone())).chain(moved.clone());
-        let mut wanted = NodeConfig::parse(&member.wanted)?;
-        wanted.set_peers(&Vec::from_iter(peers.filter(|(id, _)| *id != member.id)));
-        member.wanted = wanted.to_string();
+    if !moved.is_empty() {
+        for member in members.iter_mut() {
+            let stayed = member.config.peers.iter().filter(|peer| moved.iter().all(|(id, _)| *id != peer.id));
+            let peers = stayed.map(|peer| (peer.id, peer.addr.clone())).chain(moved.clone());
+            let mut wanted = NodeConfig::parse(&member.wanted)?;
+            wanted.set_peers(&Vec::from_iter(peers.filter(|(id, _)| *id != member.id)));
+            member.wanted = wanted.to_string();
+        }
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ impl Results {
             let next = format!("look for deleted files or a missing disk; if the change is yours: farshore tag --remove {COLLAPSED_TAG} {snapshot}");
             subject.finding(Code::SourceCollapsed, &what, next)
         });
-        let drill = self.drill_failure.as_ref().filter(|_| job.drill.is_some());
+        let drill = if job.drill.is_some() { self.drill_failure.as_ref() } else { None };
         let all = [
             encrypted,
             collapsed,

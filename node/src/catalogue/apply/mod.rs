@@ -99,7 +99,9 @@ impl Tx {
         if matches!(reply, Reply::Refused(_)) && !mutant(Mutant::HalfRefused) {
             self.roll_back(savepoint);
         }
-        if let Some(act) = act.filter(|_| Audits::LEVEL <= self.state.level) {
+        if let Some(act) = act
+            && Audits::LEVEL <= self.state.level
+        {
             // Written after the rollback, so that refused attempts are audited too.
             audit::record_act(self, index, &proposal.actor, act, &reply, changed)?;
         }

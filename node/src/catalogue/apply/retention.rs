@@ -125,7 +125,7 @@ pub(super) fn check_unlocked(
 ) -> Result<(), Stop> {
     let marks = tx.get::<Marks>(&(snapshot.repo, snapshot.id))?.unwrap_or_default();
     // Repository locks exclude checkpoints, which the next run supersedes.
-    let from_repo = settings.lock.filter(|_| !snapshot.label.partial);
+    let from_repo = if snapshot.label.partial { None } else { settings.lock };
     let locks = [marks.lock, from_repo.map(|lock| lock.of(snapshot.committed_ms))];
     let now_ms = time::witnessed_ms(tx)?;
     let binding = |lock: &Lock| lock.holds(now_ms) && !(bypass && lock.mode == LockMode::Governance);

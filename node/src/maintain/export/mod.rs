@@ -62,7 +62,7 @@ pub(crate) fn recorded_within(view: &View) -> Duration {
 /// once wait here, so they are still there to store the export.
 pub(crate) fn flush_before_stop(ctx: Arc<NodeContext>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let leader = ctx.consensus.living_leader().filter(|_| ctx.store.standing().permits_writes());
+        let leader = if ctx.store.standing().permits_writes() { ctx.consensus.living_leader() } else { None };
         let Some(mut leader) = leader.and_then(|node| ctx.peers.channel(node)).map(channel::history) else {
             return;
         };

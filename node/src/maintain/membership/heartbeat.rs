@@ -250,7 +250,9 @@ impl HeartbeatWorker {
         }
         if let Some(node) = leader.or(self.last_contact) {
             let sent = self.send(node, load).await;
-            self.last_contact = self.last_contact.filter(|_| sent.is_ok());
+            if sent.is_err() {
+                self.last_contact = None;
+            }
             return sent.map_err(WorkFailed::from);
         }
         let others: Vec<NodeId> = self.ctx.peers.known().into_iter().filter(|n| *n != own).collect();

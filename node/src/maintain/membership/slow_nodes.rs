@@ -57,7 +57,7 @@ impl RoundTrips {
     /// Returns the minimum, once there are enough samples to outlast a burst of load.
     pub fn quickest(&self, to: NodeId) -> Option<Duration> {
         let enough = self.to == Some(to) && self.kept.len() == RTTS_KEPT;
-        self.kept.iter().min().copied().filter(|_| enough)
+        if enough { self.kept.iter().min().copied() } else { None }
     }
 }
 

@@ -54,7 +54,9 @@ impl BudgetGate {
     ) -> Result<Option<(Rebuild, Traffic)>, WorkFailed> {
         let mut at = 0;
         let mut skipped = 0;
-        while let Some(task) = queue.get(at).filter(|_| skipped < SKIPPED_MAX) {
+        while let Some(task) = queue.get(at)
+            && skipped < SKIPPED_MAX
+        {
             if is_busy(task) {
                 at += 1;
                 continue;

@@ -163,7 +163,7 @@ impl Budgets {
             }
         }
         // The spending limit never blocks free traffic.
-        let most = self.limits.spend_micros_day.filter(|_| price > 0);
+        let most = if price > 0 { self.limits.spend_micros_day } else { None };
         if most.is_some_and(|most| self.spent_micros.saturating_add(price) > most) {
             Err(BudgetExceeded::Spent)
         } else {

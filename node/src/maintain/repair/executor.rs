@@ -123,7 +123,7 @@ async fn check_recoverable(ctx: &NodeContext, pack: &PackRecord, task: &Rebuild)
     let suspects = ctx.view()?.with_suspects(pack.clone())?.stripe.shards;
     for ((index, suspect), record) in (0u8..).zip(suspects).zip(&pack.stripe.shards) {
         let node = if index == task.index { Some(task.to) } else { suspect.node };
-        let node = node.filter(|_| record.node.is_none() && files < k);
+        let node = if record.node.is_none() && files < k { node } else { None };
         let Some((node, shard)) = node.zip(pack.stripe.shard(pack.repo, index)) else { continue };
         match ctx.shards.get(node, shard, &[ShardRange { offset: 0, len: 1 }]).await {
             Ok(_) if index == task.index => return Ok(()),

@@ -42,7 +42,9 @@ impl Rebalancer<'_> {
         // The largest imbalance may allow no move, if its stripes have shards on both nodes.
         for imbalance in fills.imbalances(&nodes) {
             let mut from = Some(PackNo(0));
-            while let Some(start) = from.filter(|_| tasks.len() < MOVES_MAX) {
+            while let Some(start) = from
+                && tasks.len() < MOVES_MAX
+            {
                 if leaving_nodes(self.ctx)? != self.leaving {
                     return Ok(tasks);
                 }

@@ -163,7 +163,8 @@ impl Builder {
         let repo = pack.repo;
         let scheme = stripe.scheme;
         let info = PackInfo { cluster, repo, pack: pack.id, pack_len: pack.len, scheme };
-        let record = stripe.shards.get(usize::from(order.index)).filter(|_| info.stripe() == stripe.id);
+        let record =
+            if info.stripe() == stripe.id { stripe.shards.get(usize::from(order.index)) } else { None };
         let header = info.header(order.index, record.ok_or(BuildFailed::Order)?.hash);
         let fits =
             order.sums.iter().flat_map(|sum| &sum.terms).all(|t| t.shard.payload_len == header.payload_len);

@@ -98,7 +98,9 @@ impl MoveVerifier {
                 Subject::Repository(repo) => {
                     let mut waits = false;
                     let mut from = Some(PackNo(0));
-                    while let Some(start) = from.filter(|_| !waits) {
+                    while let Some(start) = from
+                        && !waits
+                    {
                         (waits, from) = view.has_pending_recode(repo, start, PAGE_ROWS_MAX)?;
                         tokio::task::yield_now().await;
                     }
@@ -132,7 +134,9 @@ pub(crate) async fn verify_shards(
     for (index, shard) in (0u8..).zip(&pack.stripe.shards) {
         let Some(node) = shard.node else { continue };
         let answers = view.node(node)?.is_some_and(|node| node.state.answers());
-        if let Some(wanted) = pack.stripe.shard(pack.repo, index).filter(|_| answers) {
+        if let Some(wanted) = pack.stripe.shard(pack.repo, index)
+            && answers
+        {
             checks.push(async move {
                 let check = ctx.shards.verify(node, wanted);
                 // Only this node's own disk has nothing that notices a lack of progress.

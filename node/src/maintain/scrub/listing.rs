@@ -33,7 +33,9 @@ pub(crate) async fn missing_of(
 ) -> Result<Page<(PackNo, u32), PackNo>, WorkFailed> {
     let mut rows = Vec::new();
     let mut next = Some(from);
-    while let Some(from) = next.filter(|_| rows.len() < PAGE_ROWS_MAX) {
+    while let Some(from) = next
+        && rows.len() < PAGE_ROWS_MAX
+    {
         tokio::task::yield_now().await;
         let page = ctx.view()?.packs(repo, from, PAGE_ROWS_MAX)?;
         for pack in &page.rows {

@@ -33,7 +33,9 @@ pub(super) async fn of_cluster(
     facts.nodes.push(of_this_node(ctx, call_backs, outages)?);
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
-    if let Some(own) = facts.nodes.last_mut().filter(|_| !locked.is_empty()) {
+    if let Some(own) = facts.nodes.last_mut()
+        && !locked.is_empty()
+    {
         own.unprotected_stripes = coverage.unprotected(ctx.view().map_err(internal)?, locked).await;
     }
     Ok(facts)
@@ -118,7 +120,7 @@ pub(super) fn of_this_node(
 fn lock_problem(LockStatus { period_ms, until_ms, error, .. }: LockStatus, now_ms: u64) -> Option<String> {
     let is_late = until_ms.is_some_and(|until_ms| until_ms < now_ms + period_ms / 2);
     let problem = error.or_else(|| is_late.then(|| "the extension is overdue".into()));
-    problem.filter(|_| period_ms > 0 && until_ms < Some(now_ms + period_ms))
+    if period_ms > 0 && until_ms < Some(now_ms + period_ms) { problem } else { None }
 }
 
 /// An absent export and an unreachable node have their own health codes.

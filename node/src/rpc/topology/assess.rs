@@ -80,14 +80,16 @@ pub(super) async fn assess(
     let mut refused = change_refusals(&nodes, changes, &preview, recode);
     // Weakening caused by earlier drains does not block other kinds of change.
     let empties = moved.is_some() || changes.iter().any(|change| matches!(change, Change::Drain(_)));
-    for (repo, packs) in preview.weakened.iter().filter(|_| empties) {
-        let repo = view.repo(*repo).map_err(internal)?;
-        let (name, policy) =
-            repo.map(|repo| (repo.name.to_string(), repo.policy.to_string())).unwrap_or_default();
-        refused.push(format!(
+    if empties {
+        for (repo, packs) in preview.weakened.iter() {
+            let repo = view.repo(*repo).map_err(internal)?;
+            let (name, policy) =
+                repo.map(|repo| (repo.name.to_string(), repo.policy.to_string())).unwrap_or_default();
+            refused.push(format!(
             "{packs} packs of repository {name} would not survive the loss of {policy} any more: too many shards would be with \
          one provider; add nodes of another provider first, then re-encode: farshore policy --survive"
         ));
+        }
     }
     refused.extend(policy_refusals(&outlooks, &names));
     refused.extend(moved.into_iter().flat_map(|moved| migration_refusals(&nodes, &preview, moved)));

@@ -45,12 +45,14 @@ pub(super) fn change_refusals(
     let smaller =
         "if the cluster is to be smaller, `farshore cluster drain NODE --recode` re-encodes them; otherwise ";
     let smaller = if recode { "" } else { smaller };
-    for (scheme, shards) in preview.stuck.iter().filter(|_| empties) {
-        refused.push(format!(
+    if empties {
+        for (scheme, shards) in preview.stuck.iter() {
+            refused.push(format!(
             "{shards} shards of packs coded {scheme} would find no other node within the spread limit; {smaller}add a node \
              first, best in the same region{}",
             or_wait(nodes, changes)
         ));
+        }
     }
     refused.extend(empties.then(|| capacity_refusals(nodes, changes, preview)).into_iter().flatten());
     refused

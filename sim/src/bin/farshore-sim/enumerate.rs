@@ -145,7 +145,9 @@ fn run_single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         outcome
     });
     let mut report = PointReport::of(flow, args, outcome, wall.elapsed().as_secs_f64());
-    if let Some(panic) = panics.lock().expect("lock poisoned").first().filter(|_| report.ok) {
+    if let Some(panic) = panics.lock().expect("lock poisoned").first()
+        && report.ok
+    {
         (report.ok, report.violation) = (false, Some(format!("live: something panicked: {panic}")));
     }
     if args.as_child || args.json {

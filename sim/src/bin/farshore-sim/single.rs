@@ -43,7 +43,9 @@ pub fn run(script: Script, run_options: &RunOptions, outputs: &Outputs) -> Resul
         timeline::write(&mut file, &kept, &title, end_us).context("write the timeline")?;
     }
     let mut report = Report::of(profile, outcome, wall, leaks.0);
-    if let Some(panic) = panics.lock().expect("lock poisoned").first().filter(|_| report.ok) {
+    if let Some(panic) = panics.lock().expect("lock poisoned").first()
+        && report.ok
+    {
         report.fail(format!("live: something panicked: {panic}"));
     }
     Ok(report)

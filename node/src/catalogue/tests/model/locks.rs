@@ -10,7 +10,9 @@ impl Model {
         let row = self.snapshots.get(&(repo, id))?;
         let mut locks = Vec::from_iter(self.marks.get(&(repo, id)).and_then(|marks| marks.lock));
         let of_repo = self.settings.get(&repo).and_then(|settings| settings.lock);
-        if let Some(lock) = of_repo.filter(|_| !row.label.partial) {
+        if let Some(lock) = of_repo
+            && !row.label.partial
+        {
             let until_ms = row.committed_ms.saturating_add(lock.for_ms);
             locks.push(Lock { mode: lock.mode, until_ms });
         }

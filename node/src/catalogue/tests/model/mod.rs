@@ -582,7 +582,7 @@ impl Model {
                     return malformed();
                 }
                 let known = self.repos.get_mut(&repo).expect("looked up above");
-                let same = self.recodings.get(&repo).filter(|_| known.policy == policy);
+                let same = if known.policy == policy { self.recodings.get(&repo) } else { None };
                 let former = same.map_or(known.policy, |open| open.former);
                 known.policy = policy;
                 self.recodings.insert(repo, Recoding { former, scheme, before: PackNo(self.next_pack) });

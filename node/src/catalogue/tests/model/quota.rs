@@ -22,7 +22,10 @@ impl Model {
     pub(super) fn too_much(&mut self, repo: RepoId, before: u64) -> Option<Reply> {
         let now = self.bytes_of(repo);
         let day = self.time_ms / DAY;
-        let (quota, days) = self.quotas.get_mut(&repo).filter(|_| now > before)?;
+        if now <= before {
+            return None;
+        }
+        let (quota, days) = self.quotas.get_mut(&repo)?;
         *days.entry(day).or_default() += now - before;
         let quota = *quota;
         let today = days[&day];

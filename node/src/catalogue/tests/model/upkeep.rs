@@ -130,7 +130,10 @@ impl Model {
             row.weakest = Some(row.weakest.unwrap_or(spare).min(spare));
         }
         let waits = self.moved.iter().any(|(of, _)| *of == subject);
-        if let Some((row, _)) = self.verifications.get_mut(&number).filter(|_| end && !waits) {
+        if let Some((row, _)) = self.verifications.get_mut(&number)
+            && end
+            && !waits
+        {
             row.ended_ms = Some(self.time_ms);
             count += 1;
         }
