@@ -14,5 +14,5 @@ mod conformance;
 mod daily;
 mod docs;
 mod harness;
-mod history;
 mod lint;
+mod rewrite;

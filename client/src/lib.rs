@@ -104,7 +104,7 @@ mod system;
 
 mod sources;
 
-mod history;
+mod snapshot_index;
 
 #[doc(hidden)]
 pub mod diff;
@@ -225,12 +225,12 @@ pub mod __private {
     pub use crate::files::mounts::MountTable;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
-    pub use crate::history::{
-        History, HomeMove, LastState, Part, Role, Saved, Wanted, job_of, machine_of, source_of,
-    };
     pub use crate::paths::{is_within, overlap};
     pub use crate::pattern::local::LOCAL_CASE;
-    pub use crate::retention::plan::{Selection, plan_history};
+    pub use crate::retention::plan::{Selection, plan_selection};
+    pub use crate::snapshot_index::{
+        HomeMove, LastState, Part, Role, Saved, SnapshotIndex, Wanted, job_of, machine_of, source_of,
+    };
     pub use crate::sources::Sources;
     pub use crate::system::{can_snapshot, describe_mounts, unread_mounts};
     pub use crate::wording::shell_quoted;

@@ -14,11 +14,11 @@ pub use {
 
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::history::{History, Hold, Saved};
 use crate::list::Snapshot;
+use crate::snapshot_index::{Hold, Saved, SnapshotIndex};
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
-use plan::{Selection, plan_history};
+use plan::{Selection, plan_selection};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -244,7 +244,7 @@ pub fn plan(
     now_ms: u64,
 ) -> Result<ForgetPlan> {
     let saved = snapshots.into_iter().map(|one| Saved::new(one, Default::default(), &Dates::default()));
-    plan_history(keys, keep, &History::new(saved.collect()), &Selection::default(), settings, now_ms)
+    plan_selection(keys, keep, &SnapshotIndex::new(saved.collect()), &Selection::default(), settings, now_ms)
 }
 
 /// A snapshot's own lock and its repository's.

@@ -82,7 +82,7 @@ impl Repository {
         Err(Error::Refused(if self.catalogue().feature_level() < LEVEL_REWRITE {
             format!("this needs feature level {LEVEL_REWRITE}; update all nodes first")
         } else {
-            format!("only an administrator of repository {} may change its history", self.name())
+            format!("only an administrator of repository {} may rewrite its snapshots", self.name())
         }))
     }
 }

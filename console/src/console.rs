@@ -185,9 +185,9 @@ impl Console {
 
     /// Lists the snapshots, oldest first.
     pub async fn snapshots(&self) -> Result<Arc<[Snapshot]>> {
-        let history = self.repository().await?.history().await?;
-        let listing: Arc<[Snapshot]> = history.snapshots().into();
-        self.heads.send_replace(history.heads().iter().map(|head| head.snapshot.clone()).collect());
+        let index = self.repository().await?.snapshot_index().await?;
+        let listing: Arc<[Snapshot]> = index.snapshots().into();
+        self.heads.send_replace(index.heads().iter().map(|head| head.snapshot.clone()).collect());
         self.listing.send_replace(listing.clone());
         Ok(listing)
     }

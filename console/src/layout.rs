@@ -10,7 +10,7 @@ const SECTIONS: [(&str, &str, Icon); 8] = [
     ("jobs", "Jobs", Icon::Calendar),
     ("snapshots", "Snapshots", Icon::Layers),
     ("files", "Files", Icon::Folder),
-    ("versions", "Versions", Icon::History),
+    ("versions", "Versions", Icon::Versions),
     ("changes", "Changes", Icon::Compare),
     ("drills", "Drills", Icon::Target),
     ("settings", "Settings", Icon::Sliders),

@@ -73,6 +73,8 @@ pub(crate) mod scatter {
 pub(crate) mod retention {
     #[doc(hidden)]
     pub use crate::retention::emptied_groups as emptied;
+    #[doc(hidden)]
+    pub use crate::retention::evaluate_with_original_times as evaluate_history;
 }
 
 pub(crate) mod kv {

@@ -1,5 +1,5 @@
 //! Which machine this is. The state directory remembers its name, and tells a rename from a copy where it can.
-//! Where it cannot, the jobs start a history of their own until the user answers.
+//! Where it cannot, the jobs start new series until the user answers.
 
 use crate::exit::Exit;
 use farshore_client::__private::{HomeMove, Installation};
@@ -143,7 +143,7 @@ impl Identity {
         [&[self.installation.id], &self.installation.continues[..]].concat()
     }
 
-    /// Continues the history of these installations, whose last snapshot began at `last_ms`.
+    /// Continues the series of these installations, whose last snapshot began at `last_ms`.
     pub fn adopt(&mut self, machine: &str, mut installations: Vec<u64>, last_ms: u64) {
         self.is_forked = false;
         installations.retain(|id| *id != self.installation.id);
@@ -153,7 +153,7 @@ impl Identity {
         remember(&mut self.hosts, self.former.take().map_or(Vec::new(), |former| former.hosts));
     }
 
-    /// Begins a history of its own, under its host name.
+    /// Begins new series, under its host name.
     pub fn start_afresh(&mut self) {
         self.is_forked = false;
         if self.former.take().is_none() {
@@ -174,7 +174,7 @@ impl Identity {
         let former = own.former_machine()?;
         let how =
             if own.former.is_some() { "under another name or on another disk" } else { "from an old image" };
-        let what = format!("may be {former} {how}, or a clone of it; both histories are kept");
+        let what = format!("may be {former} {how}, or a clone of it; the snapshots of both are kept");
         let next = format!(
             "if it is the same machine: farshore schedule identity --same-as {}; otherwise: farshore schedule identity --new",
             shell_word(former)

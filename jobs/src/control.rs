@@ -59,7 +59,13 @@ pub fn is_running(config: &ConfigFile, job: &Job) -> bool {
 
 /// The number of the job's current run.
 fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
-    config.state_of(job).history().runs().next().filter(|run| run.exit_code.is_none()).map(|run| run.number)
+    config
+        .state_of(job)
+        .run_records()
+        .runs()
+        .next()
+        .filter(|run| run.exit_code.is_none())
+        .map(|run| run.number)
 }
 
 /// Lifts a hold. A job that has no other then backs up at the timer's next call.
@@ -170,8 +176,8 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     local_cluster::note_cause(global.profile(), global.repo.as_deref(), &name, &job.name, None);
     let is_tagged = Box::pin(tag_snapshots(&results.untagged, &global)).await.is_ok();
     let report = if results.was_tag_refused || !is_tagged && results.awaits_failed_tag() {
-        let history = file.config.state_of(&job).history();
-        let good = history.runs().filter(|run| run.kind == Kind::Backup && !run.has_failed());
+        let records = file.config.state_of(&job).run_records();
+        let good = records.runs().filter(|run| run.kind == Kind::Backup && !run.has_failed());
         let which = good.filter_map(|run| run.snapshot_id?.parse::<SnapshotId>().ok()).next();
         let which = which.map_or("newest snapshots".into(), |id| format!("snapshots after {}", id.short()));
         notes.warnings.push(format!(

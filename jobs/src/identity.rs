@@ -38,7 +38,7 @@ pub async fn rename(file: &mut JobsFile, old: &str, new: &Name, global: &Global)
     Ok(())
 }
 
-/// Has this machine continue the history of `machine`.
+/// Has this machine continue the series of `machine`.
 pub async fn adopt(file: &JobsFile, machine: &str, global: &Global) -> Result<(), Exit> {
     let config = &file.config;
     let globals = Vec::from_iter(config.jobs.iter().map(|job| config.global(global, job)));
@@ -64,10 +64,10 @@ pub async fn adopt(file: &JobsFile, machine: &str, global: &Global) -> Result<()
 
 /// The installations of a machine that have run these jobs, and when their last snapshot began.
 async fn find(file: &JobsFile, machine: &str, global: &Global) -> Result<(Vec<u64>, u64), Exit> {
-    let history = profile::open(global).await?.history().await?;
-    let all = history.of_machine(machine);
+    let index = profile::open(global).await?.snapshot_index().await?;
+    let all = index.of_machine(machine);
     let Some(newest) = all.first() else {
-        let known = Vec::from_iter(history.machines(&Default::default())).join(", ");
+        let known = Vec::from_iter(index.machines(&Default::default())).join(", ");
         return Err(Exit::failure(format!("no snapshot is of {machine}; the machines are: {known}")));
     };
     let is_of_own_job =

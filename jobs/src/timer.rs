@@ -85,7 +85,7 @@ async fn prove(systemd: &Systemd, service: &str, state: &Path) -> Result<(), Exi
     tokio::select! {
         called = called => called.map_err(|_| failed("was started, but has not run this program")),
         started = systemd.control(&start) => match started {
-            // A job has failed, which the job's own history shows.
+            // A job has failed, which the record of its run shows.
             Err(_) if Heartbeat::read(state) != before => Ok(()),
             started => started.map(drop).map_err(|exit| failed(&format!("cannot run ({})", exit.message))),
         },

@@ -74,9 +74,9 @@ impl JobView {
     pub fn new(config: &ConfigFile, job: &Job, global: &Global) -> Self {
         let is_requested = config.state_of(job).run_request().is_pending();
         let now = SystemClock.now_ms();
-        let history = config.state_of(job).history();
+        let records = config.state_of(job).run_records();
         let record = config.state_of(job).record();
-        let last_run = history.last(Kind::Backup);
+        let last_run = records.last(Kind::Backup);
         let mut served = record.memory.served_ms;
         let scheduled =
             job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
@@ -127,7 +127,7 @@ impl JobView {
             paused,
             overdue: overdue.is_some(),
             last_run,
-            last_drill: job.drill.as_ref().and_then(|_| history.last(Kind::Drill)),
+            last_drill: job.drill.as_ref().and_then(|_| records.last(Kind::Drill)),
             next_ms,
             is_retry: retry == next_ms,
             is_requested,

@@ -39,7 +39,7 @@ pub async fn run(args: RewriteArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// A forgotten id must not give the whole history one date, which retention would then drop at once.
+/// A forgotten id must not give all snapshots one date, which retention would then drop at once.
 async fn check_time(repository: &Repository, time_ms: u64, unnamed: &[Snapshot]) -> Result<(), Exit> {
     if unnamed.len() > 1 {
         return Err(Exit::failure(format!(

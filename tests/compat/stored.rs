@@ -101,7 +101,7 @@ impl Stored {
         }
     }
 
-    /// Runs the recorded jobs with nothing but the home: its defaults, passphrase and history.
+    /// Runs the recorded jobs with nothing but the home: its defaults, passphrase and runs.
     fn runs_jobs(&self) {
         for path in entries(&self.home.join(".config/farshore")) {
             let text = fs::read_to_string(&path).unwrap();

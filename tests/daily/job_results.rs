@@ -1,4 +1,4 @@
-//! Good, incomplete and failed runs: in the history, the snapshots, retention and the notifications.
+//! Good, incomplete and failed runs: in their records, the snapshots, retention and the notifications.
 
 use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, STORES};

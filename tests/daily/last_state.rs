@@ -239,7 +239,7 @@ fn a_backup_is_no_longer_the_last_good_one_once_its_shards_are_found_missing() {
 }
 
 #[test]
-fn a_copied_machine_keeps_both_histories_until_the_user_answers() {
+fn a_copied_machine_keeps_the_snapshots_of_both_until_the_user_answers() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--keep-last=1"]);
     home.ok(&["schedule", "run"]);

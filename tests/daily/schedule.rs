@@ -15,7 +15,7 @@ fn jobs(home: &Home) -> String {
 }
 
 #[test]
-fn the_cause_of_a_failure_reaches_the_mail_the_status_and_the_history() {
+fn the_cause_of_a_failure_reaches_the_mail_the_status_and_the_list_of_runs() {
     let home = Home::set_up(&STORES);
     let mailbox = Mailbox::start();
     home.install("pg_dump", &format!("echo '{CAUSE}' >&2; exit 1"));

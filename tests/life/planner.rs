@@ -4,8 +4,8 @@
 use crate::world::{DEEP, DISK, Files, Product, Restored, SOURCES, Task, World, all_paths, is_in};
 use bytes::Bytes;
 use farshore_client::__private::{
-    Exclusions, History, Installation, LastState, Mount, Origin, Saved, Scope, Selection, SourceKind, Wanted,
-    plan_history,
+    Exclusions, Installation, LastState, Mount, Origin, Saved, Scope, Selection, SnapshotIndex, SourceKind,
+    Wanted, plan_selection,
 };
 use farshore_client::crypto::{MasterKey, RepoKeys};
 use farshore_client::format::{ChunkSource, Content, DirBuilder, Entry, Node, UnreadablePath};
@@ -68,8 +68,8 @@ impl Planner {
         new
     }
 
-    fn history(&self) -> History {
-        History::new(self.saved.iter().map(|(saved, _)| saved.clone()).collect())
+    fn snapshot_index(&self) -> SnapshotIndex {
+        SnapshotIndex::new(self.saved.iter().map(|(saved, _)| saved.clone()).collect())
     }
 
     fn tree(&mut self, dir: &str, task: &Task, world: &World, info: &mut SnapshotInfo) -> ChunkId {
@@ -108,7 +108,7 @@ impl Planner {
         });
         let known = match parent.filter(|(_, scope)| scope.origin.job == origin.job) {
             Some((_, scope)) => scope.mounts.clone(),
-            None => self.history().mounts("desk"),
+            None => self.snapshot_index().mounts("desk"),
         };
         let mut mount = known.first().cloned().or((!world.is_disk_away).then(Mount::default))?;
         mount.path = DISK.into();
@@ -178,10 +178,16 @@ impl Planner {
         let mut selection = Selection::default();
         selection.series_of = Some(id);
         selection.filter.tags.extend(has_failed.then(|| vec![FAILED.into()]));
-        let mut leaving =
-            plan_history(&KEYS, &keep, &self.history(), &selection, &Default::default(), self.now_ms)
-                .unwrap()
-                .removed();
+        let mut leaving = plan_selection(
+            &KEYS,
+            &keep,
+            &self.snapshot_index(),
+            &selection,
+            &Default::default(),
+            self.now_ms,
+        )
+        .unwrap()
+        .removed();
         // The nodes keep what has only successors that the absent store lacks.
         if let Some((_, left_ms)) = self.drawer {
             let all = Succession::new(self.saved.iter().rev().map(label).collect());
@@ -200,9 +206,9 @@ impl Planner {
     fn plan(&self, before: Option<usize>, trees: Arc<dyn ChunkSource>) -> (Restored, LastState) {
         let mut wanted = Wanted::default();
         wanted.filter.hosts = vec![format!("desk@{:010x}", self.installation.id)];
-        let history = self.history();
-        wanted.before_ms = before.map(|number| history.get(SnapshotId([number as u8; 32])).unwrap().date_ms);
-        let state = history.last_state(&mut wanted, &trees, &KEYS).now_or_never().unwrap().unwrap();
+        let index = self.snapshot_index();
+        wanted.before_ms = before.map(|number| index.get(SnapshotId([number as u8; 32])).unwrap().date_ms);
+        let state = index.last_state(&mut wanted, &trees, &KEYS).now_or_never().unwrap().unwrap();
         let mut files = Files::new();
         let mut each = |entry: ListedEntry| {
             if let Node::File { size, .. } = entry.node {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Imports three years of history, and compares what 200 seeded policies keep with what restic keeps.
+"""Imports three years of snapshots, and compares what 200 seeded policies keep with what restic keeps.
 
     tests/restic/retention.py FARSHORE [SEED]
 
@@ -23,7 +23,7 @@ POLICIES = 200
 PERIODS = ["hourly", "daily", "weekly", "monthly", "yearly"]
 
 
-def make_history(user, restic, rng):
+def make_snapshots(user, restic, rng):
     """One host's source shrinks once, which makes that snapshot suspect."""
     restic("init")
     for host, zone, count in [("east", "Asia/Kolkata", 40), ("west", "America/Phoenix", 30), ("shrinks", "UTC", 12)]:
@@ -57,7 +57,7 @@ def main(program, seed="1"):
         def restic(*arguments):
             return user.execute("restic", *arguments)
 
-        make_history(user, restic, rng)
+        make_snapshots(user, restic, rng)
         user.run("setup", *user.directory_stores())
         user.run("import", "restic")
         for _ in range(POLICIES):

@@ -87,6 +87,10 @@ impl Repository {
     pub fn met(&self) -> ReadStats {
         self.read_stats()
     }
+    #[doc(hidden)]
+    pub async fn history(&self) -> crate::Result<crate::snapshot_index::SnapshotIndex> {
+        self.snapshot_index().await
+    }
 }
 
 impl Finder {

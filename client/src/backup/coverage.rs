@@ -8,9 +8,9 @@ use crate::files::source::join;
 use crate::format::SnapshotInfo;
 use crate::format::scope::{Exclusions, Mount, Origin, Scope, SourceKind};
 use crate::format::snapshot::COLLAPSED_TAG;
-use crate::history::{History, Saved, excludes_below, job_of, machine_of};
 use crate::paths::PathMap;
 use crate::progress::Event;
+use crate::snapshot_index::{Saved, SnapshotIndex, excludes_below, job_of, machine_of};
 use crate::system::System;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::retention::BackupResult;
@@ -93,18 +93,18 @@ impl Coverage {
             return Ok(mounts.unwrap_or_default());
         }
         let machine = origin.installation.as_ref().map_or(machine_of(&options.host_name), |own| &own.machine);
-        let history = History::load(&*ctx.catalogue, &ctx.keys).await?;
+        let index = SnapshotIndex::load(&*ctx.catalogue, &ctx.keys).await?;
         let is_own = |one: &&Saved| match &origin.job {
             Some((id, _)) => one.job() == Some(id),
             None => one.snapshot.info.paths == options.paths,
         };
         let series = Vec::from_iter(
-            history.of_machine(machine).into_iter().filter(is_own).map(|one| one.snapshot.info.clone()),
+            index.of_machine(machine).into_iter().filter(is_own).map(|one| one.snapshot.info.clone()),
         );
         if !series.is_empty() {
             self.earlier = series;
         }
-        Ok(mounts.unwrap_or_else(|| history.mounts(machine)))
+        Ok(mounts.unwrap_or_else(|| index.mounts(machine)))
     }
 
     async fn find_mounts(&mut self, run: &Run<'_>, known: Vec<Mount>) {

@@ -51,7 +51,7 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
     Ok(choose_as_of(ctx, options, group, u64::MAX).await?.0)
 }
 
-/// Like [`choose`], but prefers snapshots up to `date_ms`, so that imported history builds on itself. Also
+/// Like [`choose`], but prefers snapshots up to `date_ms`, so that each imported snapshot builds on the last. Also
 /// returns the parent's scope.
 pub(super) async fn choose_as_of(
     ctx: &Context,

@@ -11,11 +11,11 @@ use crate::files::RelPath;
 use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
-use crate::history::{History, LastState, Part, Remark, RemarkKind, Wanted};
 use crate::paths::PathMap;
 use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
+use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, SnapshotIndex, Wanted};
 use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::host::compute;
 use farshore_core::id::SnapshotId;
@@ -104,8 +104,8 @@ impl MachineRestore {
 
     /// Like [`Self::run`], but a state that is not whole shows only in [`Remark::is_fault`].
     pub async fn run_with_report(self) -> Result<MachineReport> {
-        let history = self.repository.history().await?;
-        let mut plan = MachinePlan::new(&self.repository, history, self.wanted, Select::default()).await?;
+        let index = self.repository.snapshot_index().await?;
+        let mut plan = MachinePlan::new(&self.repository, index, self.wanted, Select::default()).await?;
         plan.set_target(&self.dir, false).await?;
         let mut report = MachineReport::default();
         while let Some(step) = plan.next().await? {
@@ -214,7 +214,7 @@ pub struct MachinePlan {
     repository: Repository,
     /// A tree in the local cache proves nothing of the stores.
     uncached: Arc<dyn ChunkSource>,
-    history: History,
+    index: SnapshotIndex,
     wanted: Wanted,
     select: Select,
     steps: VecDeque<RestoreStep>,
@@ -228,12 +228,12 @@ impl MachinePlan {
     /// Plans the restore of the selected paths.
     pub async fn new(
         repository: &Repository,
-        mut history: History,
+        mut index: SnapshotIndex,
         mut wanted: Wanted,
         select: Select,
     ) -> Result<Self> {
         let uncached = repository.uncached().trees();
-        let moved = Box::pin(history.follow_moves(
+        let moved = Box::pin(index.follow_moves(
             &mut wanted,
             uncached.clone(),
             repository.keys_of(),
@@ -244,7 +244,7 @@ impl MachinePlan {
             state: LastState::default(),
             repository: repository.with_trees(moved.trees(repository.trees())),
             uncached: moved.trees(uncached),
-            history,
+            index,
             wanted,
             select,
             steps: VecDeque::new(),
@@ -308,7 +308,7 @@ impl MachinePlan {
     async fn update(&mut self) -> Result<()> {
         let _outages = self.repository.catalogue().outlast_outages();
         self.state =
-            Box::pin(self.history.last_state(&mut self.wanted, &self.uncached, self.repository.keys_of()))
+            Box::pin(self.index.last_state(&mut self.wanted, &self.uncached, self.repository.keys_of()))
                 .await?;
         let select = self.select.compile();
         for remark in std::mem::take(&mut self.state.remarks) {
@@ -389,7 +389,7 @@ impl MachinePlan {
             let has_more = failures.len() > FAILED_PATHS_MAX;
             for (path, (why, is_lost)) in failures {
                 if is_lost && self.fallbacks < FALLBACKS_MAX {
-                    self.history.note_lost(&mut self.wanted, id, &path, &*self.uncached).await;
+                    self.index.note_lost(&mut self.wanted, id, &path, &*self.uncached).await;
                     lost.push(path);
                 } else {
                     let remark = Remark::new(RemarkKind::Missing, &path, id, why).unsettled();

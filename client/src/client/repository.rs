@@ -12,12 +12,12 @@ use crate::format::ChunkSource;
 use crate::format::RepoConfig;
 use crate::format::SnapshotInfo;
 use crate::format::scope::Scope;
-use crate::history::History;
 use crate::keyring::KeyRing;
 use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
 use crate::progress::{Event, Progress};
-use crate::retention::plan::{Selection, plan_history};
+use crate::retention::plan::{Selection, plan_selection};
 use crate::retention::{self, ForgetPlan, Keep};
+use crate::snapshot_index::SnapshotIndex;
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
@@ -186,18 +186,17 @@ impl Repository {
 
     /// Like [`Self::snapshots`], with their machines and series.
     #[doc(hidden)]
-    pub async fn history(&self) -> Result<History> {
-        let mut history = History::load(self.catalogue(), self.keys_of()).await?;
+    pub async fn snapshot_index(&self) -> Result<SnapshotIndex> {
+        let mut index = SnapshotIndex::load(self.catalogue(), self.keys_of()).await?;
         // The keys may have been rotated since they were loaded.
-        if !history.unreadable.is_empty() && self.0.ring.reload().await.is_ok() {
-            history = History::load(self.catalogue(), self.keys_of()).await?;
+        if !index.unreadable.is_empty() && self.0.ring.reload().await.is_ok() {
+            index = SnapshotIndex::load(self.catalogue(), self.keys_of()).await?;
         }
-        if let Some(text) =
-            (Listing { snapshots: Vec::new(), unreadable: history.unreadable.clone() }).notice()
+        if let Some(text) = (Listing { snapshots: Vec::new(), unreadable: index.unreadable.clone() }).notice()
         {
             self.0.client.0.notices.event(Event::Notice { text: &text });
         }
-        Ok(history)
+        Ok(index)
     }
 
     /// The attachment and the scope of a snapshot, which may have gone to the trash since it was listed.
@@ -318,13 +317,13 @@ impl Repository {
         series: &[[u8; 16]],
     ) -> Result<ForgetPlan> {
         let selection = Selection { filter: filter.clone(), groups: series.into(), ..Selection::default() };
-        self.plan_retention(&self.history().await?, keep, &selection).await
+        self.plan_retention(&self.snapshot_index().await?, keep, &selection).await
     }
     /// Like [`Self::plan_forget`], for any selection.
     #[doc(hidden)]
     pub async fn plan_retention(
         &self,
-        history: &History,
+        index: &SnapshotIndex,
         keep: &Keep,
         selection: &Selection,
     ) -> Result<ForgetPlan> {
@@ -336,7 +335,7 @@ impl Repository {
         {
             selection.jobs.extend(operator.jobs(Some(self.id())).await?.into_iter().map(|known| known.job));
         }
-        let mut plan = plan_history(self.keys_of(), keep, history, &selection, &settings, now_ms)?;
+        let mut plan = plan_selection(self.keys_of(), keep, index, &selection, &settings, now_ms)?;
         plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
         Ok(plan)
     }

@@ -35,7 +35,7 @@ pub struct UserDir {
 /// The passphrases of jobs, and the keys of a machine that has joined.
 pub const SECRETS: UserDir =
     UserDir { variable: "XDG_DATA_HOME", in_home: os::DATA_HOME, name: "farshore/secrets" };
-/// The state and the history of jobs.
+/// The state and the recorded runs of jobs.
 pub const JOBS: UserDir =
     UserDir { variable: "XDG_STATE_HOME", in_home: os::STATE_HOME, name: "farshore/jobs" };
 

@@ -68,7 +68,7 @@ pub struct Installation {
     pub id: u64,
     /// The name of its machine, which a new host name does not change.
     pub machine: String,
-    /// The installations whose history it has taken over.
+    /// The installations whose snapshots it has taken over.
     pub continues: Vec<u64>,
     /// When it did so, in Unix milliseconds.
     pub since_ms: u64,

@@ -28,9 +28,9 @@ mod tests;
 #[doc(hidden)]
 pub use crate::aliases::pipeline::restore::*;
 #[doc(inline)]
-pub use crate::history::{Remark, RemarkKind};
-#[doc(inline)]
 pub use crate::select::{Sample, Select};
+#[doc(inline)]
+pub use crate::snapshot_index::{Remark, RemarkKind};
 #[doc(inline)]
 pub use crate::{MachineReport, OpenRestore, RestorePlan, RestoreSource};
 #[doc(inline)]

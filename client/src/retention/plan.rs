@@ -1,15 +1,15 @@
-//! Applies retention rules to a part of a history. Pure.
+//! Applies retention rules to a selection of snapshots. Pure.
 
 use super::{ForgetPlan, GroupBy, GroupKey, GroupPlan, Keep, locked_until_ms, stored};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::history::{History, Hold, Saved};
 use crate::list::Filter;
+use crate::snapshot_index::{Hold, Saved, SnapshotIndex};
 use farshore_core::__private::{Succession, fallback_of, mark_unconfirmed, split_by_owner};
 use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{
-    Candidate, End, Group, Policy, Reason, TagHash, Verdict, emptied_groups, evaluate_history,
+    Candidate, End, Group, Policy, Reason, TagHash, Verdict, emptied_groups, evaluate_with_original_times,
 };
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,12 +31,12 @@ pub struct Selection {
 }
 
 impl Selection {
-    fn newest_first<'a>(&self, history: &'a History) -> Result<Vec<&'a Saved>> {
+    fn newest_first<'a>(&self, index: &'a SnapshotIndex) -> Result<Vec<&'a Saved>> {
         let mut all: Vec<&Saved> = match self.series_of {
-            Some(id) => history
-                .series_of(history.get(id).ok_or_else(|| Error::SnapshotMissing(id.short()))?)
-                .collect(),
-            None => history.saved.iter().collect(),
+            Some(id) => {
+                index.series_of(index.get(id).ok_or_else(|| Error::SnapshotMissing(id.short()))?).collect()
+            }
+            None => index.saved.iter().collect(),
         };
         all.retain(|one| self.filter.admits(&one.snapshot.info));
         all.sort_by_key(|one| (Reverse(one.date_ms), one.snapshot.id));
@@ -49,16 +49,16 @@ impl Selection {
 }
 
 /// Plans retention. What the stored policy keeps, or a restore of the machine needs, always stays.
-pub fn plan_history(
+pub fn plan_selection(
     keys: &RepoKeys,
     keep: &Keep,
-    history: &History,
+    index: &SnapshotIndex,
     selection: &Selection,
     settings: &RepoSettings,
     now_ms: u64,
 ) -> Result<ForgetPlan> {
     let policy = keep.hashed(keys);
-    let all = selection.newest_first(history)?;
+    let all = selection.newest_first(index)?;
     let series = Vec::from_iter(all.iter().copied().filter(|one| selection.is_in_series(one)));
     // If the requested policy is the stored one, its reasons would be listed twice.
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
@@ -79,7 +79,7 @@ pub fn plan_history(
             &mut candidates,
             &Vec::from_iter(members.iter().map(|one| one.owner.filter(|_| keep.group_by.host))),
         );
-        let mut verdicts = evaluate_history(&policy, now_ms, &candidates);
+        let mut verdicts = evaluate_with_original_times(&policy, now_ms, &candidates);
         verdicts.sort_by_key(|verdict| (Reverse(verdict.committed_ms), verdict.id));
         for verdict in &mut verdicts {
             verdict.reasons.extend(kept.get(&verdict.id).map(|end| Reason::OwnPolicy { end: *end }));
@@ -95,12 +95,12 @@ pub fn plan_history(
     let names = tags.map(|tag| (TagHash(keys.tag(tag)), tag.clone())).collect();
     let mut plan = ForgetPlan { policy, now_ms, groups, names, held: BTreeMap::new() };
     if keep.group_by.paths {
-        plan.hold(History::dropped(&series).into_iter().collect());
+        plan.hold(SnapshotIndex::dropped(&series).into_iter().collect());
     }
-    plan.hold(history.holds(all.iter().map(|one| &*one.machine).collect(), selection.recovered_ms, now_ms));
+    plan.hold(index.holds(all.iter().map(|one| &*one.machine).collect(), selection.recovered_ms, now_ms));
     // Only a user who has confirmed it can empty a group.
     if plan.check().is_ok() {
-        plan.hold(history.last_of_jobs(&plan.removed()));
+        plan.hold(index.last_of_jobs(&plan.removed()));
         plan.hold_leaving(selection.jobs.iter().filter_map(fallback_of), &Hold::LastGood);
         if is_stored {
             let succession = Succession::new(all.iter().map(|one| candidate(keys, one)).collect());
@@ -153,7 +153,7 @@ fn kept_by(
     let mut candidates = Vec::from_iter(all.iter().map(|one| candidate(keys, one)));
     mark_unconfirmed(&mut candidates, jobs);
     split_by_owner(&mut candidates, &Vec::from_iter(all.iter().map(|one| one.owner)));
-    let verdicts = evaluate_history(own, now_ms, &candidates);
+    let verdicts = evaluate_with_original_times(own, now_ms, &candidates);
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 

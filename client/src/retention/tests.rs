@@ -80,12 +80,12 @@ fn a_series_keeps_the_last_snapshot_of_a_dropped_path_and_leaves_other_groups_al
         made
     };
     let all = (0..).zip(paths.into_iter().zip([0, 0, 1, 2, 2, 2, 3, 3])).map(made);
-    let history =
-        History::new(all.map(|one| Saved::new(one, Default::default(), &Dates::default())).collect());
+    let index =
+        SnapshotIndex::new(all.map(|one| Saved::new(one, Default::default(), &Dates::default())).collect());
     let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
     let keep = keep("last=2", "host,paths", &[]);
     let series = Selection { groups: vec![[1; 16], [2; 16], [3; 16]], ..Selection::default() };
-    let plan = plan_history(&keys, &keep, &history, &series, &RepoSettings::default(), 1_100 * DAY).unwrap();
+    let plan = plan_selection(&keys, &keep, &index, &series, &RepoSettings::default(), 1_100 * DAY).unwrap();
     assert_eq!(plan.removed(), [SnapshotId([3; 32]), SnapshotId([2; 32])]);
     assert_eq!(plan.reasons(&plan.groups[0].rows[3].1), ["last to hold /b"]);
 }

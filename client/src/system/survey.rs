@@ -2,8 +2,8 @@
 
 use crate::files::mounts::{MountEntry, MountTable};
 use crate::files::{RealSource, as_path};
-use crate::history::excludes_below;
 use crate::pattern::names;
+use crate::snapshot_index::excludes_below;
 use crate::sources::Sources;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;

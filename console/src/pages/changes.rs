@@ -103,7 +103,7 @@ fn row(Difference { path, change }: &Difference, from: &Snapshot, to: &Snapshot)
             td { a.entry href=(link_to("files", holder, path)) { (name(path)) } }
             td.actions {
                 a.tool href=(Link::to("versions").with("path", path).with("host", &holder.info.host)) title="Versions"
-                    aria-label={ "Versions of " (visible(path)) } { (icon(Icon::History)) }
+                    aria-label={ "Versions of " (visible(path)) } { (icon(Icon::Versions)) }
             }
         }
     }

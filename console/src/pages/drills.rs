@@ -40,7 +40,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let body = html! {
         h1 { "Drills" }
         (Link::to("drills").form("post", "card stack", fields))
-        (task::history("Drills since the console started", &console.tasks.of_kind(Kind::Drill)))
+        (task::list("Drills since the console started", &console.tasks.of_kind(Kind::Drill)))
     };
     Ok(Page::new("drills", "Drills", body))
 }

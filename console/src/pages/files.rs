@@ -33,7 +33,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
         (at.header(console, "Files", Link::to("files")))
         section.card { (toolbar(&at)) (content) }
         @if console.check_writable().is_ok() { p.dim { "After a loss, you can " a href="./restore-all" { "restore everything" } " at once." } }
-        (super::task::history("Restores since the console started", &console.tasks.of_kind(Kind::Restore)))
+        (super::task::list("Restores since the console started", &console.tasks.of_kind(Kind::Restore)))
     };
     Ok(Page::new("files", visible(at.path()), body))
 }
@@ -45,7 +45,7 @@ fn toolbar(at: &Location) -> Markup {
             @if at.is_dir() { (search_form(at, &Query::default())) } @else { h2 { (name(file_name(at.path()))) } }
             div.row {
                 @if at.is_dir() { a.button href=(at.link("usage")) { (icon(Icon::Usage)) "Space" } }
-                @if at.entry.is_some() { a.button href=(versions_link(&at.snapshot, at.path())) { (icon(Icon::History)) "Versions" } }
+                @if at.entry.is_some() { a.button href=(versions_link(&at.snapshot, at.path())) { (icon(Icon::Versions)) "Versions" } }
                 @if at.is_dir() {
                     a.button href=(at.link("download")) data-download { (icon(Icon::Download)) "tar" }
                     a.button href=(at.link("download").with("archive", "zip")) data-download { (icon(Icon::Download)) "zip" }
@@ -121,7 +121,7 @@ fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<us
             td.number { @if let Node::File { size: bytes, .. } = entry.node { (size(bytes)) } }
             td.wide.nowrap.dim { (zone::signed_time(entry.meta.mtime.secs)) }
             td.actions {
-                a.tool href=(versions_link(snapshot, path)) title="Versions" aria-label={ "Versions of " (shown) } { (icon(Icon::History)) }
+                a.tool href=(versions_link(snapshot, path)) title="Versions" aria-label={ "Versions of " (shown) } { (icon(Icon::Versions)) }
                 @if matches!(entry.node, Node::File { .. } | Node::Dir { .. }) {
                     a.tool href=(link_to("download", snapshot, path)) data-download title="Download" aria-label={ "Download " (shown) } { (icon(Icon::Download)) }
                 }

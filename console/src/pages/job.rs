@@ -1,4 +1,4 @@
-//! One job: its progress or last result, its history and its log.
+//! One job: its progress or last result, its runs and its log.
 
 use super::job_actions::buttons;
 use super::jobs::{link, notes, run_button, tone};
@@ -25,8 +25,8 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let job = config.job(&query.text("job"))?;
     let view = JobView::new(&config, job, &console.global);
-    let history = config.state_of(job).history();
-    let runs = Vec::from_iter(history.runs());
+    let records = config.state_of(job).run_records();
+    let runs = Vec::from_iter(records.runs());
     let shown = runs.iter().find(|run| run.number == query.number("run")).or(runs.first());
     let body = html! {
         div #heading data-live {
@@ -59,7 +59,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
             @if let Some(run) = shown {
                 section.card {
                     h2 { "Log of run " (run.number) }
-                    pre.paths tabindex="0" { @for line in history.log(run.number).unwrap_or_default().lines() { (visible(line)) "\n" } }
+                    pre.paths tabindex="0" { @for line in records.log(run.number).unwrap_or_default().lines() { (visible(line)) "\n" } }
                 }
             }
         }

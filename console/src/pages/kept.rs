@@ -34,7 +34,7 @@ impl Kept {
         }
         let mut kept = Kept::default();
         let Ok(file) = JobsFile::read(None) else { return Ok(kept) };
-        let history = repository.history().await?;
+        let index = repository.snapshot_index().await?;
         let own = Identity::read(&file.config.state).map_or(Vec::new(), |own| own.line());
         let views = JobView::of_cluster(&file, global);
         for (job, _) in file
@@ -48,21 +48,20 @@ impl Kept {
                 one.job() == Some(job.id().as_str())
                     && one.installation().is_none_or(|made| own.contains(&made.id))
             };
-            let Some(newest) = history.of_machine(machine_of(&lease::host(job))).into_iter().find(is_own)
+            let Some(newest) = index.of_machine(machine_of(&lease::host(job))).into_iter().find(is_own)
             else {
                 continue;
             };
             let Some(args) = job.forget(newest.snapshot.id) else {
                 let reason = || vec![format!("job {} keeps every snapshot", job.name)];
-                kept.reasons.extend(history.series_of(newest).map(|one| (one.snapshot.id, reason())));
+                kept.reasons.extend(index.series_of(newest).map(|one| (one.snapshot.id, reason())));
                 continue;
             };
             let mut selection = Selection::default();
             selection.series_of = Some(newest.snapshot.id);
             selection.filter = parse_filter(args.filter.clone().into())?;
-            kept.reasons.extend(reasons(
-                &repository.plan_retention(&history, &parse_rules(&args)?, &selection).await?,
-            ));
+            kept.reasons
+                .extend(reasons(&repository.plan_retention(&index, &parse_rules(&args)?, &selection).await?));
         }
         Ok(kept)
     }

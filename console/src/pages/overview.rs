@@ -69,7 +69,7 @@ fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
     };
     [
         verdict(all),
-        html! { (task::history("Running now", &console.tasks.running())) (findings::card(console, all)) },
+        html! { (task::list("Running now", &console.tasks.running())) (findings::card(console, all)) },
         jobs_card(console, all, now),
         topology::render(report, query),
         outage::placeholder(report, query),

@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 
 pub async fn page(console: &Console) -> Result<Page> {
     let repository = console.repository().await?;
-    let history = repository.history().await?;
+    let index = repository.snapshot_index().await?;
     // A damaged file of jobs must not stand in the way of a restore.
     let old_home = async { lost_home(&JobsFile::read(None).ok()?.config, repository).await.ok()? }.await;
-    let machines = BTreeSet::from_iter(history.saved.iter().map(|saved| &saved.machine));
+    let machines = BTreeSet::from_iter(index.saved.iter().map(|saved| &saved.machine));
     let files = html! {
         p { "This brings back the last state of every job and manual backup. Nothing is deleted." }
         @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }

@@ -1,6 +1,6 @@
 //! The chart of the repository's stored size over time.
 //!
-//! The cluster keeps no history of sizes. The chart starts from today's size and subtracts what
+//! The cluster keeps no earlier sizes. The chart starts from today's size and subtracts what
 //! each snapshot added.
 
 use super::timeline::axis;

@@ -64,7 +64,7 @@ pub fn cancel(console: &Console, form: &Query) -> Result<Link> {
 }
 
 /// A card that lists earlier tasks, if there are any.
-pub fn history(title: &str, tasks: &[Arc<Task>]) -> Markup {
+pub fn list(title: &str, tasks: &[Arc<Task>]) -> Markup {
     html! {
         @if !tasks.is_empty() {
             section.card {

@@ -34,7 +34,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
             }
             @match &found {
                 Some(found) => (list(found, query, hint)),
-                None => (empty(Icon::History, "See how a file has changed", hint)),
+                None => (empty(Icon::Versions, "See how a file has changed", hint)),
             }
         }
     };

@@ -52,7 +52,7 @@ pub fn mark_unconfirmed(candidates: &mut [Candidate], jobs: &[JobRecord]) {
 mod tests {
     use super::*;
     use crate::catalogue::{JobFailed, JobRun, JobSaved};
-    use crate::retention::{BackupResult, evaluate_history};
+    use crate::retention::{BackupResult, evaluate_with_original_times};
     use crate::units::DAY_MS;
 
     /// Takes the tags of a snapshot a day, and returns the days whose snapshots `last=2` keeps.
@@ -71,7 +71,7 @@ mod tests {
         };
         let mut all = Vec::from_iter((0..).zip(days).map(candidate));
         mark_unconfirmed(&mut all, std::slice::from_ref(job));
-        let verdicts = evaluate_history(&"last=2".parse().unwrap(), 99 * DAY_MS, &all);
+        let verdicts = evaluate_with_original_times(&"last=2".parse().unwrap(), 99 * DAY_MS, &all);
         verdicts.iter().rev().filter(|verdict| verdict.kept()).map(|verdict| verdict.id.0[0]).collect()
     }
 

@@ -1,5 +1,5 @@
 //! How snapshots relate to each other: which installation and job made one, and which older ones it
-//! needs. This is the part of a machine's history that nodes know too, from the tags of a label.
+//! needs. This is what nodes too know of a machine's snapshots, from the tags of a label.
 
 use super::{BackupResult, Candidate, Group, TagHash};
 use crate::id::{SnapshotId, sum_parts};
@@ -23,7 +23,7 @@ const NEEDS: u64 = 6;
 pub struct Lineage {
     /// The random id of the installation that made it.
     pub installation: Option<u64>,
-    /// The installations whose history that one has taken over.
+    /// The installations whose snapshots that one has taken over.
     pub continues: Vec<u64>,
     /// When it took them over, in Unix milliseconds.
     pub since_ms: u64,

@@ -15,7 +15,7 @@
 //!
 //! - **Snapshots with the same date count as one**, so a rewrite displaces neither its original nor older
 //!   snapshots.
-//! - **Imports keep their history.** What is imported or copied without the `admin` role is dated on the
+//! - **Imports keep their original times.** What is imported or copied without the `admin` role is dated on the
 //!   day of the import. So if a snapshot's original `Time` is over a day before its date, the rules run a
 //!   second time for its group, on the original times.
 //! - **Suspect snapshots** use up no count, so weeks of backups of an empty mount displace nothing. A
@@ -26,8 +26,8 @@
 //!   trouble began. A new size that lasts 30 days counts as normal.
 
 mod calendar;
-mod history;
 pub(crate) mod lineage;
+mod original_times;
 mod policy;
 mod reason;
 mod result;
@@ -38,7 +38,7 @@ mod tests;
 
 #[doc(hidden)]
 pub use crate::aliases::retention::*;
-pub use history::evaluate_history;
+pub use original_times::evaluate_with_original_times;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
 pub use result::BackupResult;

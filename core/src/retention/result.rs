@@ -73,7 +73,7 @@ impl Candidate {
 
 #[cfg(test)]
 mod tests {
-    use super::super::evaluate_history;
+    use super::super::evaluate_with_original_times;
     use super::BackupResult::{Failed, Good, Incomplete};
     use super::*;
     use crate::id::SnapshotId;
@@ -95,7 +95,7 @@ mod tests {
             locked_until_ms: None,
         };
         let all: Vec<Candidate> = (0..).zip(days).map(candidate).collect();
-        let verdicts = evaluate_history(&policy.parse().unwrap(), 1_000 * DAY, &all);
+        let verdicts = evaluate_with_original_times(&policy.parse().unwrap(), 1_000 * DAY, &all);
         verdicts.iter().rev().filter(|verdict| verdict.kept()).map(|verdict| verdict.id.0[0]).collect()
     }
 

@@ -1,7 +1,7 @@
 //! restic's retention rules for one group.
 //!
 //! Snapshots are visited newest first. Each rule keeps the newest of each bucket and uses up one
-//! count per bucket. A rule with counts or span left also keeps the oldest snapshot, so history grows
+//! count per bucket. A rule with counts or span left also keeps the oldest snapshot, so the time covered grows
 //! to its full length. Spans are measured from the newest snapshot, so a group that is no longer
 //! backed up does not expire.
 

@@ -5,7 +5,7 @@
 //! exist, and a suspect is kept at least as long as a trusted snapshot would be. A false positive
 //! costs space and a line in a report, never a snapshot.
 //!
-//! Suspicion also expires, or a tree that was shrunk on purpose would keep its old history forever.
+//! Suspicion also expires, or a tree that was shrunk on purpose would keep its old snapshots forever.
 //! A size that has lasted for [`SUSPECT_BASELINE_MS`] becomes the new baseline.
 
 use super::{BackupResult, Candidate, TagHash};

@@ -577,7 +577,7 @@ fn any_policy() -> impl Strategy<Value = Policy> {
 
 /// Gaps from minutes to years, so that every kind of bucket has one and several snapshots; zones
 /// now and then.
-fn any_history(odd: bool) -> impl Strategy<Value = Vec<Candidate>> {
+fn any_snapshots(odd: bool) -> impl Strategy<Value = Vec<Candidate>> {
     let gap = prop_oneof![0..2 * HOUR, HOUR..3 * DAY, DAY..40 * DAY, 20 * DAY..500 * DAY];
     let zone = prop_oneof![3 => Just(None), 1 => (-840i16..=840).prop_map(Some), 1 => Just(Some(120))];
     let bytes = if odd {
@@ -617,7 +617,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(3_000))]
 
     #[test]
-    fn the_rules_are_those_of_the_model(policy in any_policy(), all in any_history(false), late in 0..2_000 * DAY) {
+    fn the_rules_are_those_of_the_model(policy in any_policy(), all in any_snapshots(false), late in 0..2_000 * DAY) {
         let now = all.last().map_or(0, |c| (c.committed_ms + 10 * DAY).saturating_sub(late / 4));
         let list = newest_first(&all);
         let expected = model(&policy, now, &list);
@@ -629,7 +629,7 @@ proptest! {
     /// Without suspects, locks or checkpoints only restic's rules apply, and evaluation is
     /// idempotent.
     #[test]
-    fn without_oddities_nothing_is_added_and_nothing_goes_twice(policy in any_policy(), all in any_history(false)) {
+    fn without_oddities_nothing_is_added_and_nothing_goes_twice(policy in any_policy(), all in any_snapshots(false)) {
         let now = all.last().map_or(0, |c| c.committed_ms);
         let verdicts = evaluate(&policy, now, &all);
         if !policy.is_empty() {
@@ -643,7 +643,7 @@ proptest! {
     }
 
     #[test]
-    fn oddities_only_ever_keep_more(policy in any_policy(), all in any_history(true), late in 0..60 * DAY) {
+    fn oddities_only_ever_keep_more(policy in any_policy(), all in any_snapshots(true), late in 0..60 * DAY) {
         let now = all.last().map_or(0, |c| c.committed_ms + late);
         let verdicts = evaluate(&policy, now, &all);
         prop_assert_eq!(verdicts.len(), all.len());
@@ -699,7 +699,7 @@ proptest! {
     /// The reported earliest expiry holds for any later snapshots.
     #[test]
     fn nothing_goes_before_the_time_that_was_said(
-        policy in any_policy(), all in any_history(false), gaps in prop::collection::vec(0..20 * DAY, 1..30)
+        policy in any_policy(), all in any_snapshots(false), gaps in prop::collection::vec(0..20 * DAY, 1..30)
     ) {
         // In one zone: a traveller's days may be shorter.
         let all: Vec<Candidate> = all.into_iter().map(|c| Candidate { utc_offset_min: Some(60), ..c }).collect();

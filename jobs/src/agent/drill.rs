@@ -30,7 +30,7 @@ struct Line {
 pub(super) async fn run<'a>(runner: &Runner<'a>, turn: Turn<'a>, drill: &Drill) -> Option<Outcome> {
     let job = runner.job;
     let flags = match drill.is_small {
-        true => vec![sample(&runner.config.state_of(job).history().last(Kind::Backup)?)?],
+        true => vec![sample(&runner.config.state_of(job).run_records().last(Kind::Backup)?)?],
         false => drill.flags.clone(),
     };
     let run = runner.begin(Kind::Drill, turn);

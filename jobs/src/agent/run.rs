@@ -55,7 +55,7 @@ impl Outcome {
         matches!(self, Outcome::Saved | Outcome::RetentionFailed(_))
     }
 
-    /// The error that the history gets.
+    /// The error that the run's record gets.
     pub fn error(&self) -> Option<Exit> {
         match self {
             Outcome::Cancelled => Some(Exit::code(exit::INTERRUPTED, "it was cancelled")),

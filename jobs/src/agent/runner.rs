@@ -63,7 +63,7 @@ impl<'a> Runner<'a> {
     pub fn begin(&self, kind: Kind, turn: Turn<'a>) -> Active<'a> {
         let echoes = self.agent.scope == Scope::Service || !self.global.quiet && !self.global.json;
         self.config.state_of(self.job).cancel_request().take();
-        let log = self.config.state_of(self.job).history().begin(kind, echoes);
+        let log = self.config.state_of(self.job).run_records().begin(kind, echoes);
         Active { log, turn, was_cancelled: Cell::new(false) }
     }
 

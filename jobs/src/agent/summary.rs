@@ -21,12 +21,12 @@ pub(super) fn prepare(agent: &Agent, delay: Duration) {
 }
 
 fn describe(config: &ConfigFile, job: &Job, now_ms: u64) -> String {
-    let history = config.state_of(job).history();
+    let records = config.state_of(job).run_records();
     let since = |run: &Run| ago(now_ms.saturating_sub(run.started_ms));
-    let backup = history.last(Kind::Backup).map_or("none yet".into(), |run| {
+    let backup = records.last(Kind::Backup).map_or("none yet".into(), |run| {
         format!("{}, {}, {}, {}", run.result(), since(&run), count(run.files, "file"), Bytes(run.bytes))
     });
-    let test = match history.last(Kind::Drill) {
+    let test = match records.last(Kind::Drill) {
         None => "none yet".into(),
         Some(run) if run.exit_code.is_none() => "running".into(),
         Some(run) if run.has_failed() => {

@@ -7,7 +7,7 @@ use crate::input::prompt;
 use crate::install::identity::Identity;
 use crate::output::terminal::is_for_console;
 use crate::record::{self, Record, has_saved, own_home};
-use farshore_client::__private::{History, HomeMove, overlap};
+use farshore_client::__private::{HomeMove, SnapshotIndex, overlap};
 use farshore_client::Repository;
 use farshore_core::__private::os;
 use farshore_core::host::{WallClock, real::SystemClock};
@@ -19,7 +19,7 @@ use toml_edit::{DocumentMut, Formatted};
 /// The move from the home that `--old-home` names. `None` if that is this user's.
 pub(super) fn given_move(
     old: &Path,
-    history: &History,
+    index: &SnapshotIndex,
     machine: Option<&str>,
 ) -> Result<Option<HomeMove>, Exit> {
     let stored = |path: &Path| path_text(&os::from_bytes(&os::stored_path(path)));
@@ -32,7 +32,7 @@ pub(super) fn given_move(
     } else if !moved.is_valid() {
         return Err(bad("give an absolute path that is neither within this user's home nor above it"));
     }
-    let mut own = history.saved.iter().rev().filter(|one| machine.is_none_or(|name| name == one.machine));
+    let mut own = index.saved.iter().rev().filter(|one| machine.is_none_or(|name| name == one.machine));
     let last =
         own.find(|one| one.snapshot.info.paths.iter().any(|path| overlap(path, moved.from.as_bytes())));
     let last = last.ok_or_else(|| bad("no snapshot has files there"))?;
@@ -44,7 +44,7 @@ pub(super) fn given_move(
 
 /// Refuses a mistyped `--old-home`, and names the right one if it is recorded.
 pub async fn check_old_home(old: &Path, repository: &Repository) -> Result<(), Exit> {
-    let Err(exit) = given_move(old, &repository.history().await?, None) else { return Ok(()) };
+    let Err(exit) = given_move(old, &repository.snapshot_index().await?, None) else { return Ok(()) };
     let recorded = record::load(repository).await?.into_iter().find_map(|(record, _)| record.home);
     let hint = recorded.map(|home| format!("; the last backup had the home {home}")).unwrap_or_default();
     Err(Exit::failure(format!("{}{hint}. Nothing was changed", exit.message)))
@@ -61,7 +61,7 @@ pub async fn lost_home(config: &ConfigFile, repository: &Repository) -> Result<O
 /// Offers the move if the recorded jobs back up another home. Without an answer, `warnings` gets the command.
 pub(super) async fn offer(
     record: &Record,
-    history: &History,
+    index: &SnapshotIndex,
     may_ask: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Option<HomeMove>, Exit> {
@@ -72,7 +72,7 @@ pub(super) async fn offer(
         .clone()
         .or_else(of_state)
         .filter(|old| config.jobs.iter().flat_map(|job| &job.paths).any(|path| path.starts_with(old)));
-    let Some(moved) = old.and_then(|old| given_move(old.as_ref(), history, Some(&record.host)).ok()?) else {
+    let Some(moved) = old.and_then(|old| given_move(old.as_ref(), index, Some(&record.host)).ok()?) else {
         return Ok(None);
     };
     let HomeMove { from, to, .. } = &moved;

@@ -69,7 +69,7 @@ impl<'a> Recorded<'a> {
         Ok(added)
     }
 
-    /// On a machine that has a history of its own, a recovered job goes on under its old host name.
+    /// On a machine that has snapshots of its own, a recovered job goes on under its old host name.
     pub fn keep_host(&self, document: &mut DocumentMut, job: &Job) -> Result<(), Exit> {
         let own = Identity::machine(&job.state);
         if lease::host(job) == own && self.record.host != own {

@@ -21,7 +21,7 @@ use crate::output::terminal::{print_info, sanitize};
 use crate::record::{self, Record, has_saved};
 use crate::view::{describe_source, missing_secret};
 use crate::{credentials, edit, environment, save, timer};
-use farshore_client::__private::{History, HomeMove};
+use farshore_client::__private::{HomeMove, SnapshotIndex};
 use farshore_client::Repository;
 use farshore_client::local::user_name;
 use farshore_core::__private::os;
@@ -75,9 +75,9 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     let mut notes = Notes::default();
     let restored = restored_jobs(&file.config);
     let (repository, global) = &unlock(global).await?;
-    let history = &repository.history().await?;
-    let (mut record, snapshot) = choose(repository, history, file, choices, &mut notes).await?.unzip();
-    let moved = choose_move(record.as_ref(), history, file, choices, &mut notes).await?;
+    let index = &repository.snapshot_index().await?;
+    let (mut record, snapshot) = choose(repository, index, file, choices, &mut notes).await?.unzip();
+    let moved = choose_move(record.as_ref(), index, file, choices, &mut notes).await?;
     home::remember(&file.config.state, record.iter().flat_map(|record| &record.moves).chain(&moved))?;
     if let Some(moved) = &moved {
         record
@@ -116,7 +116,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     if let Some(snapshot) = snapshot
         && !jobs.is_empty()
     {
-        take_over(&config, history, snapshot, record.as_ref())?;
+        take_over(&config, index, snapshot, record.as_ref())?;
     }
     for job in &jobs {
         recorded.iter().try_for_each(|recorded| recorded.keep_host(&mut document, job))?;
@@ -137,7 +137,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
         print_info(global, &describe(job, file));
         ask_for_commands(job, file, choices, global).await?;
     }
-    prompt::interruptible(start(file, repository, history, choices, &mut notes, global)).await?;
+    prompt::interruptible(start(file, repository, index, choices, &mut notes, global)).await?;
     notes.warnings.extend(missing.into_iter().map(|secret| format!("give again {secret}")));
     Ok(notes)
 }
@@ -145,7 +145,7 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
 /// Whether the lost home moves to this user's, by the flag, an earlier answer or a question.
 async fn choose_move(
     record: Option<&Record>,
-    history: &History,
+    index: &SnapshotIndex,
     file: &JobsFile,
     choices: &Choices,
     notes: &mut Notes,
@@ -156,9 +156,9 @@ async fn choose_move(
             && record::own_home().is_some_and(|own| os::stored_path(own.as_ref()) == last.to.as_bytes())
     });
     match (&choices.old_home, record) {
-        (Some(old), _) => home::given_move(old, history, machine.map(String::as_str)),
+        (Some(old), _) => home::given_move(old, index, machine.map(String::as_str)),
         (None, Some(record)) if earlier.is_none() => {
-            home::offer(record, history, !choices.enables_commands, &mut notes.warnings).await
+            home::offer(record, index, !choices.enables_commands, &mut notes.warnings).await
         }
         _ => Ok(earlier),
     }
@@ -171,20 +171,20 @@ pub async fn note(config: &ConfigFile, global: &Global) -> Result<Notes, Exit> {
     Ok(Notes { info: source::describe_holds(config), ..Notes::default() })
 }
 
-/// Makes this machine the one that has made `snapshot`, unless it has a history under another name.
+/// Makes this machine the one that has made `snapshot`, unless it has snapshots under another name.
 fn take_over(
     config: &ConfigFile,
-    history: &History,
+    index: &SnapshotIndex,
     snapshot: SnapshotId,
     record: Option<&Record>,
 ) -> Result<(), Exit> {
-    let Some((saved, Record { host, .. })) = history.get(snapshot).zip(record) else { return Ok(()) };
+    let Some((saved, Record { host, .. })) = index.get(snapshot).zip(record) else { return Ok(()) };
     // The clock of a new machine may be wrong.
-    let last_ms = history.of_machine(&saved.machine).first().map_or(0, |last| last.date_ms.saturating_add(1));
+    let last_ms = index.of_machine(&saved.machine).first().map_or(0, |last| last.date_ms.saturating_add(1));
     let change = |own: &mut Identity| {
         own.recovered_ms = SystemClock.now_ms().max(last_ms);
         if own.installation.machine == *host || !config.jobs.iter().any(|job| has_saved(config, job)) {
-            own.adopt(host, history.installations(saved), last_ms);
+            own.adopt(host, index.installations(saved), last_ms);
         }
     };
     Identity::update(&config.state, change).map(drop)
@@ -203,14 +203,14 @@ async fn unlock(global: &Global) -> Result<(Repository, Global), Exit> {
 /// The newest record of one machine's file of jobs. Notes any other file that it had.
 async fn choose(
     repository: &Repository,
-    history: &History,
+    index: &SnapshotIndex,
     file: &JobsFile,
     choices: &Choices,
     notes: &mut Notes,
 ) -> Result<Option<(Record, SnapshotId)>, Exit> {
     let mut all = record::load(repository).await?;
     for (record, attachment) in &mut all {
-        let saved = history.get(attachment.snapshot()).filter(|saved| saved.installation().is_some());
+        let saved = index.get(attachment.snapshot()).filter(|saved| saved.installation().is_some());
         saved.inspect(|saved| record.host.clone_from(&saved.machine));
     }
     let hosts = BTreeSet::from_iter(all.iter().map(|(record, _)| record.host.as_str()));
@@ -328,12 +328,12 @@ async fn ask_for_commands(
 async fn start(
     file: &JobsFile,
     repository: &Repository,
-    history: &History,
+    index: &SnapshotIndex,
     choices: &Choices,
     notes: &mut Notes,
     global: &Global,
 ) -> Result<(), Exit> {
-    source::release_present(file, repository, history, global).await?;
+    source::release_present(file, repository, index, global).await?;
     for job in &file.config.jobs {
         // Its first run registers it too.
         let planned = JobReport::Planned { promised_ms: job.promised_ms() };

@@ -52,7 +52,7 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
         let is_known = |last: JobSaved| {
             config
                 .state_of(job)
-                .history()
+                .run_records()
                 .runs()
                 .any(|run| run.snapshot_id == Some(last.snapshot.to_string()))
         };
@@ -67,7 +67,7 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
 pub(super) async fn release_present(
     file: &JobsFile,
     repository: &Repository,
-    history: &farshore_client::__private::History,
+    index: &farshore_client::__private::SnapshotIndex,
     global: &Global,
 ) -> Result<(), Exit> {
     for job in held(&file.config, repository, global) {
@@ -81,8 +81,8 @@ pub(super) async fn release_present(
             one.job() == Some(job.id().as_str())
                 || wanted.filter.hosts.contains(&one.machine) && job.paths.iter().any(overlaps)
         };
-        let is_back = !history.saved.iter().any(displaces)
-            || match MachinePlan::new(repository, history.clone(), wanted, Default::default()).await {
+        let is_back = !index.saved.iter().any(displaces)
+            || match MachinePlan::new(repository, index.clone(), wanted, Default::default()).await {
                 Ok(plan) => is_back_with_files(job) && is_present(&plan, job, &settings_files(file)).await,
                 Err(_) => false,
             };

@@ -5,7 +5,7 @@ use crate::catalogue::unmarked_candidate;
 use farshore_core::__private::Succession;
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate, Policy, emptied_groups, evaluate_history};
+use farshore_core::retention::{BadPolicy, Candidate, Policy, emptied_groups, evaluate_with_original_times};
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
@@ -30,7 +30,7 @@ pub fn plan_retention(
     let policy: Policy = policy.parse()?;
     let succession = Succession::new(candidates.to_vec());
     let held = succession.held(now_ms);
-    let verdicts = evaluate_history(&policy, now_ms, &succession.candidates);
+    let verdicts = evaluate_with_original_times(&policy, now_ms, &succession.candidates);
     let spared = emptied_groups(&verdicts);
     let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group) && !held.contains(&v.id));
     Ok(due.map(|v| v.id).collect())

@@ -15,7 +15,7 @@ use crate::jobs::file::JobsFile;
 use crate::output::terminal::typed_advice;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
-use farshore_client::__private::{History, Saved, Selection, forget_and_purge, kept_from_early_purge};
+use farshore_client::__private::{Saved, Selection, SnapshotIndex, forget_and_purge, kept_from_early_purge};
 use farshore_client::Repository;
 use farshore_client::list::{Filter, pick};
 use farshore_client::retention::{ForgetPlan, Keep};
@@ -93,7 +93,7 @@ async fn plan(
     args: &ForgetArgs,
     global: &Global,
 ) -> Result<ForgetPlan, Exit> {
-    let history = repository.history().await?;
+    let index = repository.snapshot_index().await?;
     let mut selection = Selection::default();
     selection.filter = filter.clone();
     selection.groups = parse_series(&args.series)?;
@@ -102,28 +102,25 @@ async fn plan(
         .and_then(|file| Identity::read(&file.config.state))
         .map_or(0, |own| own.recovered_ms);
     if let Some(name) = &args.series_of {
-        let id = *selection.series_of.insert(pick(&history.snapshots(), name)?.id);
-        if history.get(id).is_some_and(|member| history.is_forked(member))
+        let id = *selection.series_of.insert(pick(&index.snapshots(), name)?.id);
+        if index.get(id).is_some_and(|member| index.is_forked(member))
             && let Some(file) = JobsFile::of_agent()
             && let Err(error) = Identity::update(&file.config.state, |own| own.is_forked = true)
         {
             terminal::warn(global, &format!("the status will not show the following: {}", error.message));
         }
-        history
-            .get(id)
-            .and_then(|member| doubt(&history, member))
-            .inspect(|text| terminal::warn(global, text));
+        index.get(id).and_then(|member| doubt(&index, member)).inspect(|text| terminal::warn(global, text));
     }
-    Ok(repository.plan_retention(&history, keep, &selection).await?)
+    Ok(repository.plan_retention(&index, keep, &selection).await?)
 }
 
 /// Why a job's retention keeps snapshots that look like its own.
-fn doubt(history: &History, member: &Saved) -> Option<String> {
-    if history.is_forked(member) {
+fn doubt(index: &SnapshotIndex, member: &Saved) -> Option<String> {
+    if index.is_forked(member) {
         return Some("a clone or an old image of this machine has run this job too, so all earlier snapshots stay for 30 \
                      days; to say which it was, see: farshore schedule identity".into());
     }
-    let others = history.namesakes(member).count() as u64;
+    let others = index.namesakes(member).count() as u64;
     (others > 0).then(|| format!(
         "another installation has made {} under the same names, which this job leaves alone; if that was this \
          machine: farshore schedule identity --same-as {}",

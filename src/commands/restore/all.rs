@@ -17,7 +17,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
 use farshore_client::__private::{
-    History, LastState, MachinePlan, Part, RestoreStep, Role, Wanted, job_of, source_of,
+    LastState, MachinePlan, Part, RestoreStep, Role, SnapshotIndex, Wanted, job_of, source_of,
 };
 use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
@@ -31,13 +31,13 @@ const REMARKS_SHOWN_MAX: usize = 50;
 /// A snapshot that fails does not stop the others. Returns whether any entry was selected.
 pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     let &Request { repository, args, global, .. } = request;
-    let history = repository.history().await?;
-    let wanted = wanted(request, &history).await?;
+    let index = repository.snapshot_index().await?;
+    let wanted = wanted(request, &index).await?;
     let is_in_place = os::is_top(&args.target);
     let file = if is_in_place { JobsFile::read(None).ok() } else { None };
-    let forgotten = forgotten_jobs(request, &history, &wanted);
+    let forgotten = forgotten_jobs(request, &index, &wanted);
     let mut plan =
-        interruptible(MachinePlan::new(repository, history, wanted, request.options.select.clone())).await?;
+        interruptible(MachinePlan::new(repository, index, wanted, request.options.select.clone())).await?;
     plan.set_target(&args.target, args.ownership_by_name).await?;
     list(&plan.state, global);
     if args.dry_run && request.options.select == Select::default() {
@@ -88,17 +88,17 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     }
 }
 
-async fn wanted(Request { filter, args, .. }: &Request<'_>, history: &History) -> Result<Wanted, Exit> {
+async fn wanted(Request { filter, args, .. }: &Request<'_>, index: &SnapshotIndex) -> Result<Wanted, Exit> {
     let mut wanted = Wanted::default();
     wanted.filter = (*filter).clone();
     wanted.moves = JobsFile::read(None).iter().flat_map(|file| Identity::moves(&file.config.state)).collect();
-    let machines = history.machines(filter);
+    let machines = index.machines(filter);
     if machines.len() > 1 {
         wanted.filter.hosts = Vec::from_iter(prompt::choose_host(machines).await?);
     }
     wanted.before_ms = match &args.before {
         Some(id) if id == "latest" || id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
-            history.get(pick(&history.snapshots(), id)?.id).map(|one| one.began_ms())
+            index.get(pick(&index.snapshots(), id)?.id).map(|one| one.began_ms())
         }
         time => time
             .as_deref()
@@ -110,7 +110,7 @@ async fn wanted(Request { filter, args, .. }: &Request<'_>, history: &History) -
 }
 
 /// This machine's jobs that have lost all snapshots, and so may be in no record of the repository.
-fn forgotten_jobs(request: &Request<'_>, history: &History, wanted: &Wanted) -> Vec<String> {
+fn forgotten_jobs(request: &Request<'_>, index: &SnapshotIndex, wanted: &Wanted) -> Vec<String> {
     let Request { repository, filter, global, .. } = *request;
     let is_all =
         filter.tags.is_empty() && filter.paths.is_empty() && request.options.select.include.is_empty();
@@ -124,8 +124,8 @@ fn forgotten_jobs(request: &Request<'_>, history: &History, wanted: &Wanted) -> 
         let own = config.global(global, job);
         (own.profile(), own.repo.as_deref()) == (global.profile(), Some(repository.name().as_str()))
             && has_saved(&config, job)
-            && history.machines(&wanted.filter).contains(lease::host(job).as_str())
-            && history.saved.iter().all(|one| one.job() != Some(job.id().as_str()))
+            && index.machines(&wanted.filter).contains(lease::host(job).as_str())
+            && index.saved.iter().all(|one| one.job() != Some(job.id().as_str()))
     };
     config.jobs.iter().filter(is_forgotten).map(|job| job.name.to_string()).collect()
 }

@@ -119,11 +119,11 @@ async fn find(
     if spec != LATEST {
         return Ok(repository.resolve(spec.as_bytes(), filter).await?.0);
     }
-    let history = repository.history().await?;
+    let index = repository.snapshot_index().await?;
     let is_admitted = |one: &&Saved| filter.admits(&one.snapshot.info);
-    let newest = history.saved.iter().rfind(is_admitted).ok_or(Error::SnapshotMissing(LATEST.into()))?;
+    let newest = index.saved.iter().rfind(is_admitted).ok_or(Error::SnapshotMissing(LATEST.into()))?;
     let latest = &newest.snapshot;
-    let others = history
+    let others = index
         .heads()
         .into_iter()
         .filter(is_admitted)

@@ -40,11 +40,11 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
         }
         (None | Some(ScheduleCommand::List), _) => list(&file, global),
         (Some(ScheduleCommand::Run { job }), _) => run_now::run(&file, choose(&file, job)?, global).await?,
-        (Some(ScheduleCommand::History { job }), _) => history(&file, job, global)?,
+        (Some(ScheduleCommand::History { job }), _) => list_runs(&file, job, global)?,
         (Some(ScheduleCommand::Log { job, run }), _) => {
-            let history = file.config.state_of(choose(&file, job)?).history();
-            let number = run.or(history.runs().next().map(|run| run.number));
-            print!("{}", history.log(number.ok_or_else(|| Exit::failure("this job has not run yet"))?)?);
+            let records = file.config.state_of(choose(&file, job)?).run_records();
+            let number = run.or(records.runs().next().map(|run| run.number));
+            print!("{}", records.log(number.ok_or_else(|| Exit::failure("this job has not run yet"))?)?);
         }
         (Some(ScheduleCommand::Pause { job }), _) => set_paused(&mut file, job, true, global)?,
         (Some(ScheduleCommand::Resume { job }), _) => set_paused(&mut file, job, false, global)?,
@@ -205,11 +205,11 @@ fn list(file: &JobsFile, global: &Global) {
     }
 }
 
-fn history(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(), Exit> {
+fn list_runs(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(), Exit> {
     let jobs =
         name.map_or(Ok(&file.config.jobs[..]), |name| file.config.job(&name).map(std::slice::from_ref))?;
     let mut runs: Vec<Run> =
-        jobs.iter().flat_map(|job| Vec::from_iter(file.config.state_of(job).history().runs())).collect();
+        jobs.iter().flat_map(|job| Vec::from_iter(file.config.state_of(job).run_records().runs())).collect();
     runs.sort_by_key(|run| run.started_ms);
     if global.json {
         json::print(&Runs(runs));

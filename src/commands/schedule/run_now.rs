@@ -22,11 +22,11 @@ pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(
     file.config.state_of(job).refuse_if_held()?;
     let state = &file.config.state;
     let line = Line::new(global);
-    let history = file.config.state_of(job).history();
+    let records = file.config.state_of(job).run_records();
     let request = file.config.state_of(job).run_request();
-    let before = history.runs().next().map_or(0, |run| run.number);
+    let before = records.runs().next().map_or(0, |run| run.number);
     let own =
-        || history.runs().take_while(|run| run.number > before).filter(|run| run.kind == Kind::Backup).last();
+        || records.runs().take_while(|run| run.number > before).filter(|run| run.kind == Kind::Backup).last();
     environment::unpinned(&file.config, job).inspect(|text| warn(global, text));
     unused_flag(file, job, global)
         .inspect(|long| warn(global, &format!("--{long} has no effect: the job runs as it was saved")));

@@ -24,7 +24,7 @@ const CREDIT_PER_USE: usize = 4;
 const CHUNKS_PER_BLOCK: usize = 64;
 /// Most places held. Beyond it they are located again.
 const PLACES_MAX: usize = 131_072;
-/// Most packs whose history is remembered.
+/// Most packs whose earlier reads are remembered.
 const PACKS_MAX: usize = 65_536;
 
 /// A stripe, and the offset of a block in its pack.

@@ -7,17 +7,17 @@ mod results;
 
 mod gaps;
 mod heartbeat;
-mod history;
 mod hold;
 mod requests;
+mod runs;
 
 pub(crate) use gaps::Gap;
 pub(crate) use heartbeat::Heartbeat;
-pub(crate) use history::Recorder;
-pub use history::{History, Kind, Run, RunResult};
 pub(crate) use hold::Hold;
 pub use requests::Request;
 pub(crate) use results::Failure;
+pub(crate) use runs::Recorder;
+pub use runs::{Kind, Run, RunRecords, RunResult};
 pub use store::{Memory, Store, is_claimed};
 
 use super::config::{ConfigFile, Job};
@@ -43,7 +43,7 @@ pub const FILES: [&str; 11] = [
     heartbeat::FILE,
     "notify.new",
     CHECKED_FILE,
-    history::DIR,
+    runs::DIR,
     requests::DIR,
 ];
 
@@ -67,8 +67,8 @@ impl ConfigFile {
 }
 
 impl JobState<'_> {
-    pub fn history(self) -> History {
-        History::of(self.dir, &self.job.name)
+    pub fn run_records(self) -> RunRecords {
+        RunRecords::of(self.dir, &self.job.name)
     }
 
     /// Restores the job's repository in place.

@@ -2,7 +2,7 @@
 //! them from here.
 
 use super::gaps::Gaps;
-use super::history::{History, KILLED, Kind, Run};
+use super::runs::{KILLED, Kind, Run, RunRecords};
 use crate::agent::config::Job;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
@@ -70,16 +70,16 @@ impl Results {
     }
 
     /// For a job whose state a release has written.
-    pub(crate) fn from_history(history: &History, now_ms: u64) -> Self {
+    pub(crate) fn from_records(records: &RunRecords, now_ms: u64) -> Self {
         let failure = |kind| {
-            let Run { number, exit_code, cause, .. } = history.last(kind).filter(Run::has_failed)?;
+            let Run { number, exit_code, cause, .. } = records.last(kind).filter(Run::has_failed)?;
             Some(Failure { run: Some(number), code: exit_code?, cause: cause?, was_stopped: false })
         };
-        let saved = history.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
+        let saved = records.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
         // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
         let good =
-            BTreeSet::from_iter(history.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
-        let bad = history
+            BTreeSet::from_iter(records.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
+        let bad = records
             .runs()
             .filter(|run| run.exit_code == Some(exit::SOURCE_UNREADABLE) && !good.contains(&run.snapshot_id));
         Results {

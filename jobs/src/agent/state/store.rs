@@ -1,7 +1,7 @@
 //! The agent's persistent state: one small file that is replaced atomically.
 
-use super::history::History;
 use super::results::Results;
+use super::runs::RunRecords;
 use crate::exit::Exit;
 use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
@@ -64,7 +64,7 @@ impl Record {
     }
 
     pub(super) fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
-        self.results.clone().unwrap_or_else(|| Results::from_history(&History::of(dir, job), now_ms))
+        self.results.clone().unwrap_or_else(|| Results::from_records(&RunRecords::of(dir, job), now_ms))
     }
 }
 
@@ -154,7 +154,7 @@ impl Store {
             jobs.insert(new.clone(), record);
             save(&self.file, &jobs);
         }
-        History::of(&self.file.with_file_name(""), old).rename(new)
+        RunRecords::of(&self.file.with_file_name(""), old).rename(new)
     }
 
     pub(crate) fn results(&self, job: &Name) -> Results {

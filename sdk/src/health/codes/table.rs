@@ -643,7 +643,7 @@ pub(super) const TABLE: [Entry; 48] = [
             name: "MACHINE_UNCONFIRMED",
             severity: Severity::Warn,
             meaning: "The jobs were set up under another host name or on another disk. They go on in a new \
-                history, and the earlier snapshots are kept.",
+                series, and the earlier snapshots are kept.",
             metrics: &[],
             command: "farshore schedule identity",
         },

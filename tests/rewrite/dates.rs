@@ -1,4 +1,4 @@
-//! Rewritten and copied snapshots keep their place in the history.
+//! Rewritten and copied snapshots keep their dates.
 
 use super::site::Site;
 use crate::harness::runner::failed;

@@ -3,7 +3,7 @@
 
 use super::jobs::HomeMove;
 use super::state::{LastState, Wanted};
-use super::{History, Saved};
+use super::{Saved, SnapshotIndex};
 use crate::crypto::RepoKeys;
 use crate::error::Result;
 use crate::files::Meta;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Completes the attributes of a directory at or above the new home from those that it has on this machine.
 pub(crate) type LocalOwner = fn(&[u8], &mut Meta);
 
-impl History {
+impl SnapshotIndex {
     /// Applies the moves that are `wanted` or recorded. The result reads the new trees.
     pub(crate) async fn follow_moves(
         &mut self,

@@ -88,14 +88,14 @@ impl Run {
 }
 
 /// The runs of one job.
-pub struct History {
+pub struct RunRecords {
     dir: PathBuf,
     job: Name,
 }
 
-impl History {
+impl RunRecords {
     pub(super) fn of(state: &Path, job: &Name) -> Self {
-        History { dir: state.join(DIR).join(job.as_str()), job: job.clone() }
+        RunRecords { dir: state.join(DIR).join(job.as_str()), job: job.clone() }
     }
 
     pub(super) fn rename(self, new: &Name) -> Result<(), String> {
@@ -176,7 +176,7 @@ impl History {
             started_ms: SystemClock.now_ms(),
             ..Run::default()
         };
-        let recorder = Recorder { history: self, run: RefCell::new(run), log, logged: Cell::new(0), echoes };
+        let recorder = Recorder { records: self, run: RefCell::new(run), log, logged: Cell::new(0), echoes };
         recorder.update(|_| {});
         recorder
     }
@@ -184,7 +184,7 @@ impl History {
 
 /// Records a run that is in progress.
 pub(crate) struct Recorder {
-    history: History,
+    records: RunRecords,
     run: RefCell<Run>,
     log: Option<File>,
     logged: Cell<usize>,
@@ -196,7 +196,7 @@ impl Recorder {
         let mut run = self.run.borrow_mut();
         change(&mut run);
         run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
-        let [new, path] = ["new", "json"].map(|extension| self.history.path(run.number, extension));
+        let [new, path] = ["new", "json"].map(|extension| self.records.path(run.number, extension));
         let _ = fs::write(&new, crate::output::json::to_value(&*run).to_string())
             .and_then(|()| os::replace(&new, &path));
     }
@@ -265,17 +265,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_history_is_bounded_and_shows_a_killed_run() {
+    fn the_records_are_bounded_and_show_a_killed_run() {
         let state = tempfile::tempdir().unwrap();
         let job = "a".parse().unwrap();
-        let history = || History::of(state.path(), &job);
-        (0..RUNS_KEPT).for_each(|_| history().begin(Kind::Backup, false).finish(Ok(None)));
-        let last = history().begin(Kind::Backup, false);
+        let records = || RunRecords::of(state.path(), &job);
+        (0..RUNS_KEPT).for_each(|_| records().begin(Kind::Backup, false).finish(Ok(None)));
+        let last = records().begin(Kind::Backup, false);
         (0..1_000).for_each(|_| last.output(&"x".repeat(1_000)));
-        assert_eq!(history().runs().next().unwrap().result(), "running");
+        assert_eq!(records().runs().next().unwrap().result(), "running");
         last.log.as_ref().unwrap().unlock().unwrap();
-        let runs: Vec<Run> = history().runs().collect();
+        let runs: Vec<Run> = records().runs().collect();
         assert_eq!((runs.len(), runs[0].result(), runs[1].result()), (RUNS_KEPT, "failed", "good"));
-        assert!(history().log(runs[0].number).unwrap().len() < LOG_BYTES_MAX + 1_000);
+        assert!(records().log(runs[0].number).unwrap().len() < LOG_BYTES_MAX + 1_000);
     }
 }

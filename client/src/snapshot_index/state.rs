@@ -4,7 +4,7 @@ use super::layer::{Layer, Lost, Role, View};
 use super::merge::{Failure, Merge, failure, has_data, node_at};
 use super::remarks::{self, Remark, RemarkKind};
 use super::stack::{open_gaps, split};
-use super::{History, Saved, machine_of};
+use super::{Saved, SnapshotIndex, machine_of};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::source::join;
@@ -130,7 +130,7 @@ impl Saved {
     }
 }
 
-impl History {
+impl SnapshotIndex {
     /// The snapshots that pass a filter, newest first.
     fn select(&self, filter: &Filter) -> Vec<&Saved> {
         let present_name = |host: &String| {
@@ -181,11 +181,11 @@ impl History {
         trees: &Arc<dyn ChunkSource>,
         keys: &RepoKeys,
     ) -> Result<LastState> {
-        let mut history = Cow::Borrowed(self);
+        let mut index = Cow::Borrowed(self);
         if let Some(before_ms) = wanted.before_ms {
-            history.to_mut().saved.retain(|one| one.began_ms() < before_ms);
+            index.to_mut().saved.retain(|one| one.began_ms() < before_ms);
         }
-        let machine = match Vec::from_iter(history.machines(&wanted.filter))[..] {
+        let machine = match Vec::from_iter(index.machines(&wanted.filter))[..] {
             [] => {
                 let known = Vec::from_iter(self.machines(&Filter::default())).join(", ");
                 let hint = if known.is_empty() { "" } else { "; the machines are: " };
@@ -202,19 +202,19 @@ impl History {
             }
         };
         let mut state = LastState { machine: machine.into(), ..LastState::default() };
-        let mut all = history.select(&wanted.filter);
+        let mut all = index.select(&wanted.filter);
         let Filter { tags, paths, hosts } = &wanted.filter;
         state.is_unfiltered =
             tags.is_empty() && paths.is_empty() && !hosts.iter().any(|host| host.contains(':'));
         if state.is_unfiltered {
-            history.add_recovered_jobs(&mut all);
-            state.remarks.extend(history.of_absent(&all).into_iter().filter(|_| wanted.before_ms.is_none()));
+            index.add_recovered_jobs(&mut all);
+            state.remarks.extend(index.of_absent(&all).into_iter().filter(|_| wanted.before_ms.is_none()));
         }
         state.remarks.extend(remarks::of_namesakes(&all));
         for stack in split(&all) {
             // Each failure hides a path that was read, so this ends.
             while let Err(Failure { at, error }) =
-                state.add(&stack, history.layers(&stack, &wanted.lost), trees, keys).await
+                state.add(&stack, index.layers(&stack, &wanted.lost), trees, keys).await
             {
                 let Some((id, path)) = at else { return Err(error) };
                 wanted.lost.entry(id).or_default().push(path);

@@ -1,4 +1,4 @@
-//! The model of a machine's history, which restores, retention and the console share.
+//! The snapshots of a repository by machine and series, which restores, retention and the console share.
 //!
 //! This file sorts snapshots into machines and series. `layer` says what one snapshot knows of a path, and
 //! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, and `state`
@@ -87,7 +87,7 @@ pub fn source_of(info: &SnapshotInfo) -> String {
     job_of(info).map_or_else(|| Vec::from_iter(paths).join(" "), |job| format!("job {job}"))
 }
 
-/// A snapshot with its place in the history.
+/// A snapshot with its machine and owner.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Saved {
@@ -176,13 +176,13 @@ impl Saved {
 /// The snapshots of a repository.
 #[derive(Clone, Default)]
 #[non_exhaustive]
-pub struct History {
+pub struct SnapshotIndex {
     /// Oldest first.
     pub saved: Vec<Saved>,
     pub(crate) unreadable: Vec<Unreadable>,
 }
 
-impl History {
+impl SnapshotIndex {
     /// Finds the machine and the owner of each snapshot.
     pub fn new(mut saved: Vec<Saved>) -> Self {
         saved
@@ -200,7 +200,7 @@ impl History {
             BTreeMap::from_iter(saved.iter().rev().filter_map(|one| Some((one.source(), one.owner?))));
         let owners = Vec::from_iter(saved.iter().map(|one| one.owner.or(first.get(&one.source()).copied())));
         saved.iter_mut().zip(owners).for_each(|(one, owner)| one.owner = owner);
-        History { saved, unreadable: Vec::new() }
+        SnapshotIndex { saved, unreadable: Vec::new() }
     }
 
     pub(crate) async fn load(api: &dyn CatalogueApi, keys: &RepoKeys) -> Result<Self> {
@@ -221,7 +221,7 @@ impl History {
                 Err(why) => unreadable.push(Unreadable { id, committed_ms, marks, why: why.to_string() }),
             }
         }
-        Ok(History { unreadable, ..History::new(saved) })
+        Ok(SnapshotIndex { unreadable, ..SnapshotIndex::new(saved) })
     }
 
     /// The snapshots, oldest first.

@@ -1,4 +1,4 @@
-//! Reads what the history needs from the record of jobs that the command attaches to a snapshot.
+//! Reads what the index needs from the record of jobs that the command attaches to a snapshot.
 
 use crate::format::tree::name_is_sound;
 use crate::paths::overlap;

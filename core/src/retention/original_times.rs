@@ -1,4 +1,4 @@
-//! Protects imported and rewritten history. The policy is applied to two more views of the snapshots,
+//! Protects imported and rewritten snapshots. The policy is applied to two more views of the snapshots,
 //! and whatever one of them keeps stays.
 
 use super::{Candidate, Group, Policy, Reason, Verdict, evaluate};
@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const UNDATED_MS: u64 = 24 * 3_600_000;
 
 /// Like [`evaluate`], with two more safeguards. Snapshots with the same date count as one, as an
-/// original and its rewrite do. A group with undated history is also evaluated by its clients' times.
-pub fn evaluate_history(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<Verdict> {
+/// original and its rewrite do. A group with undated imports is also evaluated by its clients' times.
+pub fn evaluate_with_original_times(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<Verdict> {
     let mut verdicts = evaluate(policy, now_ms, candidates);
     for view in [candidates, &by_own_time(candidates)] {
         let mut kept = kept_by_date(policy, now_ms, view);
@@ -21,7 +21,7 @@ pub fn evaluate_history(policy: &Policy, now_ms: u64, candidates: &[Candidate]) 
     verdicts
 }
 
-/// The groups with undated history, dated by their clients' times.
+/// The groups with undated imports, dated by their clients' times.
 fn by_own_time(candidates: &[Candidate]) -> Vec<Candidate> {
     let is_undated = |c: &&Candidate| !c.partial && c.committed_ms.saturating_sub(c.label_ms) > UNDATED_MS;
     let groups: BTreeSet<Group> = candidates.iter().filter(is_undated).map(|c| c.group).collect();
@@ -69,7 +69,7 @@ mod tests {
             locked_until_ms: None,
         };
         let all: Vec<Candidate> = (0..).zip(times).map(candidate).collect();
-        let verdicts = evaluate_history(&policy.parse().unwrap(), NOW, &all);
+        let verdicts = evaluate_with_original_times(&policy.parse().unwrap(), NOW, &all);
         verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| verdict.id.0[0]).collect()
     }
 
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn undated_history_is_kept_by_its_own_times() {
+    fn undated_snapshots_are_kept_by_their_own_times() {
         let times = [5, 4, 3, 2, 1].map(|n| (NOW - n, NOW - n * 2 * DAY));
         assert_eq!(kept("daily=3", &times), [0, 2, 3, 4].into());
     }

@@ -2,7 +2,7 @@
 
 use super::layer::{Lost, Role};
 use super::stack::{last_with_a_path, open_gaps, split, witnesses};
-use super::{History, Saved};
+use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
 use farshore_core::__private::{has_collapsed, recovery_hold};
 use farshore_core::id::SnapshotId;
@@ -118,7 +118,7 @@ pub(super) fn fork<'a>(newest_first: &[&'a Saved], head: &Saved) -> Option<&'a S
         .rfind(|one| one.series() == head.series() && (since_ms..=head.date_ms).contains(&one.date_ms))
 }
 
-impl History {
+impl SnapshotIndex {
     /// The holds on the snapshots of these machines. `recovered_ms` is a recovery that no snapshot records yet.
     pub(crate) fn holds(
         &self,

@@ -15,7 +15,7 @@
 
 use super::jobs::RecordedJob;
 use super::layer::{Cause, Layer, Lost, Role, View};
-use super::{History, Saved};
+use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
 use crate::paths::PathMap;
 use farshore_core::retention::BackupResult;
@@ -49,7 +49,7 @@ pub(super) fn by_series<'a>(all: &[&'a Saved]) -> Vec<Vec<&'a Saved>> {
     series.into_values().collect()
 }
 
-impl History {
+impl SnapshotIndex {
     /// The role of a series' newest snapshot. A job is retired once the record of its file lacks it.
     pub(super) fn role(&self, head: &Saved) -> Role {
         let Some(job) = head.job() else { return Role::Manual };

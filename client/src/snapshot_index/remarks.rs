@@ -4,7 +4,7 @@ use super::holds::{Suspect, fork, suspect};
 use super::layer::{Cause, Layer, Role, View};
 use super::merge::node_at;
 use super::stack::{Choice, OpenGap, by_series, last_with_a_path};
-use super::{History, Saved, machine_of, source_of};
+use super::{Saved, SnapshotIndex, machine_of, source_of};
 use crate::format::{ChunkSource, Node};
 use crate::paths::{PathMap, overlap};
 use farshore_core::id::SnapshotId;
@@ -224,7 +224,7 @@ pub(super) fn of_namesakes(all: &[&Saved]) -> Vec<Remark> {
     heads.iter().filter_map(remarks).flatten().map(Remark::unsettled).collect()
 }
 
-impl History {
+impl SnapshotIndex {
     /// The jobs that have no snapshot, and the newer snapshots that cannot be opened.
     pub(super) fn of_absent(&self, all: &[&Saved]) -> Vec<Remark> {
         let mut remarks = Vec::new();

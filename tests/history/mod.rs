@@ -1,6 +1,0 @@
-//! History that is dated, rewritten, erased and repaired.
-
-mod dates;
-mod erase;
-mod repair;
-mod site;
