@@ -1,4 +1,4 @@
-//! Prepares the backup of a running system: surveys its mounts, takes file system snapshots, and records the
+//! Prepares the backup of a running system: plans its mounts, takes file system snapshots, and records the
 //! layout of its disks.
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local system, which is not simulated")]
 
@@ -6,9 +6,9 @@ mod btrfs;
 mod journal;
 mod layout;
 mod lvm;
+mod mount_plan;
 mod program;
 mod snapshots;
-mod survey;
 
 use crate::error::{Error, Result};
 use crate::files::RealSource;
@@ -20,11 +20,11 @@ use crate::wording::{name_some, shell_quoted};
 use farshore_core::host::real::Processors;
 use farshore_core::host::{Host, random, waiting};
 use farshore_core::id::hex;
+use mount_plan::{Fate, MountPlan};
 use snapshots::{Method, Snapshots};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use survey::{Fate, Survey};
 
 /// What a backup of local files knows of the system. Dropping it removes the snapshots.
 #[derive(Default)]
@@ -55,28 +55,28 @@ impl System {
         let id = hex(&random::<8>(&*host.entropy));
         let prepare = move || {
             journal::sweep(&*progress);
-            let survey = Survey::take(&source, sources);
+            let plan = MountPlan::read(&source, sources);
             let accounts = Accounts::read("/").names;
             let mut system =
-                System { skipped: survey.skipped_disks(), accounts, layout, frozen_ms, ..System::default() };
+                System { skipped: plan.skipped_disks(), accounts, layout, frozen_ms, ..System::default() };
             let mut redirects = Redirects::default();
             if frozen_ms.is_some() {
-                let taken = Snapshots::take(&survey, &id, &mut redirects, progress.clone());
+                let taken = Snapshots::take(&plan, &id, &mut redirects, progress.clone());
                 system.snapshots = Some(Arc::new(taken.map_err(cannot_snapshot)?));
-                let survey = &survey;
-                let live = |method| survey.regions().filter(move |path| Method::of(survey, path) == method);
+                let plan = &plan;
+                let live = |method| plan.regions().filter(move |path| Method::of(plan, path) == method);
                 if let Some(paths) = name_some(live(Method::AcceptedLive).map(Path::display)) {
                     progress.event(Event::Notice {
                         text: &format!("read live, without a file system snapshot: {paths}"),
                     });
                 }
-                system.live().extend(live(Method::Live).filter_map(|path| survey.recorded(path)));
+                system.live().extend(live(Method::Live).filter_map(|path| plan.recorded(path)));
             }
-            if let Some(why) = &survey.table_error {
+            if let Some(why) = &plan.table_error {
                 let text = &format!("{why}; kernel file systems and skipped disks go unnoticed");
                 progress.event(Event::Notice { text });
             }
-            source.set_mounts(survey.table, redirects);
+            source.set_mounts(plan.table, redirects);
             Ok(system)
         };
         waiting(&*host.compute, prepare).await
@@ -113,27 +113,26 @@ fn cannot_snapshot(error: std::io::Error) -> Error {
     Error::local("cannot take a file system snapshot", error)
 }
 
-fn survey(sources: Sources) -> Survey {
-    Survey::take(&RealSource::new(Arc::new(Processors::new())).leading_to(&sources.paths), sources)
+fn plan_mounts(sources: Sources) -> MountPlan {
+    MountPlan::read(&RealSource::new(Arc::new(Processors::new())).leading_to(&sources.paths), sources)
 }
 
 /// Whether a backup of this absolute path could read all of it from file system snapshots. It blocks.
 pub fn can_snapshot(path: &[u8]) -> bool {
-    let survey = survey(Sources { paths: vec![path.into()], ..Sources::default() });
-    snapshots::check(&survey).is_ok()
-        && survey.regions().all(|path| Method::of(&survey, path) != Method::Live)
+    let plan = plan_mounts(Sources { paths: vec![path.into()], ..Sources::default() });
+    snapshots::check(&plan).is_ok() && plan.regions().all(|path| Method::of(&plan, path) != Method::Live)
 }
 
 /// A line for each mount below the paths, which says whether a backup saves it. Fails if it needs file system
 /// snapshots and cannot have any. It blocks.
 pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
-    let survey = survey(sources);
-    let uses_snapshots = survey.sources.uses_snapshots;
+    let plan = plan_mounts(sources);
+    let uses_snapshots = plan.sources.uses_snapshots;
     if uses_snapshots {
-        snapshots::check(&survey).map_err(cannot_snapshot)?;
+        snapshots::check(&plan).map_err(cannot_snapshot)?;
     }
-    let lines = survey.notable().map(|(mount, fate)| {
-        let verdict = match (fate, uses_snapshots.then(|| Method::of(&survey, &mount.point))) {
+    let lines = plan.notable().map(|(mount, fate)| {
+        let verdict = match (fate, uses_snapshots.then(|| Method::of(&plan, &mount.point))) {
             (Fate::Saved, None) => "saved",
             (Fate::Saved, Some(Method::Btrfs | Method::Lvm)) => "saved from a snapshot",
             (Fate::Saved, Some(Method::AcceptedLive)) => "saved live",
@@ -146,19 +145,19 @@ pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
         };
         format!("{} ({}): {verdict}", mount.point.display(), mount.fs_type)
     });
-    let is_btrfs = |path: &&Path| survey.table.holder(path).is_some_and(|mount| mount.fs_type == "btrfs");
-    let nested = survey.regions().filter(|_| survey.sources.one_file_system).find(is_btrfs).map(|path| {
+    let is_btrfs = |path: &&Path| plan.table.holder(path).is_some_and(|mount| mount.fs_type == "btrfs");
+    let nested = plan.regions().filter(|_| plan.sources.one_file_system).find(is_btrfs).map(|path| {
         format!(
             "Nested subvolumes are NOT saved unless they are among the paths; see btrfs subvolume list {}",
             shell_quoted(path)
         )
     });
-    Ok(lines.chain(nested).chain(survey.table_error.clone()).collect())
+    Ok(lines.chain(nested).chain(plan.table_error.clone()).collect())
 }
 
 /// The mount points below the paths that a backup does not enter. It blocks.
 pub fn unread_mounts(sources: Sources) -> Vec<PathBuf> {
-    survey(sources)
+    plan_mounts(sources)
         .fates
         .into_iter()
         .filter(|(_, fate)| *fate != Fate::Saved)

@@ -1,7 +1,7 @@
 //! Takes the file system snapshots of one backup. All are planned first, so that they follow each other closely.
 
 use super::journal::{self, Journal, Record};
-use super::survey::{Fate, Survey};
+use super::mount_plan::{Fate, MountPlan};
 use super::{btrfs, lvm, program};
 use crate::files::mounts::{MountEntry, is_snapshot_name};
 use crate::files::real_source::view::{Place, Redirects};
@@ -28,9 +28,9 @@ pub(super) enum Method {
 }
 
 impl Method {
-    pub fn of(survey: &Survey, region: &Path) -> Self {
+    pub fn of(plan: &MountPlan, region: &Path) -> Self {
         // A snapshot would show other owners than an id-mapped mount does.
-        match survey
+        match plan
             .table
             .holder(region)
             .filter(|mount| !mount.options.split(',').any(|option| option == "idmapped"))
@@ -38,8 +38,8 @@ impl Method {
             Some(mount) if mount.is_read_only && mount.is_local() => Method::AcceptedLive,
             Some(mount) if mount.fs_type == "btrfs" => Method::Btrfs,
             Some(mount) if lvm::supports(mount) => Method::Lvm,
-            Some(mount) if mount.is_transient() && !survey.roots.contains_key(region) => Method::AcceptedLive,
-            _ if ACCEPTED_POINTS.map(Path::new).contains(&region) || survey.is_accepted(region) => {
+            Some(mount) if mount.is_transient() && !plan.roots.contains_key(region) => Method::AcceptedLive,
+            _ if ACCEPTED_POINTS.map(Path::new).contains(&region) || plan.is_accepted(region) => {
                 Method::AcceptedLive
             }
             _ => Method::Live,
@@ -56,15 +56,15 @@ impl Method {
 }
 
 /// Fails if this process can take no snapshot of the sources.
-pub(super) fn check(survey: &Survey) -> io::Result<()> {
-    if let Some(why) = &survey.table_error {
+pub(super) fn check(plan: &MountPlan) -> io::Result<()> {
+    if let Some(why) = &plan.table_error {
         return Err(io::Error::other(why.clone()));
     }
-    let Some(program) = survey.regions().find_map(|region| Method::of(survey, region).program()) else {
-        if let Some(missing) = survey.roots.keys().find(|root| matches!(root.try_exists(), Ok(false))) {
+    let Some(program) = plan.regions().find_map(|region| Method::of(plan, region).program()) else {
+        if let Some(missing) = plan.roots.keys().find(|root| matches!(root.try_exists(), Ok(false))) {
             return Err(io::Error::other(format!("{} does not exist", missing.display())));
         }
-        let paths = name_some(survey.regions().map(Path::display)).unwrap_or_default();
+        let paths = name_some(plan.regions().map(Path::display)).unwrap_or_default();
         return Err(io::Error::other(format!(
             "not on a writable Btrfs, nor on ext4 or XFS directly on LVM: {paths}"
         )));
@@ -104,26 +104,26 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     pub fn take(
-        survey: &Survey,
+        plan: &MountPlan,
         id: &str,
         redirects: &mut Redirects,
         progress: Arc<dyn Progress>,
     ) -> io::Result<Self> {
-        check(survey)?;
+        check(plan)?;
         let mut this = Snapshots { journal: Journal::create(id)?, all: Vec::new(), progress };
         let places = &mut redirects.places;
-        places.extend(survey.fates.keys().map(|point| (point.clone(), Place::Skipped)));
+        places.extend(plan.fates.keys().map(|point| (point.clone(), Place::Skipped)));
         let mut by_device = BTreeMap::<&str, Regions>::new();
-        for region in survey.regions() {
-            match survey.table.holder(region).filter(|_| Method::of(survey, region).program().is_some()) {
+        for region in plan.regions() {
+            match plan.table.holder(region).filter(|_| Method::of(plan, region).program().is_some()) {
                 Some(mount) => by_device.entry(&mount.device).or_default().push((region.into(), mount)),
                 None => _ = places.insert(region.into(), Place::Live),
             }
         }
         for regions in by_device.into_values() {
             let first = regions[0].0.clone();
-            let planned = match Method::of(survey, &first) {
-                Method::Btrfs => this.plan_btrfs(survey, regions, places),
+            let planned = match Method::of(plan, &first) {
+                Method::Btrfs => this.plan_btrfs(plan, regions, places),
                 _ => this.plan_lvm(regions, places),
             };
             planned.map_err(at(&first))?;
@@ -151,7 +151,7 @@ impl Snapshots {
 
     fn plan_btrfs<'a>(
         &mut self,
-        survey: &'a Survey,
+        plan: &'a MountPlan,
         mut regions: Regions<'a>,
         places: &mut BTreeMap<PathBuf, Place>,
     ) -> io::Result<()> {
@@ -171,9 +171,9 @@ impl Snapshots {
             let nested =
                 nested.filter(|rest| !rest.as_os_str().is_empty()).map(|rest| mount.point.join(rest));
             for path in
-                nested.filter(|path| survey.table.holder(path).is_some_and(|on| on.point == mount.point))
+                nested.filter(|path| plan.table.holder(path).is_some_and(|on| on.point == mount.point))
             {
-                match survey.fate(&path, true) {
+                match plan.fate(&path, true) {
                     Some(Fate::Saved) => regions.push((path, mount)),
                     Some(_) => _ = places.insert(path, Place::Skipped),
                     None => {}

@@ -379,7 +379,7 @@ async fn wrong_records_are_named_and_never_panic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_asked_is_nothing_read() {
+async fn no_range_or_an_empty_one_gives_no_bytes() {
     let s = setup(100);
     assert!(s.ranges(&[]).await.unwrap().bytes.is_empty());
     assert_eq!(s.ranges(&[PackRange { offset: 100, len: 0 }]).await.unwrap().bytes, [Bytes::new()]);

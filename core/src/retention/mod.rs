@@ -1,8 +1,10 @@
-//! Decides which snapshots a retention policy keeps, and why. Pure, so `forget` on the client and
-//! automatic retention on a node agree.
+//! Decides which snapshots a retention policy keeps, and why. Pure. `forget` on the client and automatic
+//! retention on a node both start from this verdict, and then keep further snapshots that a restore needs:
+//! the node by their labels (`lineage.rs`), and the client by their contents
+//! (`client/src/snapshot_index/holds.rs`). docs/one-machine/retention.md lists all safeguards.
 //!
-//! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. Five
-//! additions only ever keep more:
+//! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. This
+//! module's additions only ever keep more:
 //! - Incomplete and failed backups displace no better one (`result.rs`).
 //! - Suspect snapshots use up no counts (`suspect.rs`).
 //! - The last verified snapshot of a group is kept.

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_useful_stores_are_counted() {
+    fn the_count_of_needed_stores_prefers_those_with_most_missing_shards() {
         assert_eq!(needed(&[(2, "aabb")]), 1);
         assert_eq!(needed(&[(3, "abcde")]), 3);
         assert_eq!(needed(&[(1, "ab"), (1, "bc"), (1, "bd")]), 1);

@@ -117,7 +117,7 @@ pub fn next_voters_for(
         let node = nodes.iter().find(|node| node.id == *id);
         node.map_or(Grade::Fit, |node| grade(node.state))
     };
-    // A lost node may have only lost its store. The step may need its vote, which a retired one cannot give.
+    // Remove retired voters first, because a lost node may have lost only its store, and still vote.
     let is_retired =
         |id: &NodeId| nodes.iter().any(|node| node.id == *id && node.state == NodeState::Retired);
     let worst = voters.difference(&wanted).max_by_key(|id| (grade_of(id), is_retired(id))).copied();

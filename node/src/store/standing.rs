@@ -42,7 +42,8 @@ pub(crate) struct Fork {
 }
 
 impl Standing {
-    /// An old catalogue that could export or take a backup would turn a rollback into a fork.
+    /// False while the catalogue may be a rolled-back copy. An export or a backup would then start a
+    /// second history.
     pub fn permits_writes(&self) -> bool {
         matches!(self, Standing::Current | Standing::Undecided | Standing::Forked(_))
     }

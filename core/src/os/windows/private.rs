@@ -42,8 +42,8 @@ pub fn user_sid() -> io::Result<String> {
     }
 }
 
-/// The list inherits nothing, and what is created in a directory inherits it.
-fn with_own_list<T>(create: impl FnOnce(&SECURITY_ATTRIBUTES) -> io::Result<T>) -> io::Result<T> {
+/// Passes a protected DACL for this user alone. What is created in a directory inherits it.
+fn with_owner_only_acl<T>(create: impl FnOnce(&SECURITY_ATTRIBUTES) -> io::Result<T>) -> io::Result<T> {
     let text = wide(format!("D:P(A;OICI;FA;;;{})", user_sid()?));
     let mut attributes =
         SECURITY_ATTRIBUTES { nLength: size_of::<SECURITY_ATTRIBUTES>() as u32, ..Default::default() };
@@ -70,25 +70,25 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), create_private_dir)?;
     let path = wide(verbatim(dir)?);
     // SAFETY: the path ends with a NUL, and the attributes are valid during the call.
-    let created = with_own_list(|list| check(unsafe { CreateDirectoryW(path.as_ptr(), list) }));
+    let created = with_owner_only_acl(|acl| check(unsafe { CreateDirectoryW(path.as_ptr(), acl) }));
     if dir.is_dir() { Ok(()) } else { created }
 }
 
 pub fn create_private(path: &Path, must_be_new: bool) -> io::Result<File> {
-    // An existing file would keep its list.
+    // An existing file would keep its ACL.
     match (!must_be_new).then(|| fs::remove_file(path)) {
         Some(Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let name = wide(verbatim(path)?);
     // SAFETY: the name ends with a NUL, the attributes are valid during the call, and the handle is ours.
-    let file = with_own_list(|list| unsafe {
+    let file = with_owner_only_acl(|acl| unsafe {
         let share = FILE_SHARE_READ | FILE_SHARE_DELETE;
         let file = CreateFileW(
             name.as_ptr(),
             GENERIC_WRITE,
             share,
-            list,
+            acl,
             CREATE_NEW,
             FILE_ATTRIBUTE_NORMAL,
             null_mut(),

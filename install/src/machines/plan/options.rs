@@ -45,7 +45,7 @@ pub(super) fn apply(given: &GivenNode, config: &mut NodeConfig) -> Result<Option
     let old = config.check()?;
     let current = bucket::of_config(&config.to_string())?;
     let (store, keys) = given_bucket(given, current.as_ref())?.unzip();
-    if let Some(fact) = fixed_difference(given, &old, current.as_ref(), store.as_ref()) {
+    if let Some(fact) = immutable_conflict(given, &old, current.as_ref(), store.as_ref()) {
         let name = &old.name;
         return Err(Exit::failure(format!(
             "{} is node {name}, which {fact}. That cannot change; to replace it, give another directory and \
@@ -67,8 +67,8 @@ pub(super) fn apply(given: &GivenNode, config: &mut NodeConfig) -> Result<Option
     Ok(keys.flatten())
 }
 
-/// What contradicts the options, and would need shards to move.
-fn fixed_difference(
+/// Describes the node's region, role or store, if the options would change it. None of these can change.
+fn immutable_conflict(
     given: &GivenNode,
     old: &Config,
     current: Option<&Store>,

@@ -20,8 +20,8 @@ pub(super) enum Fate {
     Beyond,
 }
 
-/// Its paths are live ones, without links.
-pub(super) struct Survey {
+/// The mounts at and below the sources, by resolved path, and what the backup does with each.
+pub(super) struct MountPlan {
     /// Empty if it cannot be read, as in a chroot without `/proc`.
     pub table: MountTable,
     pub table_error: Option<String>,
@@ -32,8 +32,8 @@ pub(super) struct Survey {
     pub fates: BTreeMap<PathBuf, Fate>,
 }
 
-impl Survey {
-    pub fn take(source: &RealSource, mut sources: Sources) -> Self {
+impl MountPlan {
+    pub fn read(source: &RealSource, mut sources: Sources) -> Self {
         let paths = std::mem::take(&mut sources.paths).into_iter();
         let roots = BTreeMap::from_iter(paths.filter_map(|path| {
             Some((source.resolve(&path).ok()?, sources.recorded_as.clone().unwrap_or(path)))
@@ -45,16 +45,16 @@ impl Survey {
         let table = MountTable::read();
         let table_error =
             table.as_ref().err().map(|why| format!("cannot read the mount table in /proc: {why}"));
-        Survey { table_error, ..Self::new(table.unwrap_or_default(), roots, sources) }
+        MountPlan { table_error, ..Self::new(table.unwrap_or_default(), roots, sources) }
     }
 
     fn new(table: MountTable, roots: BTreeMap<PathBuf, Vec<u8>>, sources: Sources) -> Self {
-        let mut survey = Survey { table, table_error: None, sources, roots, fates: BTreeMap::new() };
-        for mount in survey.table.iter() {
-            let fate = survey.fate(&mount.point, survey.table.is_boundary(mount));
-            survey.fates.extend(fate.map(|fate| (mount.point.clone(), fate)));
+        let mut plan = MountPlan { table, table_error: None, sources, roots, fates: BTreeMap::new() };
+        for mount in plan.table.iter() {
+            let fate = plan.fate(&mount.point, plan.table.is_boundary(mount));
+            plan.fates.extend(fate.map(|fate| (mount.point.clone(), fate)));
         }
-        survey
+        plan
     }
 
     /// The innermost source that holds a path, and the path as the backup records it.
@@ -146,9 +146,9 @@ mod tests {
         );
         let roots = BTreeMap::from(["/", "/var"].map(|path| (path.into(), path.into())));
         let excludes = PatternList::new([&Pattern::exactly(b"/old")]);
-        let survey =
-            Survey::new(table, roots, Sources { excludes, one_file_system: true, ..Sources::default() });
-        assert_eq!(survey.skipped_disks(), [&b"/users"[..], b"/users/usb"]);
-        assert_eq!(Vec::from_iter(survey.regions()), ["/", "/var", "/bound"].map(Path::new));
+        let plan =
+            MountPlan::new(table, roots, Sources { excludes, one_file_system: true, ..Sources::default() });
+        assert_eq!(plan.skipped_disks(), [&b"/users"[..], b"/users/usb"]);
+        assert_eq!(Vec::from_iter(plan.regions()), ["/", "/var", "/bound"].map(Path::new));
     }
 }
