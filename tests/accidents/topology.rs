@@ -2,7 +2,7 @@
 
 use crate::harness::runner::{assert_restores, bare, passed};
 use crate::harness::up::Up;
-use crate::harness::{json_line, temp_dir, wait_for};
+use crate::harness::{WAIT, json_line, temp_dir, wait_for};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,7 @@ fn back_up(up: &Up, work: &Path, name: &str) -> PathBuf {
 /// Waits until every pack is re-encoded. Returns the policy and its scheme.
 fn settled_policy(up: &Up, repo: &str) -> String {
     let output =
-        up.command().env("FARSHORE_REPOSITORY", repo).args(["policy", "--wait", "90s", "--json"]).output();
+        up.command().env("FARSHORE_REPOSITORY", repo).args(["policy", "--wait", WAIT, "--json"]).output();
     let policy = json_line(&passed(output.unwrap()), "policy");
     format!("{} {}+{}", policy["survive"].as_str().unwrap(), policy["scheme"]["k"], policy["scheme"]["m"])
 }

@@ -1,14 +1,14 @@
 //! A cluster in which one region stores its shards in buckets, on servers that tests/buckets.py
 //! starts. It must survive a region outage, a corrupt object and a missing object.
 
-use crate::harness::{Dev, farshore, json_line, temp_dir};
+use crate::harness::{Dev, WAIT, deadline, farshore, json_line, temp_dir};
 use farshore_core::host::Disk;
 use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A node's prefix in a bucket, opened as the node opens it.
 struct Bucket {
@@ -114,9 +114,9 @@ fn scrub(dev: &Dev) -> Value {
 
 /// Scrubs until no shard is bad or missing.
 fn heals(dev: &Dev) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = deadline();
     loop {
-        dev.ok(&["cluster", "status", "--wait", "60s"]);
+        dev.ok(&["cluster", "status", "--wait", WAIT]);
         let summary = scrub(dev);
         if (&summary["bad"], &summary["missing"]) == (&Value::from(0), &Value::from(0)) {
             return;
@@ -175,7 +175,7 @@ fn a_region_of_bucket_nodes_beside_regions_of_directories() {
     // After a restart the nodes find their shards in the buckets.
     dev.kill_all();
     dev.restart();
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
 
     // Flip a bit in one bucket, and delete an object from the other.
     let mut rotten = s3.read(&s3.large());
@@ -190,6 +190,6 @@ fn a_region_of_bucket_nodes_beside_regions_of_directories() {
     dev.ok(&["check", "--read-data"]);
 
     refuses_the_other_prefix(&mut dev, work);
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     dev.stop();
 }

@@ -5,8 +5,9 @@ use crate::cluster::up::{bucket, from_stores};
 use crate::harness::objects::{Object, Objects};
 use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
-use crate::harness::temp_dir;
 use crate::harness::up::Up;
+use crate::harness::{WAIT, temp_dir, wait_for};
+use axum::http::StatusCode;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -60,7 +61,19 @@ fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
 }
 
 #[test]
+fn an_outage_of_503s_fails_no_backup() {
+    back_up_during_503s(Duration::ZERO);
+}
+
+/// `object_store` counts its retries on the real clock.
+#[test]
+#[ignore = "takes half a minute: .ci/long slow"]
 fn thirty_seconds_of_503_fail_no_backup() {
+    back_up_during_503s(Duration::from_secs(30));
+}
+
+/// The outage lasts until each backup has met it, and at least for this long.
+fn back_up_during_503s(outage_min: Duration) {
     let work = temp_dir();
     let store = S3::start();
     let source = Objects::start();
@@ -72,17 +85,32 @@ fn thirty_seconds_of_503_fail_no_backup() {
         .bucket()
         .objects
         .extend((0..20).map(|number| (format!("k{number}"), Object::of(format!("{number}")))));
-    let until = Some(Instant::now() + Duration::from_secs(30));
-    (store.contents().throttled_until, source.bucket().throttled_until) = (until, until);
     // Exit code 14: a node may not be marked as up again yet.
     let saved = |output: Output| assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+    let began = Instant::now();
+    store.contents().fails_with = Some(StatusCode::SERVICE_UNAVAILABLE);
+    source.bucket().is_throttled = true;
+    let log = work.join("backup.log");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             saved(up.command().envs(source.variables()).args(["backup", "s3://b"]).output().unwrap())
         });
-        // By now the nodes count as down.
-        std::thread::sleep(Duration::from_secs(9));
-        saved(up.run(&["backup", "source"]));
+        wait_for("the source has refused a read", || {
+            source.bucket().requests.iter().any(|(_, key)| key.starts_with('k'))
+        });
+        up.until("the nodes count as down", |status| {
+            status["nodes"].as_array().unwrap().iter().any(|node| node["state"] == "down")
+        });
+        let stderr = fs::File::create(&log).unwrap();
+        scope.spawn(|| saved(up.command().args(["backup", "source"]).stderr(stderr).output().unwrap()));
+        wait_for("the second backup waits", || {
+            let t = fs::read_to_string(&log).unwrap();
+            eprintln!("DBG {t}");
+            t.contains("wait")
+        });
+        std::thread::sleep(outage_min.saturating_sub(began.elapsed()));
+        store.contents().fails_with = None;
+        source.bucket().is_throttled = false;
     });
     assert_eq!(passed(up.run(&["ls", "--path", "s3://b", "latest"])).matches("/s3/b/k").count(), 20);
     saved(up.run(&["backup", "source"]));
@@ -98,7 +126,7 @@ fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
     let up = Up::start(work, "home/shore", &["a/x=link/a", "b/x=b"]);
     up.init();
     let shared = "a/x, b/x are on one file system";
-    failed(up.run(&["cluster", "status", "--wait", "120s"]), 0, shared);
+    failed(up.run(&["cluster", "status", "--wait", WAIT]), 0, shared);
     assert!(up.log().contains(shared) && passed(up.run(&["doctor"])).contains(shared));
 
     let copy =

@@ -1,7 +1,7 @@
 //! Browsing a snapshot with `dump` and `mount`, checked by external programs.
 
 use crate::harness::{
-    Mounted, Repo, compare, farshore, json_line, noise, send_signal, temp_dir, tree_differences,
+    Mounted, Repo, compare, deadline, farshore, json_line, noise, send_signal, temp_dir, tree_differences,
 };
 use farshore_client::testing::skip;
 use rustix::fs::{FileType, Mode, XattrFlags, getxattr, lgetxattr, mknodat, setxattr};
@@ -207,7 +207,7 @@ fn mounts(repo: &Repo, source: &Path, work: &Path, id: &str) {
     // A snapshot saved while mounted appears and becomes `latest`.
     fs::write(source.join("later"), b"new").unwrap();
     repo.ok(&["backup", source.to_str().unwrap(), "--host", "here"]);
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = deadline();
     while !at.join("snapshots/latest").join(below).join("later").exists() {
         assert!(Instant::now() < deadline, "the new snapshot does not appear");
         std::thread::sleep(Duration::from_millis(100));

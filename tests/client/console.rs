@@ -2,7 +2,7 @@
 //! browser are in `tests/console/`.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::{Dev, farshore, temp_dir, wait_for, wait_up_to};
+use crate::harness::{Dev, farshore, temp_dir, wait_for};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use farshore_sdk::on_demand::is_running;
 use serde_json::Value;
@@ -154,7 +154,7 @@ fn the_service_needs_its_password_and_keeps_no_cluster_running() {
     let is_connected =
         || String::from_utf8(console.ask("GET /", &login).1).unwrap().contains("stores working");
     wait_for("a page starts the cluster", is_connected);
-    wait_up_to(180, "the cluster stops", || !is_running(&home.cluster()));
+    wait_for("the cluster stops", || !is_running(&home.cluster()));
     wait_for("a page starts it again", is_connected);
     home.ok(&["ui", "--uninstall"]);
     assert!(console.ask("GET /", &login).0.starts_with("HTTP/1.1 401"));

@@ -2,7 +2,7 @@
 //! attribute. Also covers archives, mounts, SIGKILL and changes that are hard to detect.
 
 use crate::harness::compare::{Except, allocated_blocks, assert_same, assert_same_lines, describe};
-use crate::harness::{Dev, attributes, farshore, json_line, succeed};
+use crate::harness::{Dev, attributes, deadline, farshore, json_line, succeed};
 use farshore_client::format::{RepoConfig, config::ChunkSizes};
 use serde_json::Value;
 use std::fs;
@@ -264,7 +264,7 @@ fn a_backup_that_was_killed_is_not_sent_again() {
 
 /// Waits until no session is open and all unreferenced packs are deleted.
 fn collect(dev: &Dev) {
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = deadline();
     loop {
         let left = json_line(&dev.ok(&["prune", "--json"]), "summary");
         if ["sessions", "dead", "condemned", "in_use"].iter().all(|what| left[what] == 0) {

@@ -11,13 +11,17 @@ use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 
 /// A webhook server that records the path and body of each request. The path selects its answer.
 pub struct Receiver {
     pub url: String,
     requests: Arc<Mutex<Vec<(String, String)>>>,
+    holds: mpsc::Sender<Hold>,
 }
+
+/// Delays an answer until its sender is dropped.
+type Hold = mpsc::Receiver<()>;
 
 impl Receiver {
     pub fn start() -> Self {
@@ -25,10 +29,21 @@ impl Receiver {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let requests = Arc::default();
         let recorded = Arc::clone(&requests);
+        let (holds, held) = mpsc::channel();
         std::thread::spawn(move || {
-            listener.incoming().flatten().for_each(|stream| drop(serve(stream, &recorded)))
+            listener
+                .incoming()
+                .flatten()
+                .for_each(|stream| drop(serve(stream, &recorded, held.try_recv().ok())))
         });
-        Receiver { url, requests }
+        Receiver { url, requests, holds }
+    }
+
+    /// Delays the answer to the next request until the result is dropped. `/slow` accepts only such a request.
+    pub fn hold_next(&self) -> mpsc::Sender<()> {
+        let (release, hold) = mpsc::channel();
+        self.holds.send(hold).unwrap();
+        release
     }
 
     /// The bodies that were posted to a path.
@@ -55,7 +70,11 @@ impl Receiver {
     }
 }
 
-fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io::Result<()> {
+fn serve(
+    stream: TcpStream,
+    requests: &Mutex<Vec<(String, String)>>,
+    hold: Option<Hold>,
+) -> std::io::Result<()> {
     let mut reader = BufReader::new(&stream);
     let head: Vec<String> =
         (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
@@ -71,14 +90,14 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
         "/secret/moved" => ("302 Found\r\nlocation: /json", ""),
         "/secret/unknown" => ("200 OK", "OK (not found)"),
         "/shaky" if requests.iter().all(|request| request.0 != path) => ("503 Unavailable", ""),
-        "/slow" if requests.len() < 2 => ("503 Unavailable", ""),
-        "/slow" => {
-            std::thread::sleep(std::time::Duration::from_secs(5));
-            ("200 OK", "OK")
-        }
+        "/slow" if hold.is_none() => ("503 Unavailable", ""),
         _ => ("200 OK", "OK"),
     };
     requests.push((path.into(), String::from_utf8(body).unwrap()));
+    drop(requests);
+    if let Some(hold) = hold {
+        _ = hold.recv();
+    }
     write!(
         &stream,
         "HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{answer}",

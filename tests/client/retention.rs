@@ -1,7 +1,7 @@
 //! Retention with the real binary: policies, the trash, locks, stored policies and garbage
 //! collection.
 
-use crate::harness::{Dev, farshore, json_line, noise, temp_dir};
+use crate::harness::{Dev, deadline, farshore, json_line, noise, temp_dir};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -171,7 +171,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     assert_eq!(stored["text"], "keep 1 latest snapshots and all snapshots with tags [x]");
     assert!(stored["policy"].as_str().unwrap().starts_with("last=1 tag="), "{stored}");
     let wanted = vec![made[0].clone(), made[2].clone(), lone.clone()];
-    let deadline = Instant::now() + Duration::from_secs(180);
+    let deadline = deadline();
     while snapshots(&dev) != wanted {
         assert!(Instant::now() < deadline, "{:?}, not {wanted:?}", snapshots(&dev));
         std::thread::sleep(Duration::from_millis(500));
@@ -194,7 +194,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let packs = value(&dev, &["prune"])["packs"].as_u64().unwrap();
     dev.ok(&["forget", &lone, "--purge"]);
     dev.fails(&["undelete", &lone], 1, "no snapshot in the trash matches");
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = deadline();
     while value(&dev, &["prune", "--dry-run"])["packs"].as_u64().unwrap() >= packs {
         assert!(Instant::now() < deadline, "nothing was collected");
         dev.ok(&["prune"]);

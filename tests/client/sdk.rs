@@ -5,7 +5,7 @@
 mod nightly;
 
 use crate::harness::home::Home;
-use crate::harness::{farshore, temp_dir};
+use crate::harness::{admit, farshore, temp_dir};
 use farshore_client::keys::KdfParams;
 use farshore_sdk::health::{Code, Subject, Verdict};
 use farshore_sdk::{
@@ -20,6 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 const STORES: [&str; 3] = ["a/x=a", "b/x=b", "c/x=c"];
 
 fn three_stores(dir: &Path) -> EmbeddedOptions {
+    admit();
     let add = |options: EmbeddedOptions, name| options.store(&format!("{name}/x"), dir.join(name));
     ["a", "b", "c"].into_iter().fold(Embedded::at(dir.join("state")), add)
 }
@@ -88,7 +89,7 @@ async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(180), stopped).await.expect("it stops");
+    tokio::time::timeout(farshore_core::__private::testing::HANG_LIMIT, stopped).await.expect("it stops");
 }
 
 #[tokio::test]
@@ -208,6 +209,7 @@ async fn strict_calls_fail_for_one_path_and_every_error_has_a_kind() {
     let work = temp_dir();
     let [state, a, b, file, typo, back] =
         ["state", "a", "b", "file", "typo", "back"].map(|name| work.path().join(name));
+    admit();
     let cluster = Embedded::at(state).store("a/x", a).store("b/x", b).start().await.unwrap();
     let open = |secret| cluster.client().open_or_create("main", secret, Default::default());
     assert!(open("").await.err().unwrap().to_string().contains("passphrase is empty"));

@@ -1,7 +1,7 @@
 //! Corrupts a voter's replica on disk. The node must give up its vote and resync, and never serve
 //! wrong data. `node rejoin` does the same by hand.
 
-use crate::harness::{Dev, farshore, json_line, temp_dir, tree_differences};
+use crate::harness::{Dev, deadline, farshore, json_line, temp_dir, tree_differences};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
         }
         let _ = fs::remove_dir_all(dir.join("catalogue.damaged"));
         dev.start_node(&voter);
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let deadline = deadline();
         while round < 4 && (!dir.join("catalogue.damaged").exists() || dir.join("raft/damaged").exists()) {
             assert!(Instant::now() < deadline, "round {round}: {voter} does not give its replica up");
             // The node may detect the damage only at run time and exit. Restart it, as a supervisor

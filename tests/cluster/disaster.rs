@@ -1,7 +1,9 @@
 //! Disaster recovery with real processes: losing every catalogue replica, and losing a majority of
 //! the voters.
 
-use crate::harness::{Dev, farshore, json_line, noise, succeed, temp_dir, tree_differences, wait_for};
+use crate::harness::{
+    Dev, WAIT, deadline, farshore, json_line, noise, succeed, temp_dir, tree_differences, wait_for,
+};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -72,7 +74,7 @@ impl Recovering {
     }
     /// Asserts that all of them exit successfully on their own.
     fn end(mut self) {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = deadline();
         for (name, child) in &mut self.0 {
             loop {
                 match child.try_wait().unwrap() {
@@ -182,7 +184,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert!(first.contains("reading the list of backups from 5 places"), "{first}");
     hung_up.kill().unwrap();
     hung_up.wait().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = deadline();
     let mut repeated = vec!["cluster", "rebuild-catalogue", "--json", "--yes-i-lost-the-catalogue", &cluster];
     let done = loop {
         let output = dev.run(&repeated);
@@ -239,7 +241,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert_eq!(summary["data_blobs"], 0, "nothing of it is sent again: {}", said(&again));
     restores(&dev, work, summary["snapshot_id"].as_str().unwrap(), &last_copy, &[]);
     // The cluster returns to normal: full redundancy, three voters and a new backup.
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     let (id, copy) = backup(&dev, work, 6);
     restores(&dev, work, &id, &copy, &[]);
     dev.until("three voters", |status| {
@@ -272,7 +274,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
         said(&looked)
     );
     dev.start_node("a1");
-    dev.ok(&["cluster", "status", "--wait", "60s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
 
     // Two of three voters are destroyed. No snapshot is lost, but there is no quorum.
     dev.kill_all();
@@ -353,7 +355,7 @@ fn nodes_that_were_all_rolled_back_stop_and_are_recovered_from_their_stores() {
     dev.kill_all();
     on_every_node("mkdir old; cp -a catalogue raft old");
     NODES.iter().for_each(|name| dev.start_node(name));
-    dev.ok(&["cluster", "status", "--wait", "120s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     let (id, copy) = backup(&dev, work, 1);
     dev.ok(&["cluster", "export"]);
     dev.kill_all();
@@ -383,6 +385,6 @@ fn nodes_that_were_all_rolled_back_stop_and_are_recovered_from_their_stores() {
     ]);
     recovering.end();
     NODES.iter().for_each(|name| dev.start_node(name));
-    dev.ok(&["cluster", "status", "--wait", "120s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     restores(&dev, work, &id, &copy, &[]);
 }

@@ -1,7 +1,7 @@
 //! An operator's workflow and its failures, with the real binary, processes and files.
 
 use crate::harness::{
-    Dev, cheapen_key, farshore, json_line, let_files_age, noise, quiet_dir, temp_dir, tree_differences,
+    Dev, WAIT, cheapen_key, farshore, json_line, let_files_age, noise, quiet_dir, temp_dir, tree_differences,
     wait_for,
 };
 use serde_json::Value;
@@ -112,7 +112,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     dev.restores("latest", &source, &source);
     let scrub = json_line(&dev.ok(&["cluster", "scrub", "--wait", "--json"]), "summary");
     assert!(scrub["shards_checked"].as_u64().unwrap() + 3 >= shards.len() as u64, "{scrub}");
-    dev.ok(&["cluster", "status", "--wait", "60s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     let clean = json_line(&dev.ok(&["cluster", "scrub", "--wait", "--json"]), "summary");
     assert_eq!(
         (&clean["bad"], &clean["missing"]),
@@ -168,7 +168,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     // With all nodes back, repair restores full redundancy.
     dev.kill_all();
     dev.restart();
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     dev.ok(&["prune"]);
     dev.restores("latest", &source, &source);
     dev.ok(&["check", "--read-data"]);
@@ -289,7 +289,7 @@ fn foreign_clients_garbage_and_foreign_data_change_nothing() {
     assert!(said.contains("belongs to") && !said.contains("panicked"), "{said}");
     dev.start_node("a2");
     dev.start_node("c2");
-    dev.ok(&["cluster", "status", "--wait", "60s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     let status = dev.status();
     assert_eq!(status["nodes"].as_array().unwrap().len(), 6, "no node joined: {status}");
     dev.ok(&["snapshots"]);

@@ -1,7 +1,7 @@
 //! Full nodes and a full region. Backups continue while the policy can be met, the status names the
 //! full nodes, and every acknowledged snapshot restores.
 
-use crate::harness::{Dev, alerts, farshore, json_line, noise, temp_dir};
+use crate::harness::{Dev, WAIT, alerts, farshore, json_line, noise, temp_dir};
 use farshore_client::testing::skip;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -124,7 +124,7 @@ fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
 
     // While running: backups make the node write its Raft log.
     let mut node = start("kept-1");
-    dev.ok(&["cluster", "status", "--wait", "30s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     // The node never has space for a shard, and two regions are enough.
     fs::write(source.join("first"), "x").unwrap();
     dev.ok(&["backup", source.to_str().unwrap()]);

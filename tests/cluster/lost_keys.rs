@@ -3,7 +3,7 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::runner::{failed, passed};
-use crate::harness::{temp_dir, wait_for};
+use crate::harness::{WAIT, temp_dir, wait_for};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_proto::profile::Profile;
 use std::fs;
@@ -55,7 +55,7 @@ fn nodes_with_new_keys_take_over_the_shards() {
     passed(rebuild(&["--yes-i-lost-the-catalogue", &id]));
     new.kill(&NAMES);
     new.start_all(FEATURE_LEVEL);
-    new.ok(&["cluster", "status", "--wait", "90s"]);
+    new.ok(&["cluster", "status", "--wait", WAIT]);
     new.restores(&source);
     fs::write(source.join("file"), "second").unwrap();
     new.ok(&["backup", source.to_str().unwrap()]);

@@ -1,7 +1,7 @@
 //! Drains and region migrations under load: hot, cold, cancelled and resumed. No data is lost, no
 //! shard is left behind, and the verification records confirm it.
 
-use crate::harness::{self, Dev, alerts, farshore, json_line, noise, temp_dir};
+use crate::harness::{self, Dev, WAIT, alerts, farshore, json_line, noise, temp_dir};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -98,7 +98,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
         dev.start_node(node["name"].as_str().unwrap());
     }
     wait_for(&dev, |status| all_in(status, to, "up"));
-    dev.ok(&["cluster", "status", "--wait", "1m"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
 
     // A dry run shows traffic and cost. Invalid requests are refused before anything changes.
     let both = ["migrate", "--from", from.as_str(), "--to", to.as_str()];
@@ -113,7 +113,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     dev.fails(&["cluster", "migrate", "--from", from, "--to", "nowhere/at-all"], 1, "no node");
     let nothing = format!("farshore: region {from} is not moving");
     dev.fails(&["cluster", "migrate", "--from", from, "--cancel"], 1, &nothing);
-    dev.fails(&["cluster", "migrate", "--from", "nowhere/at-all", "--wait", "1m"], 1, "there is no region");
+    dev.fails(&["cluster", "migrate", "--from", "nowhere/at-all", "--wait", WAIT], 1, "there is no region");
 
     // A throttled cold migration refuses backups, allows restores and can be cancelled.
     cluster(&dev, &[&both[..], &["--cold"]].concat(), "migration");
@@ -136,15 +136,15 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     // Re-encoding can take several rounds of garbage collection, which are a minute apart.
     let done = std::thread::scope(|scope| {
         let waiting =
-            scope.spawn(|| cluster(&dev, &["migrate", "--from", from, "--wait", "2m"], "migration"));
-        harness::wait_up_to(150, "the migration ends", || {
+            scope.spawn(|| cluster(&dev, &["migrate", "--from", from, "--wait", WAIT], "migration"));
+        harness::wait_for("the migration ends", || {
             dev.ok(&["prune"]);
             waiting.is_finished()
         });
         waiting.join().unwrap()
     });
     assert_eq!(done["state"], "done");
-    dev.ok(&["cluster", "status", "--wait", "1m"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     assert!(all_in(&dev.status(), from, "retired"));
     // Retired nodes exit successfully at every start.
     dev.restart();
@@ -213,7 +213,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     }
     dev.start_node(&names[2]);
     wait_for(&dev, |status| state_of(status, &names[2]) == "up");
-    dev.ok(&["cluster", "status", "--wait", "1m"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     let seen = dev.status();
     // Not the leader, whose repair counters would be lost with it.
     let plain = seen["nodes"].as_array().unwrap().iter().filter(|node| node["leader"] == false);
@@ -237,9 +237,9 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
 
     cluster(&dev, &["budget", "--node-rate", "none"], "budget");
     let beside = work.begin(&dev, 2_000_000);
-    dev.ok(&["cluster", "drain", &victim, "--wait", "2m"]);
+    dev.ok(&["cluster", "drain", &victim, "--wait", WAIT]);
     work.end(beside);
-    dev.ok(&["cluster", "status", "--wait", "1m"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     work.restores(&dev);
 
     // A retired node exits successfully, or a service manager would restart it forever.

@@ -2,7 +2,7 @@
 
 use crate::harness::s3::S3;
 use crate::harness::stores::{NAMES, Stores};
-use crate::harness::{json_line, temp_dir, wait_for};
+use crate::harness::{WAIT, json_line, temp_dir, wait_for};
 use farshore::cost::REMOTE_TIMING;
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
@@ -55,7 +55,7 @@ fn a_backup_without_one_store_is_exported_and_only_its_packs_move_later() {
         stores.cluster.ok(&["prune"]);
         shards(&s3, 'g').iter().all(|shard| shard.repo == EXPORT_REPO || shard.scheme.k() == 4)
     });
-    stores.cluster.ok(&["cluster", "status", "--wait", "60s"]);
+    stores.cluster.ok(&["cluster", "status", "--wait", WAIT]);
     let uploaded = moved(&stores, &s3, "PUT");
     let is_new = |name: &String| !before.iter().any(|stripe| name.starts_with(&stripe.to_string()));
     assert!(!uploaded.is_empty() && uploaded.iter().all(is_new), "{uploaded:?}");

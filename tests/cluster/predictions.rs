@@ -1,6 +1,6 @@
 //! Tests `what-if`, `explain` and `repair` on a real cluster, and checks that the predictions hold.
 
-use crate::harness::{Dev, alerts, farshore, json_line, noise, temp_dir};
+use crate::harness::{Dev, WAIT, alerts, farshore, json_line, noise, temp_dir};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -182,7 +182,7 @@ fn predictions_match_a_real_outage() {
     // All nodes return, and nothing is lost.
     dev.kill_all();
     dev.restart();
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
     assert_eq!(wait_for_down(&dev, 0)["safety"]["unreadable"], 0);
     dev.ok(&["check"]);
     dev.stop();

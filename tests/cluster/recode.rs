@@ -1,7 +1,7 @@
 //! Changes a repository's policy under load. Backups and restores continue, and afterwards the
 //! packs survive the losses that the new policy names.
 
-use crate::harness::{Dev, farshore, json_line, noise, temp_dir};
+use crate::harness::{Dev, WAIT, farshore, json_line, noise, temp_dir};
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
@@ -52,8 +52,8 @@ fn a_policy_is_changed_while_the_repository_is_in_use() {
     assert!(output.status.success());
     let newest = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
     kept.push((newest["snapshot_id"].as_str().unwrap().into(), source.clone()));
-    dev.ok(&["policy", "--wait", "1m"]);
-    dev.ok(&["cluster", "status", "--wait", "2m"]);
+    dev.ok(&["policy", "--wait", WAIT]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
 
     // 5+1 would not survive this.
     dev.kill_region("cloud-b/south");

@@ -2,7 +2,7 @@
 //! by one under load. The cluster's level rises with the last node, and a capped node cannot start
 //! afterwards.
 
-use crate::harness::{farshore, free_port, send_signal, temp_dir, tree_differences};
+use crate::harness::{deadline, farshore, free_port, send_signal, temp_dir, tree_differences};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -83,7 +83,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).unwrap_or(Value::Null)
     }
     fn wait_for(&self, what: &str, is: impl Fn(&Value) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(90);
+        let deadline = deadline();
         loop {
             let status = self.status();
             if is(&status) {

@@ -1,7 +1,7 @@
 //! A cluster of the released binary is upgraded node by node while the released client keeps working.
 
 use crate::harness::compare::assert_same;
-use crate::harness::{Dev, attributes, farshore, json_line, temp_dir, wait_for};
+use crate::harness::{Dev, WAIT, attributes, farshore, json_line, temp_dir, wait_for};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::fs;
@@ -37,7 +37,7 @@ fn upgrade(dev: &mut Dev, name: &str) {
     let ready =
         || farshore().args(["node", "ready", "--config"]).arg(&config).output().unwrap().status.success();
     wait_for("the new node is ready", ready);
-    dev.ok(&["cluster", "status", "--wait", "2m"]);
+    dev.ok(&["cluster", "status", "--wait", WAIT]);
 }
 
 #[test]

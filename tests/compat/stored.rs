@@ -4,7 +4,7 @@ use super::released::releases;
 use crate::harness::compare::assert_same;
 use crate::harness::runner::{assert_restores, failed, passed};
 use crate::harness::up::Up;
-use crate::harness::{Dev, bad_machine, farshore, free_port, json_line, succeed, temp_dir, wait_for};
+use crate::harness::{Dev, WAIT, bad_machine, farshore, free_port, json_line, succeed, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl Stored {
                 serde_json::from_str(&stored.ok(&["cluster", "nodes", "--json"])).unwrap();
             nodes.iter().all(|n| endpoints.contains(&n["addr"].to_string()) && n["state"] == "up")
         });
-        stored.ok(&["cluster", "status", "--wait", "90s"]);
+        stored.ok(&["cluster", "status", "--wait", WAIT]);
         stored
     }
 

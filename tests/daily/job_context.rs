@@ -5,7 +5,7 @@ use crate::harness::home::{Home, JOBS, STORES};
 use crate::harness::objects::{Object, Objects};
 use crate::harness::runner::{failed, passed};
 use crate::harness::smtp::Mailbox;
-use crate::harness::{Repo, wait_up_to};
+use crate::harness::{Repo, wait_for};
 use std::fs;
 use std::process::Command;
 
@@ -117,7 +117,7 @@ fn run_until_hook(home: &Home) -> std::process::Child {
     home.write("wait", "");
     let _ = fs::remove_file(home.path("checking"));
     let run = home.command().args(["schedule", "run", "--quiet"]).spawn().unwrap();
-    wait_up_to(120, "the hook starts", || home.path("checking").exists());
+    wait_for("the hook starts", || home.path("checking").exists());
     run
 }
 
@@ -199,7 +199,7 @@ fn a_run_that_is_cancelled_during_its_hook_leaves_no_good_snapshot() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--no-timer", "--after=touch checking; sleep 900"]);
     let mut timer = home.timer(25).spawn().unwrap();
-    wait_up_to(120, "the hook starts", || home.path("checking").exists());
+    wait_for("the hook starts", || home.path("checking").exists());
     home.ok(&["schedule", "cancel", "source"]);
     timer.wait().unwrap();
     assert!(home.json(&["snapshots"]).to_string().contains("farshore:failed"));
@@ -267,7 +267,7 @@ fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
     assert_eq!(home.results("hung"), ["failed"], "it is paused");
     home.ok(&["schedule", "resume", "hung"]);
     let mut timer = home.timer(49).spawn().unwrap();
-    wait_up_to(120, "the missed run starts", || home.results("hung").len() == 2);
+    wait_for("the missed run starts", || home.results("hung").len() == 2);
     home.ok(&["schedule", "remove", "hung"]);
     timer.wait().unwrap();
 }

@@ -4,6 +4,7 @@ use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, STORES};
 use crate::harness::noise;
 use crate::harness::runner::failed;
+use crate::harness::wait_for;
 use farshore_client::testing::skip;
 use std::fs::{self, File, Permissions};
 use std::io::Write;
@@ -74,10 +75,23 @@ fn a_message_that_is_under_way_when_a_run_ends_is_not_repeated() {
         &format!("{}/slow", hook.url),
     ]);
     home.run(&["schedule", "run"]);
-    // The test message and the first attempt were refused. The second begins during this run.
-    home.ok(&["schedule", "--name=source", "--no-timer", "--before=sleep 6; false"]);
-    home.run(&["schedule", "run"]);
-    assert_eq!(hook.bodies("/slow").len(), 3, "{:?}", hook.bodies("/slow"));
+    // The test message and the first attempt were refused. The next begins during a run, and outlasts it.
+    home.ok(&[
+        "schedule",
+        "--name=source",
+        "--no-timer",
+        "--before=until test -e sent; do sleep 0.1; done; false",
+    ]);
+    let refused = hook.bodies("/slow").len();
+    let answer = hook.hold_next();
+    std::thread::scope(|scope| {
+        scope.spawn(|| home.run(&["schedule", "run"]));
+        wait_for("the message is under way", || hook.bodies("/slow").len() > refused);
+        home.write("sent", "");
+        wait_for("the run has ended", || home.results("source") == ["failed"; 2]);
+        drop(answer);
+    });
+    assert_eq!(hook.bodies("/slow").len(), refused + 1, "{:?}", hook.bodies("/slow"));
 }
 
 #[test]

@@ -278,6 +278,7 @@ async fn a_program_restores_a_machine_and_applies_retention_in_one_call_each() {
     let work = temp_dir();
     let [state, a, b, source, target] =
         ["state", "a", "b", "source", "back"].map(|name| work.path().join(name));
+    crate::harness::admit();
     let cluster = Embedded::at(state).store("a/x", a).store("b/x", b).start().await.unwrap();
     let repository = cluster.client().create("main", "a passphrase", CreateOptions::default()).await.unwrap();
     fs::create_dir_all(source.join("inner")).unwrap();

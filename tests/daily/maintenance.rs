@@ -1,9 +1,9 @@
 //! Short runs alone keep the stores in order. What waits for a timer is in `sim/src/story/`.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::noise;
 use crate::harness::runner::assert_restores;
 use crate::harness::s3::S3;
+use crate::harness::{deadline, noise};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ pub fn data_shards(path: &Path) -> Vec<PathBuf> {
 
 /// Backs up from a cold start until the condition holds.
 fn run_until(home: &Home, what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(600);
+    let deadline = deadline();
     loop {
         home.back_up();
         home.wait_until_stopped();
@@ -64,5 +64,6 @@ fn object_locks_are_extended() {
     };
     run_until(&home, "the data is locked", || locked_until().is_some());
     let first = locked_until();
+    s3.contents().locks.clock.advance(Duration::from_secs(6));
     run_until(&home, "the lock is extended", || locked_until() > first);
 }

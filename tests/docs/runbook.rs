@@ -1,7 +1,7 @@
 //! Runs the commands of the recovery runbooks and the upgrade guide as written, against clusters
 //! that were damaged for the purpose.
 
-use crate::harness::{Dev, temp_dir};
+use crate::harness::{Dev, deadline, temp_dir};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -96,7 +96,7 @@ impl Scenario {
         let expected =
             line.split("exits with ").nth(1).and_then(|rest| rest.split(',').next()?.parse::<i32>().ok());
         // Retries exit code 13, because a node that has just started may not be listening yet.
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let deadline = deadline();
         loop {
             let output = shell.output().unwrap();
             let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

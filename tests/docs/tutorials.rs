@@ -1,7 +1,7 @@
 //! Runs the shell commands of the cluster tour as written, in a temporary directory and with a
 //! small tree to back up.
 
-use crate::harness::temp_dir;
+use crate::harness::{admit, temp_dir};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -15,6 +15,7 @@ fn shell_lines(page: &str) -> String {
 
 /// Runs the lines as one script and returns its output.
 fn run_script(lines: &str) -> String {
+    admit();
     let work = temp_dir();
     let here = work.path().to_str().unwrap();
     let tree = work.path().join("doc");

@@ -46,7 +46,7 @@ pub fn fire(dev: &Dev, codes: &[&str]) {
     let known = known();
     for code in codes {
         assert!(known.contains_key(*code), "{code} has no alert");
-        poll(90, || {
+        poll(|| {
             let all = firing(dev);
             all.contains(*code).then_some(()).ok_or(format!("no {code} in {all:?}"))
         });
@@ -55,5 +55,5 @@ pub fn fire(dev: &Dev, codes: &[&str]) {
 
 /// Waits until no alert fires.
 pub fn end(dev: &Dev) {
-    poll(90, || firing(dev).first().map_or(Ok(()), |code| Err(format!("{code} still fires"))));
+    poll(|| firing(dev).first().map_or(Ok(()), |code| Err(format!("{code} still fires"))));
 }

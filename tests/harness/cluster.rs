@@ -1,7 +1,7 @@
 //! A cluster of any shape, set up with `farshore cluster init` as an operator would.
 
 use super::runner::{Runner, assert_restores, runs_commands};
-use super::{farshore, free_port, succeed};
+use super::{admit, farshore, free_port, succeed};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,6 +36,7 @@ impl Cluster {
 
     /// Like [`Cluster::create`], with further flags of `cluster init`.
     pub fn create_with(dir: &Path, nodes: &[&str], flags: &[&str]) -> Self {
+        admit();
         let ports: Vec<_> = nodes.iter().map(|_| free_port()).collect();
         let mut init = farshore();
         init.args(["cluster", "init", "--dir"]).arg(dir).args(flags);

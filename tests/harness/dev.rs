@@ -1,6 +1,6 @@
 //! A development cluster of a test's own, whose nodes it may kill.
 
-use super::{PROGRAM, Repo, clean_command, farshore, reserve_ports, send_signal, wait_for};
+use super::{PROGRAM, Repo, admit, clean_command, deadline, farshore, reserve_ports, send_signal, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ impl Dev {
     /// Waits until an individually started node exits.
     pub fn ends(&mut self, name: &str) {
         let mut child = self.single.remove(name).expect("it was started one by one");
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = deadline();
         while child.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "{name} does not end");
             std::thread::sleep(Duration::from_millis(50));
@@ -171,7 +171,7 @@ impl Dev {
         if let Ok(None) = self.process.try_wait() {
             let _ = send_signal(self.process.id(), Signal::INT);
         }
-        let deadline = Instant::now() + Duration::from_secs(120);
+        let deadline = deadline();
         while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -208,6 +208,7 @@ impl Drop for Dev {
 }
 
 fn spawn(program: &Path, dir: &Path, args: &[String], vars: &[(String, String)]) -> Child {
+    admit();
     fs::create_dir_all(dir).unwrap();
     let known = dir.join("cluster.json");
     let _ = fs::remove_file(&known);
@@ -221,7 +222,7 @@ fn spawn(program: &Path, dir: &Path, args: &[String], vars: &[(String, String)])
         .stderr(log)
         .spawn()
         .unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = deadline();
     while !known.exists() {
         let ended = child.try_wait().unwrap();
         let log = || fs::read_to_string(dir.join("dev.log")).unwrap_or_default();

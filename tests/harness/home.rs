@@ -1,7 +1,7 @@
 //! A user with an empty home and the environment of cron, whose cluster starts on demand.
 
 use super::runner::{Runner, runs_commands};
-use super::{bad_machine, cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_up_to};
+use super::{admit, bad_machine, cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_for};
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -28,6 +28,7 @@ fn enter(home: &Path, mut command: Command) -> Command {
 impl Home {
     /// A home with a directory `source`, on a machine without systemd.
     pub fn empty() -> Self {
+        admit();
         let dir = temp_dir();
         let path = dir.path().to_owned();
         let runner = Runner::new(move || {
@@ -133,7 +134,7 @@ impl Home {
     }
 
     pub fn wait_until_stopped(&self) {
-        wait_up_to(180, "no process remains", || self.processes().is_empty());
+        wait_for("no process remains", || self.processes().is_empty());
         reserve_ports(&self.cluster());
     }
 

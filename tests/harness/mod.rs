@@ -1,6 +1,7 @@
 //! Test harness for the real binary: a development cluster, commands against it, and tree
 //! comparison by external programs.
 
+mod admission;
 pub mod alerts;
 pub mod attributes;
 pub mod cluster;
@@ -22,6 +23,7 @@ pub mod terminal;
 pub mod terms;
 pub mod up;
 
+pub use admission::admit;
 pub use dev::Dev;
 pub use mount::{Mounted, unmount};
 pub use repo::Repo;
@@ -29,6 +31,7 @@ pub use temp::{quiet_dir, temp_dir};
 
 use farshore_client::client::{Client, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotNote};
+use farshore_core::__private::testing::HANG_LIMIT;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
@@ -141,23 +144,27 @@ pub fn try_get(addr: &str, request: &str) -> std::io::Result<(u16, String)> {
     Ok((head.split(' ').nth(1).unwrap().parse().unwrap(), body.into()))
 }
 
-/// Polls until the condition holds, and panics after 90 seconds.
-pub fn wait_for(what: &str, condition: impl Fn() -> bool) {
-    wait_up_to(90, what, condition);
+/// [`HANG_LIMIT`] as a value of `--wait`.
+pub const WAIT: &str = "5m";
+
+/// The time at which a wait that begins now counts as hung.
+pub fn deadline() -> Instant {
+    Instant::now() + HANG_LIMIT
 }
 
-pub fn wait_up_to(seconds: u64, what: &str, condition: impl Fn() -> bool) {
-    poll(seconds, || condition().then_some(()).ok_or(what));
+/// Polls until the condition holds.
+pub fn wait_for(what: &str, condition: impl Fn() -> bool) {
+    poll(|| condition().then_some(()).ok_or(what));
 }
 
 /// Repeats an attempt until it succeeds, or panics with its last error. Most attempts start a process, so
 /// the pauses grow.
-pub fn poll<T, E: Display>(seconds: u64, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+pub fn poll<T, E: Display>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {
         match attempt() {
             Ok(found) => return found,
-            Err(why) => assert!(began.elapsed().as_secs() < seconds, "{why}"),
+            Err(why) => assert!(began.elapsed() < HANG_LIMIT, "{why}"),
         }
         std::thread::sleep((began.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(1)));
     }

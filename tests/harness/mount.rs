@@ -1,6 +1,6 @@
 //! A running `farshore mount`.
 
-use super::{Repo, farshore};
+use super::{Repo, deadline, farshore};
 use farshore_client::testing::skip;
 use std::fs;
 use std::io::Read as _;
@@ -35,7 +35,7 @@ impl Mounted {
         mount.envs(repo.env()).arg("mount").arg(at).args(args);
         let process = mount.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut mounted = Mounted { process, at: at.into() };
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let deadline = deadline();
         while !at.join("snapshots").exists() {
             assert!(Instant::now() < deadline, "nothing is mounted");
             if mounted.process.try_wait().unwrap().is_some() {
@@ -53,7 +53,7 @@ impl Mounted {
 
     /// Expects the process to exit cleanly after an unmount.
     pub fn ends_well(mut self) {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = deadline();
         while self.process.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "mount does not end");
             std::thread::sleep(Duration::from_millis(20));

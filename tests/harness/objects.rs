@@ -11,7 +11,6 @@ use hyper_util::service::TowerToHyperService;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Object {
@@ -39,7 +38,8 @@ pub struct Bucket {
     /// Throttles, cuts bodies short and returns empty pages, in turn.
     pub is_flaky: bool,
     /// Requests for objects get a 503 until then.
-    pub throttled_until: Option<Instant>,
+    /// Requests for objects get a 503.
+    pub is_throttled: bool,
     /// Keys whose reads, or whose parts, are refused with this error code.
     pub refused: BTreeMap<String, &'static str>,
     /// Keys that change after each read.
@@ -119,8 +119,7 @@ async fn answer(
         let mut bucket = bucket.lock().unwrap();
         bucket.requests.push((method.clone(), key.clone().unwrap_or_default()));
         let turn = if bucket.is_flaky { bucket.requests.len() % 7 } else { 0 };
-        let is_throttled =
-            key.is_some() && bucket.throttled_until.is_some_and(|until| Instant::now() < until);
+        let is_throttled = key.is_some() && bucket.is_throttled;
         let response = match &key {
             _ if turn == 1 || is_throttled => refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
             None if query.contains_key("uploads") => bucket.list_uploads(),

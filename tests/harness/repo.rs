@@ -1,7 +1,7 @@
 //! A repository on a development cluster, and commands against it.
 
 use super::runner::{Runner, runs_commands};
-use super::{Dev, block_on, clean_command, temp_dir};
+use super::{Dev, admit, block_on, clean_command, temp_dir};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -45,6 +45,7 @@ impl Repo {
     /// A new repository on the cluster that the tests of flags share. That runs while any of them does.
     pub fn shared() -> Self {
         static SHARED: Mutex<(Weak<SharedCluster>, u32)> = Mutex::new((Weak::new(), 0));
+        admit();
         let mut shared = SHARED.lock().unwrap();
         let cluster = shared.0.upgrade().unwrap_or_else(|| {
             let dir = temp_dir();

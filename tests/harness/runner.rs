@@ -67,7 +67,7 @@ impl Runner {
 
     /// Waits for a status of the cluster that meets the condition.
     pub fn until(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        poll(180, || {
+        poll(|| {
             let output = self.run(&["cluster", "status", "--json"]);
             serde_json::from_slice(&output.stdout)
                 .ok()

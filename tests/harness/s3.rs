@@ -1,18 +1,21 @@
 //! An S3 server on loopback that behaves like Backblaze B2: it keeps every version, and answers a
 //! conditional PUT with 501. It checks no signatures, and notes whose key each request names.
 
+mod clock;
 pub mod locks;
+
+pub use clock::Clock;
 
 use axum::body::{Bytes, HttpBody};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use farshore_bucket::versioned::PROBE_PREFIX;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
 
 pub const BUCKET: &str = "/shards";
 
@@ -26,7 +29,6 @@ pub struct Contents {
     pub requests: u64,
     /// If set, every request fails with this status.
     pub fails_with: Option<StatusCode>,
-    pub throttled_until: Option<Instant>,
     /// The bytes of objects that were downloaded.
     pub bytes_sent: u64,
     /// The storage class of each key that was given one.
@@ -46,11 +48,17 @@ pub struct S3 {
 
 impl S3 {
     pub fn start() -> Self {
+        S3::start_on(Clock::default())
+    }
+
+    /// Like [`S3::start`], with a clock that other servers may share.
+    pub fn start_on(clock: Clock) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let contents = Arc::default();
+        let locks = locks::Locks { clock, ..Default::default() };
+        let contents = Arc::new(Mutex::new(Contents { locks, ..Default::default() }));
         let routes = axum::Router::new()
             .fallback(answer)
             .layer(axum::extract::DefaultBodyLimit::disable())
@@ -82,7 +90,10 @@ async fn answer(
     body: Bytes,
 ) -> Response {
     let mut contents = contents.lock().unwrap();
-    let date = jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&contents.locks.now());
+    // Versions are told apart by their times.
+    contents.locks.clock.advance(jiff::SignedDuration::from_millis((method != Method::GET).into()));
+    let date =
+        jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&contents.locks.clock.now());
     ([("date", date.unwrap())], respond(&mut contents, method, &uri, &headers, body)).into_response()
 }
 
@@ -96,9 +107,7 @@ fn respond(contents: &mut Contents, method: Method, uri: &Uri, headers: &HeaderM
             return StatusCode::FORBIDDEN.into_response();
         }
     }
-    if contents.throttled_until.is_some_and(|until| Instant::now() < until) {
-        return StatusCode::SERVICE_UNAVAILABLE.into_response();
-    }
+
     if let Some(status) = contents.fails_with {
         return status.into_response();
     }
@@ -117,6 +126,11 @@ fn respond(contents: &mut Contents, method: Method, uri: &Uri, headers: &HeaderM
     };
     let version = query("versionId").map(|id| id.parse().unwrap_or(0));
     contents.classes.extend(header("x-amz-storage-class").map(|class| (key.into(), class.into())));
+    if let (&Method::DELETE, Some(id)) = (&method, version)
+        && key.contains(PROBE_PREFIX)
+    {
+        contents.locks.follow_probe(id);
+    }
     match (method, version) {
         (method, Some(id)) if query("retention").is_some() => contents.locks.retention(&method, id, &body),
         (Method::PUT, _) if contents.refuses_writes => {

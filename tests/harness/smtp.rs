@@ -1,6 +1,6 @@
 //! A mail server on loopback. `tests/daily/nightly.py` uses a real one, with TLS.
 
-use super::wait_up_to;
+use super::wait_for;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ impl Mailbox {
     /// A problem of the cluster is sent only once it has lasted a minute.
     pub fn wait_for(&self, text: &str) {
         // Quoted-printable breaks long lines.
-        wait_up_to(300, &format!("a mail says: {text}"), || {
+        wait_for(&format!("a mail says: {text}"), || {
             self.received.lock().unwrap().replace("=\n", "").contains(text)
         });
     }

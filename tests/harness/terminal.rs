@@ -41,7 +41,7 @@ impl Terminal {
     pub fn expect(&mut self, text: &str) {
         let found =
             || self.screen()[self.seen..].find(text).ok_or(format!("no {text:?} in:\n{}", self.screen()));
-        self.seen += poll(180, found) + text.len();
+        self.seen += poll(found) + text.len();
     }
 
     /// Waits for a question, and answers with these keys and Enter.
@@ -54,6 +54,6 @@ impl Terminal {
     pub fn exit_code(&mut self) -> Option<i32> {
         let ended =
             || self.child.try_wait().unwrap().ok_or_else(|| format!("it still runs:\n{}", self.screen()));
-        poll(180, ended).code()
+        poll(ended).code()
     }
 }

@@ -1,7 +1,7 @@
 //! A running `farshore up`.
 
 use super::runner::{Runner, bare, runs_commands};
-use super::{block_on, reserve_ports, send_signal};
+use super::{WAIT, admit, block_on, deadline, reserve_ports, send_signal};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -36,6 +36,7 @@ impl Up {
 
     /// Like [`Up::start`], for any command that runs `up --dir NAME`.
     pub fn of_command(work: &Path, name: &str, mut command: Command) -> Self {
+        admit();
         let dir = work.join(name);
         let _ = fs::remove_file(dir.join("cluster.json"));
         let log = fs::File::create(dir.with_extension("log")).unwrap();
@@ -48,7 +49,7 @@ impl Up {
             command
         });
         let mut up = Up { runner, dir, process: command.process_group(0).spawn().unwrap() };
-        let deadline = Instant::now() + Duration::from_secs(120);
+        let deadline = deadline();
         while !up.dir.join("cluster.json").exists() {
             assert!(up.process.try_wait().unwrap().is_none() && Instant::now() < deadline, "{}", up.log());
             std::thread::sleep(Duration::from_millis(100));
@@ -85,7 +86,7 @@ impl Up {
 
     /// Waits until the status has no finding.
     pub fn wait_until_healthy(&self) {
-        self.ok(&["cluster", "status", "--wait", "120s"]);
+        self.ok(&["cluster", "status", "--wait", WAIT]);
     }
 
     /// Stops `up` as a service manager would.

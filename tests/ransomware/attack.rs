@@ -4,7 +4,6 @@ use super::site::{Site, purge, snapshot_ids, wait_for_status};
 use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::up::Up;
 use crate::harness::{noise, tree_differences, wait_for};
-use jiff::Timestamp;
 use std::fs;
 use std::process::Command;
 
@@ -25,11 +24,11 @@ fn attack_and_recover(site: &Site) {
     site.back_up(&up, "first", 300_000);
     site.back_up(&up, "second", 300_000);
     site.outlive_present_locks();
+    site.wait_until_locked();
     wait_for_status(&up, "protected until");
     let snapshots = snapshot_ids(&mut up.command());
-    let saved_at = Timestamp::now().to_string();
+    let saved_at = site.checkpoint();
 
-    site.mocks.iter().for_each(|mock| mock.contents().locks.frozen_at = Some(Timestamp::now()));
     purge(&up);
     // The timeline shows only what has reached the buckets.
     wait_for("the export of the purge", || {
@@ -63,7 +62,7 @@ fn attack_and_recover(site: &Site) {
     up.stop();
     // The attacker's catalogue stays hidden, and the command can be repeated.
     assert_eq!(snapshot_ids(&mut site.offline(&[])), recovered);
-    assert_eq!(snapshot_ids(&mut site.offline(&["--as-of", &Timestamp::now().to_string()])), recovered);
+    assert_eq!(snapshot_ids(&mut site.offline(&["--as-of", &site.checkpoint()])), recovered);
     // On a real server, that time may be more than a period ago by now.
     if !site.mocks.is_empty() {
         let stores = [0, 1].map(|at| format!("p{at}/eu={}", site.locked(at)));
@@ -157,12 +156,12 @@ fn a_later_era_is_rolled_back_in_buckets_without_locks_and_in_a_directory() {
     site.back_up(&up, "file", 300_000);
     let snapshots = snapshot_ids(&mut up.command());
     up.stop();
-    let as_of = format!("--as-of={}", Timestamp::now());
+    let as_of = format!("--as-of={}", site.checkpoint());
     let attacker = site.up("attacker", 0, &["--recover"]);
     purge(&attacker);
     site.back_up(&attacker, "ransom note", 100);
     let planted = snapshot_ids(&mut attacker.command());
-    let later = format!("--as-of={}", Timestamp::now());
+    let later = format!("--as-of={}", site.checkpoint());
     fs::remove_file(site.source().join("ransom note")).unwrap();
     assert_eq!(snapshot_ids(&mut site.offline(&["--store=nas", &as_of])), snapshots);
     failed(
@@ -186,5 +185,5 @@ fn a_later_era_is_rolled_back_in_buckets_without_locks_and_in_a_directory() {
     // Junk and markers from before the time hide nothing either.
     up.stop();
     (0..2).for_each(|at| destroy(&site, at));
-    assert_restores(&mut site.offline(&["--as-of", &Timestamp::now().to_string()]), &site.source());
+    assert_restores(&mut site.offline(&["--as-of", &site.checkpoint()]), &site.source());
 }

@@ -37,19 +37,19 @@ fn a_bucket_that_does_not_enforce_locks_is_refused() {
         site.mocks[0].contents().locks.flaw = Some(flaw);
         refused(says);
     }
-    site.mocks[0].contents().locks.skew = DAY * 3_000;
+    site.mocks[0].contents().locks.clock.advance(DAY * 3_000);
     refused("correct the wrong one");
 }
 
 #[test]
 fn a_local_clock_that_is_years_ahead_makes_no_lock_longer() {
     let site = Site::on_mocks();
-    site.mocks[0].contents().locks.skew = DAY * -3_000;
+    site.mocks[0].contents().locks.clock.advance(DAY * -3_000);
     let up = Up::start(site.work(), "shore", &[&format!("a/x={}&lock=30d", site.store(0))]);
     wait_for_status(&up, "protected until");
     wait_for("a shard is stored", || site.mocks[0].contents().versions(".shard") > 0);
     let locks = &site.mocks[0].contents().locks;
-    let longest = locks.until.values().max().unwrap().duration_since(locks.now());
+    let longest = locks.until.values().max().unwrap().duration_since(locks.clock.now());
     assert!(DAY * 30 < longest && longest <= DAY * 41 && up.log().contains("LOCKING"), "{longest}");
 }
 
@@ -67,7 +67,9 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
     wait_for("the shard is locked", || site.mocks[1].contents().locks.holds(id.parse().unwrap()));
 
     site.mocks[1].contents().locks.flaw = Some(Flaw::DeniesRetention);
+    site.advance(site.period / 2);
     wait_for_status(&up, "LOCK_EXPIRING");
+    site.outlive_present_locks();
     wait_for_status(&up, "NOT protected");
     site.mocks[1].contents().locks.flaw = None;
 
@@ -118,7 +120,8 @@ fn data_versions(site: &Site, at: usize) -> Vec<(String, String, u64)> {
 /// The buckets have no data, no old version and no marker.
 fn wait_until_garbage_is_gone(site: &Site) {
     for at in 0..2 {
-        poll(90, || {
+        poll(|| {
+            site.advance(site.period / 3);
             let mut left = site.versions(at);
             // A rollback reads the earlier settings.
             left.remove("FARSHORE-README.txt");

@@ -1,9 +1,9 @@
 //! A working directory and two buckets, on mocks or on the server that `tests/buckets/stores.py` has started.
 
 use crate::harness::runner::{bare, passed};
-use crate::harness::s3::S3;
+use crate::harness::s3::{Clock, S3};
 use crate::harness::up::Up;
-use crate::harness::{noise, temp_dir, wait_up_to};
+use crate::harness::{noise, temp_dir, wait_for};
 use farshore_bucket::address::Access;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::versioned::{VersionedBucket, Versions};
@@ -26,7 +26,8 @@ pub struct Site {
 
 impl Site {
     pub fn on_mocks() -> Self {
-        let mocks = vec![S3::start(), S3::start()];
+        let clock = Clock::default();
+        let mocks = vec![S3::start_on(clock.clone()), S3::start_on(clock)];
         let buckets = [0, 1].map(|at| (format!("s3://shards/x{at}"), mocks[at].url.clone()));
         Site::new(mocks, buckets, 12, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret".into())
     }
@@ -82,11 +83,42 @@ impl Site {
         up.wait_until_healthy();
     }
 
-    /// Waits until only the locks hold that the nodes set or extend from now on.
+    /// The servers' time.
+    pub fn now(&self) -> Timestamp {
+        self.mocks.first().map_or_else(Timestamp::now, |mock| mock.contents().locks.clock.now())
+    }
+
+    /// Advances the clock of the mocks. A real server has to be waited for.
+    pub fn advance(&self, by: Duration) {
+        match self.mocks.first() {
+            Some(mock) => mock.contents().locks.clock.advance(by),
+            None => std::thread::sleep(by),
+        }
+    }
+
+    /// A time after all writes so far, and before all later ones.
+    pub fn checkpoint(&self) -> String {
+        self.advance(Duration::from_secs(1));
+        let time = self.now().to_string();
+        self.advance(Duration::from_secs(1));
+        time
+    }
+
+    /// Lets time pass until only the locks hold that the nodes set or extend from now on.
     pub fn outlive_present_locks(&self) {
-        let ends = self.mocks.iter().filter_map(|mock| mock.contents().locks.until.values().max().copied());
-        let end = ends.max().unwrap_or(Timestamp::now() + 3 * self.period);
-        wait_up_to(4 * self.period.as_secs(), "the locks end", || Timestamp::now() > end);
+        self.advance(self.period * 3 / 2);
+    }
+
+    /// Waits until the current version of each shard on the mocks is locked.
+    pub fn wait_until_locked(&self) {
+        for mock in &self.mocks {
+            wait_for("the locks are extended", || {
+                let contents = mock.contents();
+                let shards = contents.objects.iter().filter(|(key, _)| key.ends_with(".shard"));
+                let mut current = shards.filter_map(|(_, versions)| versions.last());
+                current.all(|(id, bytes)| bytes.is_none() || contents.locks.holds(*id))
+            });
+        }
     }
 
     /// A command that reads both buckets directly.

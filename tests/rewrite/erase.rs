@@ -3,7 +3,7 @@
 use super::site::Site;
 use crate::harness::runner::failed;
 use crate::harness::s3::S3;
-use crate::harness::{json_line, noise, wait_up_to};
+use crate::harness::{json_line, noise, wait_for};
 use std::fs;
 
 /// Writes 100 secret bytes between small files. There are several such files, so that at least one
@@ -17,7 +17,7 @@ fn write_secrets(site: &Site) -> Vec<u8> {
 
 /// A busy machine can make a store late, which postpones the erasure.
 fn erase(site: &Site) {
-    wait_up_to(300, "the erasure is complete", || site.up.run(&["prune", "--erase"]).status.success());
+    wait_for("the erasure is complete", || site.up.run(&["prune", "--erase"]).status.success());
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn object_lock_is_named_with_its_end() {
     site.ok(&["cluster", "export"]);
     erase(&site);
     site.ok(&["rewrite", "--forget", "--exclude", "*.secret"]);
-    wait_up_to(300, "only the lock holds the data", || {
+    wait_for("only the lock holds the data", || {
         let output = site.up.run(&["--json", "prune", "--erase"]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");

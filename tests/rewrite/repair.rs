@@ -2,7 +2,7 @@
 
 use super::site::{Shards, Site};
 use crate::harness::runner::failed;
-use crate::harness::{noise, wait_up_to};
+use crate::harness::{noise, wait_for};
 use std::fs;
 
 /// Backs up, and returns the snapshot with its tree pack and its data pack.
@@ -71,8 +71,8 @@ fn every_other_file_is_saved_and_the_check_passes() {
     }
     let saved = site.contents("latest").into_keys().filter(|path| path.contains("/second/")).count();
     assert!((13..=15).contains(&saved), "three quarters of the pack are readable: {said}");
-    wait_up_to(180, "the check passes", || site.up.run(&["check", "--read-data"]).status.success());
-    wait_up_to(300, "the lost packs are gone", || site.up.run(&["prune", "--erase"]).status.success());
+    wait_for("the check passes", || site.up.run(&["check", "--read-data"]).status.success());
+    wait_for("the lost packs are gone", || site.up.run(&["prune", "--erase"]).status.success());
     site.up.wait_until_healthy();
 }
 

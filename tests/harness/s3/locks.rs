@@ -1,11 +1,12 @@
 //! Version listings and Object Lock of the mock S3 server.
 
-use super::Contents;
+use super::{Clock, Contents};
 use axum::body::Bytes;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 /// Far fewer than a real server's, so that pages end within a key.
 const PAGE_VERSIONS: usize = 15;
@@ -31,23 +32,26 @@ pub struct Locks {
     /// Whether the bucket says that it has Object Lock.
     pub is_offered: bool,
     pub flaw: Option<Flaw>,
-    /// How far the server's clock is from the local one.
-    pub skew: SignedDuration,
-    /// The locks that held at this time do not end, however slowly the test runs.
-    pub frozen_at: Option<Timestamp>,
+    pub clock: Clock,
+    /// When each version of a probe was last asked to be deleted.
+    pub(super) probes: BTreeMap<u64, Instant>,
 }
 
 impl Locks {
-    pub fn now(&self) -> Timestamp {
-        Timestamp::now() + self.skew
+    pub fn holds(&self, id: u64) -> bool {
+        self.flaw != Some(Flaw::Deletes) && self.until.get(&id) > Some(&self.clock.now())
     }
 
-    pub fn holds(&self, id: u64) -> bool {
-        self.flaw != Some(Flaw::Deletes) && self.until.get(&id) > Some(&self.frozen_at.unwrap_or(self.now()))
+    /// A client that tests the bucket waits for its probe's lock between two deletions. The clock advances
+    /// by that wait, since the test cannot tell when it begins.
+    pub(super) fn follow_probe(&mut self, id: u64) {
+        if let Some(last) = self.probes.insert(id, Instant::now()) {
+            self.clock.advance(last.elapsed());
+        }
     }
 
     pub(super) fn add(&mut self, id: u64, headers: &HeaderMap) {
-        self.created.insert(id, self.now());
+        self.created.insert(id, self.clock.now());
         let until = headers.get("x-amz-object-lock-retain-until-date");
         if let Some(until) = until
             && self.flaw != Some(Flaw::IgnoresHeaders)
@@ -73,7 +77,7 @@ impl Locks {
             return StatusCode::FORBIDDEN.into_response();
         }
         if self.flaw == Some(Flaw::Redates) {
-            self.created.insert(id, self.now());
+            self.created.insert(id, self.clock.now());
         }
         self.until.insert(id, new);
         StatusCode::OK.into_response()
