@@ -83,7 +83,8 @@ pub fn run_all(jobs: Vec<Job>, options: &RunOptions, mut on_report: impl FnMut(R
     let width = options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(0);
     let enough = AtomicBool::new(false);
-    let (send, receive) = mpsc::channel();
+    // Without a buffer, a worker cannot start many jobs before its failure has been counted.
+    let (send, receive) = mpsc::sync_channel(0);
     std::thread::scope(|scope| {
         for _ in 0..width.clamp(1, jobs.len().max(1)) {
             let send = send.clone();
