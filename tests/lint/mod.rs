@@ -1,4 +1,5 @@
 //! Checks of the source tree.
 
 mod portability;
+mod statements;
 pub mod tidy;

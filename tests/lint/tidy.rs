@@ -127,6 +127,12 @@ pub fn sources() -> Vec<(String, String)> {
     files(&DEPENDENCIES.map(|(folder, _)| folder), "rs")
 }
 
+/// All Rust files, with the tests, examples and build scripts.
+pub fn all_rust() -> Vec<(String, String)> {
+    let crates = DEPENDENCIES.map(|(folder, _)| folder.trim_end_matches("/src"));
+    files(&[&crates[..], &["tests", "build.rs"]].concat(), "rs")
+}
+
 /// Test code is not shipped, so it may import any module.
 pub fn is_test(name: &str) -> bool {
     name.contains("/tests/")
