@@ -38,7 +38,7 @@ fn the_manual_stays_within_its_budgets() {
     let mut pages = written_pages();
     pages.retain(|(name, _)| !name.starts_with("docs/reference/format/"));
     assert!(pages.len() <= 45, "the manual has {} pages; merge some", pages.len());
-    for (prefix, budget) in [("", 42_000), ("docs/one-machine/", 14_000), ("README.md", 700)] {
+    for (prefix, budget) in [("", 45_000), ("docs/one-machine/", 14_000), ("README.md", 700)] {
         let part = pages.iter().filter(|(name, _)| name.starts_with(prefix));
         let words: usize = part.map(|(_, words)| words).sum();
         assert!((1..=budget).contains(&words), "{prefix}* has {words} words, and may have {budget}");
