@@ -3,9 +3,6 @@
 #![expect(clippy::disallowed_methods, reason = "tests drive processes and files from outside")]
 
 mod accidents;
-// Tests start in the order of their names, and these wait longest.
-#[path = "ransomware/mod.rs"]
-mod against_ransomware;
 mod buckets;
 mod client;
 mod cluster;
@@ -15,4 +12,5 @@ mod daily;
 mod docs;
 mod harness;
 mod lint;
+mod ransomware;
 mod rewrite;

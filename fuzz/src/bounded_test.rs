@@ -44,12 +44,14 @@ fn wire_targets_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_targets_pass() {
     run(node::TARGETS, MANY);
     run(store::TARGETS, FEW);
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_targets_pass() {
     run(client::TARGETS, MANY);
     run(snapshot::TARGETS, FEW);
@@ -63,7 +65,7 @@ fn command_targets_pass() {
 /// Runs only the seeds: each input starts a cluster, and the seeds already tamper with messages.
 #[test]
 #[ignore = "starts a cluster for each seed: .ci/long slow"]
-fn cluster_targets_pass() {
+fn ci_long_cluster_targets_pass() {
     for target in cluster::TARGETS {
         (target.seeds)().iter().for_each(|seed| feed(target, seed));
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::Mutex;
 
 #[test]
+#[ignore = "slow"]
 fn every_pinned_scenario_passes() {
     let names = Mutex::new(Vec::from_iter(all().map(|(name, _)| name)));
     let next = || names.lock().unwrap().pop();

@@ -27,6 +27,7 @@ fn scratch(name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_batch_is_reported_in_order_with_a_summary() {
     let output = run(&["--seeds", "3", "--start", "5", "--jobs", "3", "--json"]);
     assert!(output.status.success(), "{output:?}");
@@ -41,6 +42,7 @@ fn a_batch_is_reported_in_order_with_a_summary() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_event_that_differs_between_two_processes_is_named() {
     let twice = ["--seed", "3", "--twice"];
     assert!(run(&twice).status.success());
@@ -83,6 +85,7 @@ fn a_replay_has_the_same_hash_and_its_timeline_loads() {
 
 /// A leader that accepts no connections must step down, or no client can write.
 #[test]
+#[ignore = "slow"]
 fn backups_succeed_deterministically_when_the_leaders_port_is_closed() {
     let mut plan = draw(1, Profile::Storm);
     plan.steps.retain(|step| matches!(step.what, What::Work { work, .. } if work.backs_up()));

@@ -47,6 +47,7 @@ fn status(up: &Up) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_copy_of_the_directory_stops_and_is_recovered_in_place() {
     let work = temp_dir();
     let work = work.path();
@@ -84,6 +85,7 @@ fn an_old_copy_of_the_directory_stops_and_is_recovered_in_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_stores_still_take_the_export_of_a_forget() {
     let work = temp_dir();
     let work = work.path();
@@ -98,6 +100,7 @@ fn full_stores_still_take_the_export_of_a_forget() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bucket_is_healthy_only_while_it_takes_writes_and_outranks_an_old_copy() {
     let work = temp_dir();
     let server = S3::start();
@@ -126,6 +129,7 @@ fn a_bucket_is_healthy_only_while_it_takes_writes_and_outranks_an_old_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_with_a_mistyped_store_hides_no_backup() {
     let work = temp_dir();
     let work = work.path();
@@ -183,6 +187,7 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_changes_are_in_the_stores_and_a_clean_stop_exports_the_rest() {
     let work = temp_dir();
     let work = work.path();

@@ -5,6 +5,7 @@ use crate::harness::runner::failed;
 use std::fs;
 
 #[test]
+#[ignore = "slow"]
 fn a_tilde_is_the_home_directory_in_every_pattern() {
     let home = Home::set_up(&STORES);
     for name in ["flag", "listed", "kept", "rewritten"] {
@@ -25,6 +26,7 @@ fn a_tilde_is_the_home_directory_in_every_pattern() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_folders_on_a_disk_do_not_hide_its_store() {
     let home = Home::set_up(&STORES);
     home.back_up();

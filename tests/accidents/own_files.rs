@@ -19,6 +19,7 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
     let home = Home::set_up(&STORES);
     let work = temp_dir();
@@ -65,6 +66,7 @@ async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_were_saved_on_purpose_come_back_but_replace_none() {
     let home = Home::set_up(&STORES);
     let dir = home.cluster().display().to_string();

@@ -37,6 +37,7 @@ fn damage(shard: &Path, block: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_status_is_not_ok_after_a_start_without_a_store() {
     let work = temp_dir();
     let up = backed_up(work.path());
@@ -49,6 +50,7 @@ fn the_first_status_is_not_ok_after_a_start_without_a_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
     let work = temp_dir();
     let up = backed_up(work.path());
@@ -71,6 +73,7 @@ fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
     let work = temp_dir();
     let up = backed_up(work.path());
@@ -85,6 +88,7 @@ fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_stays_within_its_block() {
     let work = temp_dir();
     let up = backed_up(work.path());
@@ -110,6 +114,7 @@ fn damage_stays_within_its_block() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_that_are_all_bad_in_different_blocks_are_restored_and_repaired() {
     let work = temp_dir();
     let up = backed_up(work.path());
@@ -122,6 +127,7 @@ fn shards_that_are_all_bad_in_different_blocks_are_restored_and_repaired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_is_ok_only_once_the_data_survives_the_loss_of_an_added_provider() {
     let work = temp_dir();
     let up = Up::start(work.path(), "up", &["a/x=A", "--set", "timing.collect_every=2s"]);

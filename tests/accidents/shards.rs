@@ -44,6 +44,7 @@ fn from_stores(work: &Path, [a, b]: [&str; 2]) -> std::process::Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
     let dir = temp_dir();
     let work = dir.path();
@@ -63,6 +64,7 @@ fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
     let dir = temp_dir();
     let server = S3::start();
@@ -89,6 +91,7 @@ fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_emptied_store_gets_its_shards_and_exports_back_without_a_command() {
     let dir = temp_dir();
     let work = dir.path();
@@ -108,6 +111,7 @@ fn an_emptied_store_gets_its_shards_and_exports_back_without_a_command() {
 
 /// A move leaves such a copy behind, and so does a store that is rolled back.
 #[test]
+#[ignore = "slow"]
 fn an_old_copy_is_not_deleted_on_the_word_of_a_corrupt_replacement() {
     let dir = temp_dir();
     let work = dir.path();

@@ -27,6 +27,7 @@ fn unconfirmed_days(up: &Up) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shared_clock_that_jumps_expires_nothing_until_it_is_confirmed() {
     let work = temp_dir();
     let work = work.path();

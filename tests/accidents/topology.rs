@@ -36,6 +36,7 @@ fn assert_enough(work: &Path, stores: &[&str], tree: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_and_new_data_spread_over_added_stores_and_a_chosen_policy_stays() {
     let work = temp_dir();
     let work = work.path();
@@ -78,6 +79,7 @@ fn old_and_new_data_spread_over_added_stores_and_a_chosen_policy_stays() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_store_can_be_replaced_by_another_providers() {
     let work = temp_dir();
     let up = one_store(work.path());

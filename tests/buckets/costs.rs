@@ -42,7 +42,7 @@ fn assert_agrees(what: &str, counted: Traffic, estimated: Traffic) {
 
 #[test]
 #[ignore = "needs a server: tests/buckets/garage"]
-fn idle_hours_a_backup_and_a_scrub_cost_what_was_estimated() {
+fn ci_long_idle_hours_a_backup_and_a_scrub_cost_what_was_estimated() {
     let servers =
         std::env::var("FARSHORE_TEST_BUCKETS").expect("tests/buckets/garage starts a server and runs this");
     let (bucket, server) = servers.split_whitespace().next().unwrap().split_once('=').unwrap();

@@ -144,7 +144,7 @@ fn refuses_the_other_prefix(dev: &mut Dev, work: &Path) {
 
 #[test]
 #[ignore = "needs servers: tests/buckets.py"]
-fn a_region_of_bucket_nodes_beside_regions_of_directories() {
+fn ci_long_a_region_of_bucket_nodes_beside_regions_of_directories() {
     let work = temp_dir();
     let work = work.path();
     let source = work.join("source");

@@ -23,6 +23,7 @@ fn codes(status: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_works_on_a_server_like_b2_and_its_outage_is_named() {
     let work = temp_dir();
     let server = S3::start();

@@ -61,6 +61,7 @@ fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_of_503s_fails_no_backup() {
     back_up_during_503s(Duration::ZERO);
 }
@@ -68,7 +69,7 @@ fn an_outage_of_503s_fails_no_backup() {
 /// `object_store` counts its retries on the real clock.
 #[test]
 #[ignore = "takes half a minute: .ci/long slow"]
-fn thirty_seconds_of_503_fail_no_backup() {
+fn ci_long_thirty_seconds_of_503_fail_no_backup() {
     back_up_during_503s(Duration::from_secs(30));
 }
 
@@ -101,12 +102,12 @@ fn back_up_during_503s(outage_min: Duration) {
         up.until("the nodes count as down", |status| {
             status["nodes"].as_array().unwrap().iter().any(|node| node["state"] == "down")
         });
-        let stderr = fs::File::create(&log).unwrap();
-        scope.spawn(|| saved(up.command().args(["backup", "source"]).stderr(stderr).output().unwrap()));
-        wait_for("the second backup waits", || {
-            let t = fs::read_to_string(&log).unwrap();
-            eprintln!("DBG {t}");
-            t.contains("wait")
+        let stdout = fs::File::create(&log).unwrap();
+        let args = ["backup", "source", "--json", "--progress-fps=10"];
+        let mut backup = up.command();
+        scope.spawn(move || saved(backup.args(args).stdout(stdout).output().unwrap()));
+        wait_for("the second backup has only its uploads left", || {
+            fs::read_to_string(&log).unwrap().contains(r#""percent_done":1.0"#)
         });
         std::thread::sleep(outage_min.saturating_sub(began.elapsed()));
         store.contents().fails_with = None;
@@ -118,6 +119,7 @@ fn back_up_during_503s(outage_min: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
     let work = temp_dir();
     let work = work.path();

@@ -114,6 +114,7 @@ promised = "2s"
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
     let work = temp_dir();
     let here = work.path().display().to_string();
@@ -156,6 +157,7 @@ fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_source_gives_nothing_has_failed_for_all_to_see() {
     let (s, dev) = Scratch::with_own_cluster();
     s.write("etc/a", "1");

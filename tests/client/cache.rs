@@ -12,6 +12,7 @@ fn cached(dev: &Dev, cache: &Path, args: &[&str]) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn listings_use_the_cache_and_checks_read_the_cluster() {
     let work = temp_dir();
     let source = work.path().join("source");

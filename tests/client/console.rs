@@ -128,6 +128,7 @@ fn the_console_serves_only_its_own_pages_and_versions_are_folded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_service_needs_its_password_and_keeps_no_cluster_running() {
     let home = Home::set_up(&STORES);
     let listen = format!("--listen={}", ::farshore::free_port().unwrap().local_addr().unwrap());

@@ -6,6 +6,7 @@ use serde_json::Value;
 use std::fs;
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_says_what_would_come_back() {
     let work = temp_dir();
     let source = work.path().join("source");

@@ -23,6 +23,7 @@ fn restore(dev: &Dev, path: &Path, target: &Path, also: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_attribute_comes_back() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
@@ -81,7 +82,7 @@ fn mounted(dev: &Dev, source: &Path, at: &Path) {
 /// Round-trips large existing trees. `FARSHORE_TREES` overrides the colon-separated list.
 #[test]
 #[ignore = "takes minutes: .ci/long slow"]
-fn real_trees_come_back() {
+fn ci_long_real_trees_come_back() {
     let given = std::env::var("FARSHORE_TREES");
     let trees = given.unwrap_or_else(|_| format!("/usr/share:/etc:{}", env!("CARGO_MANIFEST_DIR")));
     let work = tempfile::tempdir().unwrap();
@@ -106,6 +107,7 @@ fn real_trees_come_back() {
 
 /// Detects changes that keep the size and the modification time.
 #[test]
+#[ignore = "slow"]
 fn no_change_hides() {
     let work = tempfile::tempdir().unwrap();
     let tree = work.path().join("tree");
@@ -231,7 +233,7 @@ fn percent(part: u64, of: u64) -> f64 {
 
 #[test]
 #[ignore = "moves gigabytes: .ci/long slow"]
-fn a_backup_that_was_killed_is_not_sent_again() {
+fn ci_long_a_backup_that_was_killed_is_not_sent_again() {
     let work = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
     dev.time("session_lease = \"25s\"");
@@ -286,7 +288,7 @@ fn read_by_nodes(dev: &Dev) -> u64 {
 
 #[test]
 #[ignore = "moves gigabytes: .ci/long slow"]
-fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
+fn ci_long_a_restore_that_was_killed_again_and_again_fetches_little_twice() {
     let mut rng = Rng::new();
     let work = tempfile::tempdir().unwrap();
     let tree = work.path().join("tree");

@@ -34,6 +34,7 @@ fn list(text: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_key_opens_and_none_that_was_removed() {
     let work = temp_dir();
     let path = |name: &str| work.path().join(name);

@@ -73,6 +73,7 @@ async fn snapshots(repository: &Repository) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn examples_work_and_cancelled_work_resumes() {
     let work = temp_dir();
     let source = work.path().join("source");

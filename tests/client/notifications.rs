@@ -148,6 +148,7 @@ fn the_test_command_reports_each_target_and_no_secret() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_agent_reports_a_failure_once_and_then_its_end() {
     let (s, _dev) = Scratch::with_own_cluster();
     let hook = Receiver::start();
@@ -202,6 +203,7 @@ fn an_agent_reports_a_failure_once_and_then_its_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_agent_reports_promises_drills_and_health() {
     let (s, mut dev) = Scratch::with_own_cluster();
     let hook = Receiver::start();
@@ -235,6 +237,7 @@ fn an_agent_reports_promises_drills_and_health() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() {
     let (s, _dev) = Scratch::with_own_cluster();
     let hook = Receiver::start();
@@ -252,6 +255,7 @@ fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn notifications_change_while_up_runs_and_a_stopped_up_is_named() {
     let work = temp_dir();
     let mailbox = Mailbox::start();

@@ -30,6 +30,7 @@ fn ids(list: &Value) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_kept_and_why_and_the_way_back() {
     let work = temp_dir();
     let source = work.path().join("source");
@@ -108,6 +109,7 @@ fn what_is_kept_and_why_and_the_way_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn locks_hold_policies_run_and_garbage_goes() {
     let work = temp_dir();
     let source = work.path().join("source");
@@ -171,9 +173,9 @@ fn locks_hold_policies_run_and_garbage_goes() {
     assert_eq!(stored["text"], "keep 1 latest snapshots and all snapshots with tags [x]");
     assert!(stored["policy"].as_str().unwrap().starts_with("last=1 tag="), "{stored}");
     let wanted = vec![made[0].clone(), made[2].clone(), lone.clone()];
-    let deadline = deadline();
+    let until = deadline();
     while snapshots(&dev) != wanted {
-        assert!(Instant::now() < deadline, "{:?}, not {wanted:?}", snapshots(&dev));
+        assert!(Instant::now() < until, "{:?}, not {wanted:?}", snapshots(&dev));
         std::thread::sleep(Duration::from_millis(500));
     }
     // Another policy cannot remove what the stored policy keeps.
@@ -194,9 +196,9 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let packs = value(&dev, &["prune"])["packs"].as_u64().unwrap();
     dev.ok(&["forget", &lone, "--purge"]);
     dev.fails(&["undelete", &lone], 1, "no snapshot in the trash matches");
-    let deadline = deadline();
+    let until = deadline();
     while value(&dev, &["prune", "--dry-run"])["packs"].as_u64().unwrap() >= packs {
-        assert!(Instant::now() < deadline, "nothing was collected");
+        assert!(Instant::now() < until, "nothing was collected");
         dev.ok(&["prune"]);
         std::thread::sleep(Duration::from_millis(300));
     }

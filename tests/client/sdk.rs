@@ -73,6 +73,7 @@ fn a_program_starts_the_cluster_of_setup_and_agrees_with_status() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
     let home = Home::set_up(&STORES);
     let connector = Connector::new(home.cluster().join("profile.toml")).program(farshore().get_program());
@@ -93,6 +94,7 @@ async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
     let temp = temp_dir();
     let dir = temp.path();
@@ -145,6 +147,7 @@ async fn an_embedded_cluster_resumes_and_refuses_what_could_lose_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
     let temp = temp_dir();
     let cluster = three_stores(temp.path()).start().await.unwrap();
@@ -178,6 +181,7 @@ async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_embedded_cluster_recovers_from_the_stores_that_are_left() {
     let work = temp_dir();
     let at = |dir: &str, stores: &[&str]| {
@@ -205,6 +209,7 @@ async fn an_embedded_cluster_recovers_from_the_stores_that_are_left() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn strict_calls_fail_for_one_path_and_every_error_has_a_kind() {
     let work = temp_dir();
     let [state, a, b, file, typo, back] =

@@ -525,6 +525,7 @@ fn a_comparison_finds_a_changed_byte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshots_are_copied_once_and_can_be_tagged() {
     // A copy reads everything below /dev again, so the tree cannot be in memory.
     let repo = &Repo::shared();

@@ -9,6 +9,7 @@ use std::io::Write as _;
 use std::process::{Child, Stdio};
 
 #[test]
+#[ignore = "slow"]
 fn a_hangup_or_lost_output_ends_nothing_uncleanly() {
     let (s, dev) = Scratch::with_own_cluster();
     s.write("src/f", "1");

@@ -42,6 +42,7 @@ fn take(mut stream: TcpStream, traces: &Traces) -> Option<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_one_trace_from_the_client_to_the_disks() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", collector.local_addr().unwrap());

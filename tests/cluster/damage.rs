@@ -57,6 +57,7 @@ fn backup(dev: &Dev, source: &Path, round: u8) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
     let work = temp_dir();
     let source = work.path().join("source");

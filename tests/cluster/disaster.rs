@@ -104,6 +104,7 @@ fn cluster_id(work: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let work = temp_dir();
     let work = work.path();
@@ -251,6 +252,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     let work = temp_dir();
     let work = work.path();
@@ -342,6 +344,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_were_all_rolled_back_stop_and_are_recovered_from_their_stores() {
     let work = temp_dir();
     let work = work.path();

@@ -233,6 +233,7 @@ fn an_unreachable_cluster_exits_with_13() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn foreign_clients_garbage_and_foreign_data_change_nothing() {
     use std::io::{Read as _, Write as _};
     let work = temp_dir();

@@ -37,6 +37,7 @@ fn back_up(dev: &Dev, work: &Path, source: &Path, round: u32) -> Option<(String,
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_node_and_a_full_region_lose_nothing_that_was_acknowledged() {
     let work = temp_dir();
     let source = work.path().join("source");
@@ -100,6 +101,7 @@ fn said(node: Child) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
     let Some(apart) = apart() else { return skip("no file systems of one's own here") };
     let work = temp_dir();

@@ -36,6 +36,7 @@ fn with(profile: &Path, dev: &Dev, args: &[&str]) -> std::process::Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let work = temp_dir();
     let dir = work.path().join("dev");
@@ -142,6 +143,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_answers_http() {
     check_routes_and_scrape();
 }
@@ -188,7 +190,7 @@ fn check_routes_and_scrape() -> String {
 
 #[test]
 #[ignore = "needs promtool: .ci/long slow"]
-fn promtool_accepts_the_metrics_and_the_alerts() {
+fn ci_long_promtool_accepts_the_metrics_and_the_alerts() {
     let work = temp_dir();
     let text = check_routes_and_scrape();
     let file = work.path().join("metrics");

@@ -86,6 +86,7 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
 
 /// A service manager or an operator may restart a node before its previous process has exited.
 #[test]
+#[ignore = "slow"]
 fn a_node_waits_for_the_one_before_it() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("dev");

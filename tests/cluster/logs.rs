@@ -3,6 +3,7 @@
 use crate::harness::{Dev, temp_dir, wait_for};
 
 #[test]
+#[ignore = "slow"]
 fn a_peer_that_is_down_does_not_flood_the_log() {
     let work = temp_dir();
     let mut dev = Dev::start_with(&work.path().join("dev"), &["--nodes-per-region", "1"]);

@@ -12,6 +12,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 const NODES: [&str; 3] = ["a=a/x", "b=b/x", "c=c/x"];
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_new_keys_take_over_the_shards() {
     let work = temp_dir();
     let work = work.path();

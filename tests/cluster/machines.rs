@@ -61,6 +61,7 @@ fn a_client_is_invited_listed_and_renewed_through_ssh() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
     let work = temp_dir();
     let work = work.path();

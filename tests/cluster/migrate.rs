@@ -75,6 +75,7 @@ fn shard_files(dev: &Dev, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     let dir = temp_dir();
     let mut work = Work::new(dir.path());
@@ -204,6 +205,7 @@ fn with_spares_away(dir: &Path, offered: Option<&str>) -> (Dev, Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     let dir = temp_dir();
     let mut work = Work::new(dir.path());
@@ -263,6 +265,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_added_takes_its_share_of_its_region() {
     let dir = temp_dir();
     let mut work = Work::new(dir.path());

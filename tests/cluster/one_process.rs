@@ -21,6 +21,7 @@ fn sh(work: &Path, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_fails_is_restarted_while_the_others_go_on() {
     let work = temp_dir();
     let work = work.path();
@@ -73,6 +74,7 @@ fn tap(sockets: &Path) -> Arc<[AtomicU64; 2]> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_take_the_local_path_and_are_verified() {
     let work = tempfile::tempdir_in("/tmp").unwrap();
     let server = S3::start();

@@ -30,6 +30,7 @@ fn moved(stores: &Stores, s3: &S3, method: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_without_one_store_is_exported_and_only_its_packs_move_later() {
     let work = temp_dir();
     let s3 = S3::start();

@@ -34,6 +34,7 @@ fn stripes(dev: &Dev) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn predictions_match_a_real_outage() {
     let work = temp_dir();
     let source = work.path().join("source");

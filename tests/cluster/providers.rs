@@ -30,6 +30,7 @@ fn used(status: &Value) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_defaults_alone_a_whole_cloud_can_be_lost() {
     let work = temp_dir();
     let source = work.path().join("source");
@@ -56,6 +57,7 @@ fn with_defaults_alone_a_whole_cloud_can_be_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packs_from_before_the_provider_limit_stay_readable_and_are_re_encoded() {
     let work = temp_dir();
     let source = work.path().join("source");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 #[test]
+#[ignore = "slow"]
 fn a_policy_is_changed_while_the_repository_is_in_use() {
     let work = temp_dir();
     let source = work.path().join("source");

@@ -20,6 +20,7 @@ use std::sync::Arc;
 const TOGETHER: usize = 512;
 
 #[test]
+#[ignore = "slow"]
 fn four_thousand_sessions_are_open_at_once() {
     let work = temp_dir();
     let dev = Dev::start_with(work.path(), &["--nodes-per-region", "1"]);

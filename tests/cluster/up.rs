@@ -103,7 +103,7 @@ fn the_stores_and_the_passphrase_are_enough() {
 
 #[test]
 #[ignore = "needs the servers of tests/buckets.py or tests/buckets/garage"]
-fn the_stores_are_enough_on_real_servers() {
+fn ci_long_the_stores_are_enough_on_real_servers() {
     let work = temp_dir();
     let variables = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));
     let variables = variables.chain([("AZURE_STORAGE_ACCOUNT_KEY".into(), AZURITE_KEY.into())]);
@@ -127,6 +127,7 @@ fn the_stores_are_enough_on_real_servers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_fences_off_the_original() {
     let work = temp_dir();
     let work = work.path();
@@ -163,6 +164,7 @@ fn a_recovery_fences_off_the_original() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_that_is_down_is_replaced() {
     let work = temp_dir();
     let server = S3::start();
@@ -188,6 +190,7 @@ fn a_store_that_is_down_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_store_works_with_a_warning() {
     let work = temp_dir();
     let work = work.path();
@@ -237,6 +240,7 @@ fn nothing_is_written_unless_every_store_passes_its_test() {
 
 /// The last export still lists the packs that were deleted after it.
 #[test]
+#[ignore = "slow"]
 fn deleted_garbage_is_not_taken_for_lost_data() {
     let work = temp_dir();
     let work = work.path();

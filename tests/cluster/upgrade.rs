@@ -126,6 +126,7 @@ impl Drop for Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_feature_level_rises_with_the_last_upgraded_node() {
     let work = temp_dir();
     let source = work.path().join("source");

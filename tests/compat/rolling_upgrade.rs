@@ -42,7 +42,7 @@ fn upgrade(dev: &mut Dev, name: &str) {
 
 #[test]
 #[ignore = "needs the released binary in FARSHORE_RELEASED: .ci/long upgrade"]
-fn the_released_client_works_throughout() {
+fn ci_long_the_released_client_works_throughout() {
     let released = fs::canonicalize(std::env::var_os("FARSHORE_RELEASED").unwrap()).unwrap();
     let work = temp_dir();
     attributes::make(&work.path().join("first"));

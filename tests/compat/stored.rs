@@ -152,6 +152,11 @@ fn unpack(release: &Path, home: &Path) {
     let flags =
         ["--extract", "--gzip", "--preserve-permissions", "--xattrs", "--warning=no-timestamp", "--file"];
     succeed(Command::new("tar").args(flags).arg(release.join("cluster.tar.gz")).current_dir(home));
+    // Root's tar keeps the recorded owner, and a cluster refuses another user's directory.
+    let user = rustix::process::geteuid().as_raw().to_string();
+    for dir in [".local", ".config"].map(|name| home.join(name)).iter().filter(|dir| dir.exists()) {
+        succeed(Command::new("chown").args(["-hR", &user]).arg(dir));
+    }
 }
 
 /// Points the configuration at this directory and at free ports. The data directories stay as they are.
@@ -192,6 +197,7 @@ fn relocate_up(home: &Path, dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_release_stored_opens_whole_and_takes_new_backups() {
     std::thread::scope(|scope| {
         for release in releases() {

@@ -26,6 +26,7 @@ fn snapshots(home: &Home) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_replaces_a_snapshot_with_a_weaker_one() {
     let home = Home::set_up(&STORES[..2]);
     home.write("source/id.key", "secret");
@@ -50,6 +51,7 @@ fn no_command_replaces_a_snapshot_with_a_weaker_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_disk_at_the_old_path_replaces_the_old_one() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -79,6 +81,7 @@ fn with_disks_swapped() -> Home {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_that_needs_the_absent_store_ends_and_continues_with_it() {
     let home = with_disks_swapped();
     assert!(home.ok(&["status"]).starts_with("Some of your data cannot be read"));
@@ -94,6 +97,7 @@ fn a_removal_that_needs_the_absent_store_ends_and_continues_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
     let home = with_disks_swapped();
     fs::remove_dir_all(home.cluster()).unwrap();
@@ -108,6 +112,7 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_call_of_the_timer_fills_a_returned_store() {
     let home = Home::set_up(&STORES[..2]);
     home.ok(&["schedule", "source", "--at=0 0 29 2 *", "--no-timer"]);
@@ -123,6 +128,7 @@ fn the_next_call_of_the_timer_fills_a_returned_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expected_absence_raises_no_alarm_until_its_time_is_over() {
     let home = Home::set_up(&[STORES[0], STORES[1], "c/x=./c?away=14d"]);
     home.back_up();
@@ -142,6 +148,7 @@ fn an_expected_absence_raises_no_alarm_until_its_time_is_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_cluster_uses_a_returned_disk_at_once() {
     let home = Home::empty();
     home.ok(&[&["setup"], &STORES[..2]].concat());
@@ -152,6 +159,7 @@ fn a_running_cluster_uses_a_returned_disk_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_after_a_swap_restores_from_either_disk() {
     let home = with_disks_swapped();
     failed(home.run(&["backup", "source"]), 14, "one whole copy, in b/x");
@@ -163,6 +171,7 @@ fn a_backup_after_a_swap_restores_from_either_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_store_of_three_gets_old_data_only_by_force() {
     let home = Home::set_up(&[STORES[0], "b/x=./b?away=30d", "c/x=./c?away=30d"]);
     // Each spans all data shards of the pack.
@@ -179,6 +188,7 @@ fn one_store_of_three_gets_old_data_only_by_force() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_store_with_the_only_copy_is_given_up_on_request() {
     let home = with_disks_swapped();
     let replace = ["setup", "--remove", "a/x", "c/x=./c", "--accept-loss"];

@@ -44,6 +44,7 @@ fn run_on_desk(home: &Home, job: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_commands_bring_back_four_jobs_under_another_host_name() {
     let (home, disks, stores) = set_up();
     let mailbox = Mailbox::start();
@@ -100,6 +101,7 @@ fn two_commands_bring_back_four_jobs_under_another_host_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
     let (home, _disks, [a, b, c]) = set_up();
     for version in ["first", "second"] {
@@ -120,6 +122,7 @@ fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     let (home, _disks, stores) = set_up();
     home.ok(&["-r", "other", "setup"]);
@@ -155,6 +158,7 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_steps_restore_the_jobs_of_every_repository() {
     let (home, _disks, stores) = set_up();
     for name in ["main", "photos"] {
@@ -176,6 +180,7 @@ fn the_next_steps_restore_the_jobs_of_every_repository() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_but_the_user_enables_a_recovered_command_and_secrets_are_named() {
     let (home, _disks, stores) = set_up();
     let mail = "--notify=mailto:me@example.org?smtp=smtp://me:hunter2@127.0.0.1:9&starttls=no";
@@ -215,6 +220,7 @@ fn nothing_but_the_user_enables_a_recovered_command_and_secrets_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_file_of_jobs_works_again_once_its_hooks_are_agreed_to() {
     let (home, _disks, stores) = set_up();
     home.ok(&["schedule", home.path(".").to_str().unwrap(), "--name=home", "--before=true"]);
@@ -229,6 +235,7 @@ fn a_restored_file_of_jobs_works_again_once_its_hooks_are_agreed_to() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_hook_would_replace_the_restored_dump_stays_paused() {
     let (home, _disks, stores) = set_up();
     home.ok(&["schedule", "copy", "--before=cp source/file copy", "--finally=rm copy"]);
@@ -241,6 +248,7 @@ fn a_job_whose_hook_would_replace_the_restored_dump_stays_paused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_restores_the_newest_snapshot_of_each_series_of_one_machine() {
     let home = Home::set_up(&STORES);
     home.write("other/file", "other");

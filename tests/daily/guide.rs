@@ -10,6 +10,7 @@ use crate::harness::terminal::Terminal;
 const PASSPHRASE: &str = "kettle orbit maple thunder saddle";
 
 #[test]
+#[ignore = "slow"]
 fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nightly_job() {
     let home = Home::empty();
     let disks = temp_dir();
@@ -68,6 +69,7 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_guide_changes_nothing_and_shows_the_cursor_again() {
     let home = Home::empty();
     let mut guide = Terminal::start(&home, "setup");

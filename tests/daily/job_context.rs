@@ -10,6 +10,7 @@ use std::fs;
 use std::process::Command;
 
 #[test]
+#[ignore = "slow"]
 fn the_timer_and_a_trial_give_a_dump_the_same_directory_and_variables() {
     let home = Home::set_up(&STORES);
     home.install("dump", "pwd; env | grep -v ^FARSHORE_ | sort");
@@ -37,6 +38,7 @@ fn the_timer_and_a_trial_give_a_dump_the_same_directory_and_variables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_takes_the_flags_and_sources_of_a_backup() {
     let home = Home::set_up(&STORES);
     let objects = Objects::start();
@@ -66,6 +68,7 @@ fn a_job_takes_the_flags_and_sources_of_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_last_hook_leaves_a_good_snapshot() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--no-timer", "--keep-last=1", "--finally=test ! -e source/new"]);
@@ -77,6 +80,7 @@ fn a_failing_last_hook_leaves_a_good_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stored_policy_waits_for_the_result_of_a_run() {
     let home = Home::set_up(&STORES);
     let after = format!("--after='{}' maintain; test ! -e source/bad", env!("CARGO_BIN_EXE_farshore"));
@@ -99,6 +103,7 @@ fn the_stored_policy_waits_for_the_result_of_a_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forget_during_a_first_run_keeps_the_backup_before_it() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -122,6 +127,7 @@ fn run_until_hook(home: &Home) -> std::process::Child {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_that_is_killed_during_its_hook_displaces_no_good_snapshot() {
     let home = Home::set_up(&STORES);
     let kill_a_run = || {
@@ -148,6 +154,7 @@ fn a_run_that_is_killed_during_its_hook_displaces_no_good_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_preview_of_the_stored_policy_keeps_the_last_snapshot_of_a_removed_job() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--no-timer"]);
@@ -160,6 +167,7 @@ fn the_preview_of_the_stored_policy_keeps_the_last_snapshot_of_a_removed_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
     let home = Home::set_up(&STORES);
     home.ok(&["key", "add", "--put-only", "--new-key-file=web.key"]);
@@ -195,6 +203,7 @@ fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_that_is_cancelled_during_its_hook_leaves_no_good_snapshot() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--no-timer", "--after=touch checking; sleep 900"]);
@@ -206,6 +215,7 @@ fn a_run_that_is_cancelled_during_its_hook_leaves_no_good_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hooks_can_attach_and_detach_the_stores() {
     let home = Home::set_up(&["a/x=./nas/a", "b/x=./nas/b", "c/x=./c"]);
     let hook = Receiver::start();
@@ -238,6 +248,7 @@ fn hooks_can_attach_and_detach_the_stores() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
     let home = Home::set_up(&STORES);
     let hook = Receiver::start();
@@ -273,6 +284,7 @@ fn a_job_that_hangs_is_reported_holds_up_no_other_and_can_be_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_watcher_reports_its_own_trouble() {
     let home = Home::set_up(&STORES);
     let mailbox = Mailbox::start();
@@ -304,6 +316,7 @@ fn the_watcher_reports_its_own_trouble() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machines_with_the_same_line_have_their_own_jobs() {
     let repo = Repo::shared();
     let machine = |host: &str, before: &str| {

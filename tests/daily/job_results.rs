@@ -22,6 +22,7 @@ fn snapshots(home: &Home) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
@@ -63,6 +64,7 @@ fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_that_is_under_way_when_a_run_ends_is_not_repeated() {
     let home = Home::set_up(&STORES);
     let hook = Receiver::start();
@@ -95,6 +97,7 @@ fn a_message_that_is_under_way_when_a_run_ends_is_not_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
     let home = Home::set_up(&STORES);
     home.write("disk/file", "x");
@@ -119,7 +122,7 @@ fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
 /// folder is unreadable from the 20th to the 22nd.
 #[test]
 #[ignore = "takes two minutes"]
-fn a_month_of_an_ordinary_home_sends_few_messages() {
+fn ci_long_a_month_of_an_ordinary_home_sends_few_messages() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
     }

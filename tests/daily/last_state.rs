@@ -33,6 +33,7 @@ fn ids(home: &Home) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_collapse_is_told_at_once_and_is_not_restored_in_silence() {
     let home = Home::set_up(&STORES);
     let hook = Receiver::start();
@@ -60,6 +61,7 @@ fn a_collapse_is_told_at_once_and_is_not_restored_in_silence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_exists_only_while_its_job_runs_comes_back() {
     let home = Home::set_up(&STORES);
     home.write("rows", "rows");
@@ -85,6 +87,7 @@ fn what_exists_only_while_its_job_runs_comes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mount_that_went_with_its_parent_directory_is_a_gap() {
     let home = Home::set_up(&STORES);
     let mounted = |script: &str| {
@@ -109,6 +112,7 @@ fn a_mount_that_went_with_its_parent_directory_is_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_emptied_directory_of_a_list_is_a_gap() {
     for (line, others) in [("disk", 1), ("disk/*", 70)] {
         let home = Home::set_up(&STORES);
@@ -125,6 +129,7 @@ fn an_emptied_directory_of_a_list_is_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_manual_backup_does_not_take_the_place_of_a_job() {
     let home = Home::set_up(&STORES);
     home.write("source/photo.jpg", "x");
@@ -139,6 +144,7 @@ fn a_manual_backup_does_not_take_the_place_of_a_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_only_another_installation_has_run_is_missing() {
     let home = Home::set_up(&STORES);
     home.write("other/file", "x");
@@ -155,6 +161,7 @@ fn a_job_that_only_another_installation_has_run_is_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_image_is_suspect_until_the_user_answers() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--keep-last=1"]);
@@ -172,6 +179,7 @@ fn an_old_image_is_suspect_until_the_user_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gap_is_shown_and_filled_and_foreign_entries_are_counted() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
@@ -200,6 +208,7 @@ fn a_gap_is_shown_and_filled_and_foreign_entries_are_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_whose_data_is_lost_comes_from_an_older_snapshot() {
     let home = Home::set_up(&STORES[..2]);
     let shards = || {
@@ -222,6 +231,7 @@ fn a_file_whose_data_is_lost_comes_from_an_older_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_no_longer_the_last_good_one_once_its_shards_are_found_missing() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source"]);
@@ -239,6 +249,7 @@ fn a_backup_is_no_longer_the_last_good_one_once_its_shards_are_found_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copied_machine_keeps_the_snapshots_of_both_until_the_user_answers() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--keep-last=1"]);
@@ -262,6 +273,7 @@ fn a_copied_machine_keeps_the_snapshots_of_both_until_the_user_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_detaches_no_thread() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -274,6 +286,7 @@ fn a_restore_detaches_no_thread() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_program_restores_a_machine_and_applies_retention_in_one_call_each() {
     let work = temp_dir();
     let [state, a, b, source, target] =

@@ -49,6 +49,7 @@ fn settings(home: &Home) -> toml::Table {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
     let places = Places::new();
     let old = Home::set_up(&[
@@ -109,6 +110,7 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_without_a_description_stays_locked_and_takes_backups_alone() {
     let places = Places::new();
     Home::set_up(&[&format!("{}&lock=2d", places.bucket(0)), &places.disk("usb")]).back_up();
@@ -131,6 +133,7 @@ fn a_store_without_a_description_stays_locked_and_takes_backups_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_changes_nothing_before_it_is_approved_and_a_second_machine_gets_a_folder() {
     let places = Places::new();
     let [a, b] = ["a", "b"].map(|name| places.disk(name));
@@ -168,6 +171,7 @@ fn a_recovery_changes_nothing_before_it_is_approved_and_a_second_machine_gets_a_
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_machines_share_three_buckets_for_a_week_and_one_is_replaced() {
     let places = Places::new();
     let [a, b, c] = [0, 1, 2].map(|at| places.bucket(at));
@@ -207,6 +211,7 @@ fn three_machines_share_three_buckets_for_a_week_and_one_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_jobs_outlast_a_new_passphrase_a_restore_and_a_rewrite() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", ".config", "source", "--name=all"]);
@@ -228,6 +233,7 @@ fn the_jobs_outlast_a_new_passphrase_a_restore_and_a_rewrite() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn setup_without_arguments_moves_and_replaces_a_store() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -249,6 +255,7 @@ fn setup_without_arguments_moves_and_replaces_a_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_unknown_setting_costs_no_other() {
     let places = Places::new();
     let store = format!("{}?away=3d", places.disk("a"));
@@ -264,6 +271,7 @@ fn one_unknown_setting_costs_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn maintenance_passes_over_a_disk_that_has_just_left() {
     let home = Home::empty();
     home.ok(&["setup", "a/x=./a", "b/x=./b", "c/x=./c?away=3d"]);
@@ -274,6 +282,7 @@ fn maintenance_passes_over_a_disk_that_has_just_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_whose_directory_is_gone_leaves_its_successor_alone() {
     let home = Home::empty();
     home.ok(&[&["setup"], &STORES[..]].concat());
@@ -286,6 +295,7 @@ fn a_cluster_whose_directory_is_gone_leaves_its_successor_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_finds_the_labels_despite_a_copied_note_and_stops_at_a_mistyped_store() {
     let places = Places::new();
     Home::set_up(&[&places.disk("a"), &places.disk("b")]).back_up();
@@ -303,6 +313,7 @@ fn a_recovery_finds_the_labels_despite_a_copied_note_and_stops_at_a_mistyped_sto
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_of_the_stores_do_not_claim_to_know_the_newest_backup() {
     let places = Places::new();
     let [a, b] = ["a", "b"].map(|name| places.disk(name));
@@ -313,6 +324,7 @@ fn half_of_the_stores_do_not_claim_to_know_the_newest_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_replacement_of_a_lost_store_rewrites_nothing_in_the_others() {
     let places = Places::new();
     let [a, b, lost] = ["a", "b", "c"].map(|name| places.disk(name));

@@ -34,6 +34,7 @@ fn run_until(home: &Home, what: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_store_is_rebuilt_on_its_replacement() {
     let home = Home::set_up(&STORES);
     home.write("source/large", noise("large", 1_000_000));
@@ -47,6 +48,7 @@ fn a_lost_store_is_rebuilt_on_its_replacement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn object_locks_are_extended() {
     let home = Home::empty();
     let s3 = S3::start();

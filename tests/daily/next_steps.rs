@@ -35,6 +35,7 @@ fn follow(home: &Home, problem: &str, commands: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_store() {
     let home = backed_up();
     fs::remove_dir_all(home.path("c")).unwrap();
@@ -42,6 +43,7 @@ fn a_missing_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store() {
     let home = backed_up();
     home.ok(&["setup", "c/x=./c?capacity=1MiB"]);
@@ -49,6 +51,7 @@ fn a_full_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_loss_beyond_the_policy() {
     let home = backed_up();
     ["a", "b"]
@@ -63,6 +66,7 @@ fn a_loss_beyond_the_policy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_scrub_and_a_failed_job() {
     let home = backed_up();
     home.ok(&["cluster", "scrub", "--pause"]);
@@ -76,6 +80,7 @@ fn a_paused_scrub_and_a_failed_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn late_maintenance() {
     let home = backed_up();
     fs::write(home.cluster().join("maintained"), "1").unwrap();
@@ -83,6 +88,7 @@ fn late_maintenance() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stores_on_one_disk() {
     let home = Home::set_up(&STORES[..2]);
     home.back_up();

@@ -9,6 +9,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 #[test]
+#[ignore = "slow"]
 fn thirty_backups_leave_no_process_and_the_recovery_sheet_restores_the_last() {
     let home = Home::set_up(&STORES);
     for round in 0..15 {
@@ -57,6 +58,7 @@ fn setup_never_replaces_backups_and_recovers_them_on_a_new_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unplugged_store_is_named_by_its_address_and_is_not_created_again() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -81,6 +83,7 @@ fn an_unplugged_store_is_named_by_its_address_and_is_not_created_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_parent_has_ended_does_not_start() {
     let home = Home::empty();
     let args = ["node", "run", "--with-parent", "--config", "node.toml"];
@@ -92,6 +95,7 @@ fn a_node_whose_parent_has_ended_does_not_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_stays_saved_until_it_is_turned_off() {
     let home = Home::set_up(&[STORES[0], "--limit-upload=1K"]);
     assert!(home.ok(&["setup", "--limit-download=2"]).contains("--limit-upload 1K --limit-download 2K"));
@@ -99,6 +103,7 @@ fn a_limit_stays_saved_until_it_is_turned_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_busy_port_of_the_witness_is_explained_without_naming_a_node() {
     let home = Home::set_up(&STORES[..2]);
     home.back_up();
@@ -112,6 +117,7 @@ fn a_busy_port_of_the_witness_is_explained_without_naming_a_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_that_another_program_has_is_not_blamed_on_the_store() {
     let home = Home::set_up(&STORES);
     home.back_up();

@@ -36,6 +36,7 @@ fn stored_bytes(server: &S3) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refusal_is_reported_until_it_ends_and_the_store_can_be_emptied() {
     let mailbox = Mailbox::start();
     let (home, server) = refusing(&["--notify", &mailbox.target]);
@@ -54,6 +55,7 @@ fn a_refusal_is_reported_until_it_ends_and_the_store_can_be_emptied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_snapshot_of_a_refusing_store_goes_only_by_its_id() {
     let home = Home::empty();
     let server = S3::start();
@@ -71,6 +73,7 @@ fn the_last_snapshot_of_a_refusing_store_goes_only_by_its_id() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_uses_a_store_that_refuses_writes_and_locks_the_old_machine_out_later() {
     let (home, server) = refusing(&[]);
     let owner = || server.contents().objects["x/node1/owner"].last().cloned();
@@ -88,6 +91,7 @@ fn a_recovery_uses_a_store_that_refuses_writes_and_locks_the_old_machine_out_lat
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_can_be_replaced_on_the_day_of_a_recovery() {
     let (home, server) = refusing(&[]);
     [".local", ".config"].iter().for_each(|lost| fs::remove_dir_all(home.path(lost)).unwrap());
@@ -98,6 +102,7 @@ fn a_store_can_be_replaced_on_the_day_of_a_recovery() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_probe_names_what_fails_hides_the_key_and_leaves_nothing() {
     let home = Home::empty();
     let server = S3::start();
@@ -113,6 +118,7 @@ fn the_probe_names_what_fails_hides_the_key_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_probe_takes_the_proxy_that_setup_has_saved() {
     let home = Home::empty();
     let [server, proxy] = [(); 2].map(|()| S3::start());

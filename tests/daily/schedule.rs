@@ -15,6 +15,7 @@ fn jobs(home: &Home) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cause_of_a_failure_reaches_the_mail_the_status_and_the_list_of_runs() {
     let home = Home::set_up(&STORES);
     let mailbox = Mailbox::start();
@@ -66,6 +67,7 @@ fn the_crontab_line_runs_a_job_once_its_condition_holds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_written_by_hand_stay_and_a_wrong_passphrase_is_noticed() {
     let home = Home::set_up(&STORES);
     failed(
@@ -98,6 +100,7 @@ fn jobs_written_by_hand_stay_and_a_wrong_passphrase_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_console_sets_no_command() {
     let home = Home::set_up(&STORES);
     home.ok(&["schedule", "source", "--before=true"]);

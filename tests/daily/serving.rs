@@ -7,6 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 #[test]
+#[ignore = "slow"]
 fn a_second_machine_gets_a_repository_of_its_own() {
     let server = Home::set_up(&STORES);
     let laptop = Home::empty();

@@ -40,36 +40,43 @@ fn as_root(case: &str, needs: &str) {
 const BTRFS: &str = "command -v mkfs.btrfs && grep btrfs /proc/filesystems && test -b $(losetup --find)";
 
 #[test]
+#[ignore = "slow"]
 fn each_subvolume_is_read_from_a_snapshot_or_is_a_gap() {
     as_root("btrfs_volumes", BTRFS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_backup_removes_the_snapshots_of_a_killed_one() {
     as_root("btrfs_kills", BTRFS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn kernel_and_hung_mounts_are_not_read_and_a_new_disk_is_named_once() {
     as_root("mounts", "test -w /dev/fuse");
 }
 
 #[test]
+#[ignore = "slow"]
 fn renumbered_users_are_noticed_and_acls_follow_their_names() {
     as_root("owners", "command -v setfacl");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_living_system_keeps_its_disks_boot_and_network() {
     as_root("living_system", "true");
 }
 
 #[test]
+#[ignore = "slow"]
 fn sparse_files_leave_space_for_those_after_them() {
     as_root("holes", "true");
 }
 
 #[test]
+#[ignore = "slow"]
 fn patterns_that_miss_are_named_and_generic_ones_are_not() {
     let home = Home::set_up(&STORES);
     ["source/a [raw]", "source/scratch/x", "source/tmp/x"].iter().for_each(|name| home.write(name, "x"));
@@ -87,6 +94,7 @@ fn patterns_that_miss_are_named_and_generic_ones_are_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_advice_for_a_linked_parent_works() {
     let home = Home::set_up(&STORES);
     home.write("big/data/file", "x");

@@ -7,6 +7,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
+#[ignore = "slow"]
 fn one_machine_needs_no_internal_terms() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -33,6 +34,7 @@ fn one_machine_needs_no_internal_terms() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_is_explained_once() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -54,6 +56,7 @@ fn a_failure_is_explained_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_that_were_not_compared_are_not_called_unchanged() {
     let home = Home::set_up(&STORES);
     home.back_up();
@@ -67,6 +70,7 @@ fn files_that_were_not_compared_are_not_called_unchanged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_states_each_fault_once_and_with_its_cause() {
     if rustix::process::geteuid().is_root() {
         return skip("root can read everything");
@@ -90,6 +94,7 @@ fn a_run_states_each_fault_once_and_with_its_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_cannot_be_made_is_one_error_also_in_a_dry_run() {
     if rustix::process::geteuid().is_root() {
         return skip("root can write everywhere");

@@ -156,6 +156,7 @@ fn the_lost_quorum_runbook_runs_as_written() {
 /// The rebuilt cluster must accept nodes that have also lost `identity`, as every bucket node does
 /// when its disk is lost.
 #[test]
+#[ignore = "slow"]
 fn the_rebuild_catalogue_runbook_runs_as_written() {
     let mut scenario = Scenario::new("2");
     scenario.dev.ok(&["cluster", "export"]);
@@ -178,6 +179,7 @@ fn the_rebuild_catalogue_runbook_runs_as_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_upgrade_guide_runs_as_written() {
     let mut scenario = Scenario::new("1");
     let bin = scenario.work.path().join("bin");

@@ -89,11 +89,13 @@ fn the_readme_shows_real_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_quick_start_shows_real_output() {
     check("docs/one-machine/start.md", "");
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_runbook_for_a_lost_machine_shows_real_output() {
     let before = r#"farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup disk/office=/mnt/office/backup
 mkdir notes && echo milk >notes/list
@@ -103,6 +105,7 @@ farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_on_restoring_a_machine_shows_real_output() {
     let before = "farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup
 mv documents/0 documents/private && farshore backup documents
@@ -113,6 +116,7 @@ chmod 0 documents/private && farshore schedule run documents";
 
 /// The manual backup has a loose ref and a write-ahead log, which are gone when the job runs.
 #[test]
+#[ignore = "slow"]
 fn the_quick_start_and_the_readmes_recovery_give_back_the_same_tree() {
     if ["git", "sqlite3"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
         return skip("git or sqlite3 is missing");

@@ -61,6 +61,7 @@ fn run_script(lines: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_tour_runs_as_written() {
     let log = run_script(&shell_lines(include_str!("../../docs/cluster/tour.md")));
     assert!(log.contains("\nidentical\n") && log.contains("\nrestored without cloud-b\n"), "{log}");

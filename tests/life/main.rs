@@ -42,6 +42,6 @@ fn the_planner_gives_back_the_last_state() {
 
 #[test]
 #[ignore = "takes minutes, and must run under `unshare --map-root-user --mount`"]
-fn the_command_gives_back_the_last_state() {
+fn ci_long_the_command_gives_back_the_last_state() {
     live(50, 10, command::Machine::new);
 }

@@ -3,3 +3,4 @@
 mod portability;
 mod statements;
 pub mod tidy;
+mod tiers;

@@ -8,13 +8,14 @@ use std::fs;
 use std::process::Command;
 
 #[test]
+#[ignore = "slow"]
 fn the_runbook_recovers_from_an_attacker_with_the_keys() {
     attack_and_recover(&Site::on_mocks());
 }
 
 #[test]
 #[ignore = "needs a server: .ci/long stores"]
-fn the_runbook_recovers_on_a_real_server() {
+fn ci_long_the_runbook_recovers_on_a_real_server() {
     attack_and_recover(&Site::on_server("attack"));
 }
 
@@ -148,6 +149,7 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
 /// A recovery by the attacker writes a catalogue of a later era, also into the directory. One bucket is
 /// then encrypted on the server.
 #[test]
+#[ignore = "slow"]
 fn a_later_era_is_rolled_back_in_buckets_without_locks_and_in_a_directory() {
     let site = Site::on_mocks();
     site.mocks.iter().for_each(|mock| mock.contents().refuses_to_delete_versions = true);

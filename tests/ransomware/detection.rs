@@ -7,6 +7,7 @@ use crate::harness::{noise, temp_dir, wait_for};
 use std::fs;
 
 #[test]
+#[ignore = "slow"]
 fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
     let work = temp_dir();
     let up = Up::start(work.path(), "shore", &["a/x=./a", "b/x=./b"]);

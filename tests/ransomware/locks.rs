@@ -15,6 +15,7 @@ const DAY: SignedDuration = SignedDuration::from_hours(24);
 const DATA_SHARD_BYTES_MIN: u64 = 70_000;
 
 #[test]
+#[ignore = "slow"]
 fn a_bucket_that_does_not_enforce_locks_is_refused() {
     let site = Site::on_mocks();
     let refused = |says| {
@@ -42,6 +43,7 @@ fn a_bucket_that_does_not_enforce_locks_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_clock_that_is_years_ahead_makes_no_lock_longer() {
     let site = Site::on_mocks();
     site.mocks[0].contents().locks.clock.advance(DAY * -3_000);
@@ -54,6 +56,7 @@ fn a_local_clock_that_is_years_ahead_makes_no_lock_longer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
     let site = Site::on_mocks();
     let up = site.up("shore", 1, &[]);
@@ -94,6 +97,7 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn garbage_whose_lock_is_too_short_gets_the_whole_period() {
     let site = Site::on_mocks();
     site.mocks[0].contents().refuses_to_delete_versions = true;
@@ -135,7 +139,7 @@ fn wait_until_garbage_is_gone(site: &Site) {
 
 #[test]
 #[ignore = "needs a server: .ci/long stores"]
-fn locks_cost_what_was_estimated_on_a_real_server() {
+fn ci_long_locks_cost_what_was_estimated_on_a_real_server() {
     const BYTES: usize = 480 << 20;
     let mut site = Site::on_server("costs");
     let link = Proxy::start(&site.buckets[0].1);

@@ -5,6 +5,7 @@ use crate::harness::runner::failed;
 use crate::harness::wait_for;
 
 #[test]
+#[ignore = "slow"]
 fn dated_snapshots_count_by_their_date_everywhere_but_in_locks() {
     let site = Site::start();
     site.write("file", "today");

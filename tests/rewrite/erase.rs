@@ -21,6 +21,7 @@ fn erase(site: &Site) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_leaves_every_store_and_nothing_else_changes() {
     let site = Site::start();
     let secret = write_secrets(&site);
@@ -82,6 +83,7 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn object_lock_is_named_with_its_end() {
     let s3 = S3::start();
     let site =

@@ -23,6 +23,7 @@ fn lose(shards: &Shards) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_other_file_is_saved_and_the_check_passes() {
     let site = Site::start();
     let write = |dir: &str| {
@@ -77,6 +78,7 @@ fn every_other_file_is_saved_and_the_check_passes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_that_is_away_is_no_loss() {
     let site = Site::start();
     site.write("file", noise("file", 50_000));

@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     #[ignore = "ages 30 million chunks for a year"]
-    fn thirty_million_chunks_age_for_a_year() {
+    fn ci_long_thirty_million_chunks_age_for_a_year() {
         assert!((10..20).contains(&age(1, 365)));
     }
 }

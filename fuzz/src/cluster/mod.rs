@@ -179,6 +179,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn every_action_calls_its_route() {
         for (route, action) in OF_CLIENTS.iter().chain(OF_NODES) {
             block_on(async {

@@ -113,7 +113,7 @@ macro_rules! on_every_backend {
             }
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "needs servers: tests/buckets.py"]
-            async fn in_real_buckets() {
+            async fn ci_long_in_real_buckets() {
                 for server in Backend::servers() {
                     super::$test(server).await;
                 }

@@ -197,6 +197,7 @@ mod tests {
     // one row in 150,000.
 
     #[test]
+    #[ignore = "slow"]
     fn plain_simulation_agrees_with_the_chain() {
         for (name, regions, shards, m) in CODES {
             let grid = Grid::reed_solomon(regions, shards, m).unwrap();
@@ -206,6 +207,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn rare_losses_agree_with_the_chain() {
         for (name, regions, shards, m) in CODES {
             let grid = Grid::reed_solomon(regions, shards, m).unwrap();
@@ -225,6 +227,7 @@ mod tests {
 
     /// Both estimators agree on the loss of any stripe, including correlated losses.
     #[test]
+    #[ignore = "slow"]
     fn tilted_and_plain_runs_agree_on_the_loss_of_any_stripe() {
         let grid = Grid::reed_solomon(3, 3, 4).unwrap();
         let rates = Rates { node_loss: 0.5, repair_cross: 40.0, region_loss: 0.1, ..Rates::ACCELERATED };
@@ -240,6 +243,7 @@ mod tests {
 
     /// No closed form covers shared-bandwidth repair, so the two estimators check each other.
     #[test]
+    #[ignore = "slow"]
     fn tilted_and_plain_runs_agree_under_shared_repair() {
         let mut spec = shared_repair().unwrap().swap_remove(1).spec;
         spec.failures =

@@ -376,6 +376,7 @@ mod tests {
     use farshore_core::erasure::Scheme;
 
     #[test]
+    #[ignore = "slow"]
     fn a_small_fleet_is_reported_the_same_each_time() {
         let spec = || Spec::even(60, &["a/1", "a/2", "b/1"], Scheme::new(5, 4, 3).unwrap()).unwrap();
         let of = |seed| report(spec(), 3.0, 50, seed, Prices::default()).unwrap();

@@ -178,6 +178,7 @@ async fn with_six_replicas() -> (Home, Saved, u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_power_cut_after_any_write_of_the_migration_loses_nothing() {
     let (home, _, label) = with_six_replicas().await;
     let world = home.cluster.borrow().world.clone();

@@ -34,6 +34,7 @@ async fn a_store_that_stays_away_is_rebuilt_on_a_spare_after_the_grace_period() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_lost_store_is_rebuilt_on_its_replacement() {
     let (home, saved) = with_data(Home::with_directories(3).await).await;
     home.unplug(2);
@@ -98,13 +99,14 @@ fn log_bytes(home: &Home) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn five_weeks_of_nightly_cold_starts() {
     back_up_nightly(35, 7..=10).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
-async fn a_year_of_nightly_cold_starts() {
+async fn ci_long_a_year_of_nightly_cold_starts() {
     back_up_nightly(365, 12..=20).await;
 }
 

@@ -8,13 +8,14 @@ macro_rules! routines {
     ($($story:ident: $nights:literal,)+) => {$(
         mod $story {
             #[tokio::test(start_paused = true)]
+            #[ignore = "slow"]
             async fn for_some_nights() {
                 super::$story($nights).await;
             }
 
             #[tokio::test(start_paused = true)]
             #[ignore = "takes minutes"]
-            async fn for_a_year() {
+            async fn ci_long_for_a_year() {
                 super::$story(364).await;
             }
         }

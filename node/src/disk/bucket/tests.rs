@@ -191,7 +191,7 @@ async fn a_bucket_in_memory_conforms() {
 
 #[tokio::test]
 #[ignore = "needs servers: tests/buckets.py"]
-async fn real_servers_conform() {
+async fn ci_long_real_servers_conform() {
     for server in servers() {
         let base = fresh(&server);
         conforms(|n| {
@@ -205,7 +205,7 @@ async fn real_servers_conform() {
 
 #[tokio::test]
 #[ignore = "needs rclone: .ci/long stores"]
-async fn rclone_conforms() {
+async fn ci_long_rclone_conforms() {
     let dir = tempfile::tempdir().unwrap();
     let env = farshore_bucket::environment::Environment::parse("RCLONE_CONFIG=/dev/null").unwrap();
     conforms(async |n| {
@@ -269,7 +269,7 @@ async fn a_prefix_belongs_to_one_node() {
 
 #[tokio::test]
 #[ignore = "needs servers: tests/buckets.py"]
-async fn a_prefix_on_a_real_server_belongs_to_one_node() {
+async fn ci_long_a_prefix_on_a_real_server_belongs_to_one_node() {
     for server in servers() {
         let options = fresh(&server);
         owned_by_one(async |owner| BucketDisk::open(&options, owner.into()).await).await;
@@ -278,7 +278,7 @@ async fn a_prefix_on_a_real_server_belongs_to_one_node() {
 
 #[tokio::test]
 #[ignore = "needs servers: tests/buckets.py"]
-async fn a_bucket_that_is_not_there_is_refused() {
+async fn ci_long_a_bucket_that_is_not_there_is_refused() {
     for server in servers() {
         let mut options = fresh(&server);
         options.url.bucket = "no-such-bucket".into();
@@ -355,7 +355,7 @@ async fn a_large_object_is_put_together_from_parts() {
 
 #[tokio::test]
 #[ignore = "needs servers: tests/buckets.py"]
-async fn real_servers_put_large_objects_together_from_parts() {
+async fn ci_long_real_servers_put_large_objects_together_from_parts() {
     for server in servers() {
         // The GCS emulator does not support multipart uploads.
         if !server.url.to_string().starts_with("gs:") {
