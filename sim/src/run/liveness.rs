@@ -164,8 +164,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Acts as an operator: lifts all limits, and removes wiped nodes that a migration is waiting
-    /// for.
+    /// Acts as an operator: lifts all limits, and removes wiped nodes that a migration is waiting for.
+    /// It also removes the nodes that it has switched off, which an older catalogue still lists.
     async fn clean_up(&mut self, inspector: &Agent) -> Result<(), Violation> {
         let deadline = Instant::now() + OPERATION;
         if self.is_rewound {
@@ -173,7 +173,9 @@ impl Run<'_> {
         }
         loop {
             let waits: BTreeSet<NodeId> = self.migrations().into_iter().flat_map(|m| m.nodes).collect();
-            let gone = waits.into_iter().filter(|id| self.cluster.machine_of(*id).is_none()).collect();
+            let wiped = waits.into_iter().filter(|id| self.cluster.machine_of(*id).is_none());
+            let switched_off = (0..self.cluster.machines.len()).filter(|at| self.cluster.retired(*at));
+            let gone = wiped.chain(switched_off.map(|at| self.cluster.machines[at].id)).collect();
             let client = inspector.client().clone();
             let done =
                 inspector.begin_call(async move { Ok(operators::reset_and_remove_lost(client, gone).await) });
