@@ -270,10 +270,16 @@ fn what_a_release_stored_restores_without_a_cluster() {
 /// It has an old manual backup, two jobs that split a tree, and runs that could not read a folder.
 #[test]
 fn the_machine_of_a_release_comes_back_as_it_last_was() {
-    let work = temp_dir();
-    let work = work.path();
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/b73a3502"), work);
-    let restore = ["-r", "history", "restore", "--all", "--target=back"];
-    failed(client(work).args(store_flags(work)).args(restore).output().unwrap(), 3, "private: from snapshot");
-    assert_same(&work.join("machine"), &work.join(format!("back{RECORDED_HOME}/machine")), &[]);
+    for release in ["b73a3502", "56d04f30"] {
+        let work = temp_dir();
+        let work = work.path();
+        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat").join(release), work);
+        let restore = ["-r", "history", "restore", "--all", "--target=back"];
+        failed(
+            client(work).args(store_flags(work)).args(restore).output().unwrap(),
+            3,
+            "private: from snapshot",
+        );
+        assert_same(&work.join("machine"), &work.join(format!("back{RECORDED_HOME}/machine")), &[]);
+    }
 }
