@@ -49,7 +49,8 @@ pub(super) fn volumes(runner: &Runner) -> io::Result<Vec<Volume>> {
 pub(super) fn create(runner: &Runner, origin: &Volume, name: &str, shares: usize) -> io::Result<()> {
     let group = &origin.vg_name;
     let size = match origin.vg_free_count.parse::<usize>().map_err(io::Error::other)? / 2 / shares.max(1) {
-        _ if origin.is_thin() => "--setactivationskip=n".into(),
+        // A boot must not activate a leftover, which has the UUID and the label of its origin.
+        _ if origin.is_thin() => "--ignoreactivationskip".into(),
         0 => {
             return Err(io::Error::other(format!(
                 "the volume group {group} has no free space; add some with vgextend"
