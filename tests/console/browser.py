@@ -348,7 +348,6 @@ class JobsTour(Visitor):
         self.sees("cliffs.jpg")
         self.look("files-jobs")
         self.page.get_by_label("Snapshot", exact=False).first.select_option(index=0)
-        self.click("Show", "button")
         self.sees("return.txt")
         self.click("Snapshots")
         expect(self.page.locator("#list tr", has_text="job-taxes")).to_contain_text("Job taxes keeps every snapshot")

@@ -93,6 +93,8 @@ document.addEventListener("keydown", (event) => {
 });
 
 if (document.getElementById("paths")) completePaths(...["paths", "suggestions"].map((id) => document.getElementById(id)));
+// All links and forms of a page are for one snapshot, so its menu must never show another.
+document.querySelector(".heading select")?.addEventListener("change", (event) => event.target.form.requestSubmit());
 // The button of a preview would act on the earlier answers.
 main.addEventListener("input", () => document.getElementById("preview")?.remove());
 document.getElementById("print")?.addEventListener("click", () => print());

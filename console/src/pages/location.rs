@@ -114,7 +114,7 @@ pub fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapsh
     html! {
         label {
             span { (label) }
-            select name=(field) {
+            select name=(field) autocomplete="off" {
                 @for Snapshot { id, info, .. } in near.iter().rev() {
                     option value=(id) selected[*id == chosen.id] {
                         (zone::time(info.time_ms)) " · " (visible(source_of(info))) " · " (visible(&info.host)) " · " (id.short())

@@ -45,7 +45,12 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let at = Location::resolve(console, form).await?;
     let target = target(form)?;
-    let subject = format!("{} to {}", visible(at.path()), visible(target.as_os_str().as_bytes()));
+    let subject = format!(
+        "{} of snapshot {} to {}",
+        visible(at.path()),
+        at.snapshot.id.short(),
+        visible(target.as_os_str().as_bytes())
+    );
     let restore = restore(&at, &target, form)?;
     let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };
     let id = console.tasks.start(Kind::Restore, subject, form.number("bytes"), work)?;
@@ -149,6 +154,10 @@ impl Progress for Observer {
     }
 }
 
+fn describe(snapshot: &farshore_client::Snapshot) -> String {
+    format!("snapshot {} of {}", snapshot.id.short(), crate::output::zone::time(snapshot.info.time_ms))
+}
+
 async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
     let target = target(query)?;
     let observer = Arc::new(Observer {
@@ -188,6 +197,7 @@ async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
     };
     Ok(html! {
         section #preview .card.stack {
+            p { "From " (name(describe(&at.snapshot))) }
             h2 { "Preview for " (name(target.as_os_str().as_bytes())) }
             (figures(&summary))
             @if let Some(first) = observer.first_problem.get() {
