@@ -129,7 +129,8 @@ impl Expanded {
         let mut places =
             vec![if pattern.starts_with(b"/") { PathBuf::from(line.with_start(b"/")) } else { ".".into() }];
         let mut is_named = true;
-        for part in pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
+        let parts = Vec::from_iter(pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()));
+        for (at, part) in parts.iter().copied().enumerate() {
             if !has_wildcard(part) {
                 places.iter_mut().for_each(|place| place.push(os::from_bytes(part)));
                 continue;
@@ -137,13 +138,30 @@ impl Expanded {
             let name = PatternList::new([
                 &Pattern::parse(&[b"/", part].concat(), LOCAL_CASE).map_err(Exit::failure)?
             ]);
-            places = places.iter().flat_map(|dir| self.matching(dir, &name, is_named)).collect();
+            let matched = Vec::from_iter(places.iter().flat_map(|dir| self.matching(dir, &name, is_named)));
+            // At the end of a line, the entries that it matches have all that is below them.
+            if part == b"**" && at + 1 < parts.len() {
+                self.add_directories(matched, &name, &mut places);
+            } else {
+                places = matched;
+            }
             is_named = false;
         }
         // A path that cannot be examined is kept, so that the backup reports it.
         places.retain(|place| !place.symlink_metadata().is_err_and(|error| is_absent(&error)));
         self.paths.extend(places.into_iter().map(PathBuf::into_os_string));
         Ok(())
+    }
+
+    /// Adds the directories among these entries, and all below them. A link is followed for one level only.
+    fn add_directories(&mut self, mut entries: Vec<PathBuf>, any: &PatternList, places: &mut Vec<PathBuf>) {
+        while let Some(entry) = entries.pop() {
+            if entry.symlink_metadata().is_ok_and(|own| own.is_dir()) {
+                entries.extend(self.matching(&entry, any, false));
+            }
+            places.extend(entry.is_dir().then_some(entry));
+        }
+        places.sort();
     }
 
     /// Lists the matching entries of a directory. A missing directory is an error only if the
