@@ -57,15 +57,17 @@ pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Resul
     match operator.apply(plan.epoch, Some(&changes), false, !plan.refused.is_empty()).await {
         Ok(_) => Ok(Removal::Begun),
         Err(error) if plan.refused.is_empty() => Err(error),
-        // A node that missed a few heartbeats is no reason to give the removal up.
-        Err(error) if has_suspect(&status.nodes) || has_suspect(&client.status().await?.nodes) => Err(error),
+        Err(error) if !is_settled(&status.nodes, &client.status().await?.nodes) => Err(error),
         Err(Error::Invalid(why) | Error::Refused(why)) => Err(Error::Policy(why)),
         Err(error) => Err(error),
     }
 }
 
-fn has_suspect(nodes: &[NodeStatus]) -> bool {
-    nodes.iter().any(|known| known.node.state == NodeState::Suspect)
+/// A refusal is final only if no node has missed heartbeats, or has changed its state since the changes were chosen.
+fn is_settled(before: &[NodeStatus], after: &[NodeStatus]) -> bool {
+    let state = |known: &NodeStatus| (known.node.id, known.node.state);
+    before.iter().map(state).eq(after.iter().map(state))
+        && before.iter().all(|known| known.node.state != NodeState::Suspect)
 }
 
 /// A draining node retires by itself, unless it cannot delete its old copies.
