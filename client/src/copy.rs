@@ -12,6 +12,7 @@ use crate::list::{Filter, Snapshot};
 use crate::progress::Progress;
 use crate::retention::GroupBy;
 use crate::snapshot_source::SnapshotSource;
+use farshore_core::__private::UNCONFIRMED_TAG;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
 use std::sync::Arc;
@@ -79,7 +80,8 @@ impl Repository {
             },
             host_name: info.host.clone(),
             user: info.user.clone(),
-            tags: info.tags.clone(),
+            // A job's hook may copy its snapshot, and no report would ever confirm that copy.
+            tags: info.tags.iter().filter(|tag| *tag != UNCONFIRMED_TAG).cloned().collect(),
             utc_offset_min: info.utc_offset_min,
             time_ms: Some(info.time_ms),
             scanned_ms: Some((info.scan_start_ms, info.scan_end_ms)),

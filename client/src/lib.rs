@@ -48,6 +48,8 @@ mod builders;
 
 mod saved_file;
 
+mod drops;
+
 #[doc(hidden)]
 pub mod copy;
 
@@ -217,10 +219,12 @@ pub use crate::aliases::repository::root::*;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::backup::options::JobRun;
     pub use crate::builders::saved_layout;
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::client::last_good::GoodBackups;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
+    pub use crate::drops::{Dropped, dropped_by};
     pub use crate::files::accounts::{AccountKind, renumber_acl};
     pub use crate::files::mounts::MountTable;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};

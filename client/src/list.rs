@@ -195,7 +195,8 @@ pub async fn resolve(
 pub type Listed = (SnapshotRecord, SnapshotMarks);
 
 fn open(keys: &RepoKeys, (record, marks): &Listed) -> Result<Snapshot> {
-    let info = SnapshotInfo::open(keys, &record.id, &record.sealed)?;
+    let mut info = SnapshotInfo::open(keys, &record.id, &record.sealed)?;
+    info.add_result(record);
     let SnapshotRecord { id, committed_ms, group, .. } = *record;
     Ok(Snapshot { id, committed_ms, group, marks: *marks, info })
 }

@@ -3,6 +3,9 @@
 use crate::files::source::join;
 use std::collections::BTreeMap;
 
+/// A directory stands for the paths in it only if they take at least one part in this many of the space.
+const MERGED_SHARE_MIN: usize = 16;
+
 /// Whether an absolute path is `dir` or lies below it.
 pub fn is_within(path: &[u8], dir: &[u8]) -> bool {
     let rest = path.strip_prefix(dir.strip_suffix(b"/").unwrap_or(dir));
@@ -25,7 +28,7 @@ pub(crate) fn ancestors(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct PathMap<T = ()>(pub BTreeMap<Vec<u8>, T>);
 
 impl PathMap {
@@ -53,5 +56,82 @@ impl<T> PathMap<T> {
 
     pub fn overlaps(&self, path: &[u8]) -> bool {
         self.holder(path).is_some() || self.has_below(path)
+    }
+}
+
+/// Any number of paths in a limited space. Where they do not fit, a directory stands for those in it.
+#[derive(Default)]
+pub(crate) struct BoundedPaths {
+    /// Each with whether it stands for others.
+    all: PathMap<bool>,
+    bytes: usize,
+}
+
+impl BoundedPaths {
+    pub fn add(&mut self, path: Vec<u8>, bytes_max: usize) {
+        if ancestors(&path).any(|dir| self.all.0.get(dir).is_some_and(|is_merged| *is_merged || dir == path))
+        {
+            return;
+        }
+        self.bytes += path.len();
+        self.all.0.insert(path, false);
+        if self.bytes > bytes_max {
+            while self.bytes > bytes_max / 2 && self.merge_deepest() {}
+        }
+    }
+
+    /// Merges the deepest directory that has a large share of the paths. False if only one path is left.
+    fn merge_deepest(&mut self) -> bool {
+        let mut weights = BTreeMap::<&[u8], [usize; 2]>::new();
+        for path in self.all.0.keys() {
+            for dir in ancestors(path) {
+                let [count, bytes] = weights.entry(dir).or_default();
+                *count += 1;
+                *bytes += path.len();
+            }
+        }
+        weights.retain(|_, [count, bytes]| *count > 1 && *bytes >= self.bytes / MERGED_SHARE_MIN);
+        let deepest = weights.into_iter().max_by_key(|(dir, [_, bytes])| (ancestors(dir).count(), *bytes));
+        let Some((dir, bytes)) = deepest.map(|(dir, [_, bytes])| (dir.to_vec(), bytes)) else { return false };
+        self.all.0.retain(|path, _| !is_within(path, &dir));
+        self.bytes = self.bytes - bytes + dir.len();
+        self.all.0.insert(dir, true);
+        true
+    }
+
+    pub fn overlaps(&self, path: &[u8]) -> bool {
+        self.all.overlaps(path)
+    }
+
+    /// The paths that are listed themselves, or else the directories that stand for others.
+    pub fn list(&self, merged: bool) -> Vec<Vec<u8>> {
+        self.all
+            .0
+            .iter()
+            .filter(|(_, is_merged)| **is_merged == merged)
+            .map(|(path, _)| path.clone())
+            .collect()
+    }
+
+    /// All that lie within no other.
+    pub fn outermost(&self) -> Vec<Vec<u8>> {
+        let is_inner = |path: &[u8]| ancestors(path).skip(1).any(|dir| self.all.0.contains_key(dir));
+        self.all.0.keys().filter(|path| !is_inner(path)).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crowded_directories_are_merged_and_every_path_stays_covered() {
+        let crowd = (0..5_000).map(|n| format!("/src/engine/unit{}/{n}.o", n % 3));
+        let all = Vec::from_iter(["/src/shop/.env".into()].into_iter().chain(crowd));
+        let mut bounded = BoundedPaths::default();
+        all.iter().for_each(|path| bounded.add(path.clone().into(), 1_000));
+        assert!(bounded.bytes <= 1_000 && bounded.list(false).contains(&b"/src/shop/.env".to_vec()));
+        assert!(all.iter().all(|path| bounded.all.holder(path.as_bytes()).is_some()));
+        assert!(!bounded.overlaps(b"/src/shop/app.py"));
     }
 }

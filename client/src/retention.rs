@@ -1,7 +1,7 @@
 //! Retention policies and locks.
 //!
-//! A plan says what a policy would forget. Snapshots are grouped, then evaluated by
-//! `farshore_core::retention` by their dates. This module removes nothing.
+//! A plan says what a policy would forget. Snapshots are grouped, and then go to the same planner that the
+//! cluster uses for a stored policy. This module removes nothing.
 
 pub(crate) mod plan;
 
@@ -15,7 +15,8 @@ pub use {
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Snapshot;
-use crate::snapshot_index::{Hold, Saved, SnapshotIndex};
+use crate::snapshot_index::{Saved, SnapshotIndex};
+use farshore_core::__private::Hold;
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
 use plan::{Selection, plan_selection};
@@ -172,13 +173,6 @@ impl ForgetPlan {
     }
     pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
         self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
-    }
-    /// Holds those of the snapshots that nothing else keeps.
-    fn hold_leaving(&mut self, snapshots: impl IntoIterator<Item = SnapshotId>, hold: &Hold) {
-        let leaving = self.removed();
-        self.hold(
-            snapshots.into_iter().filter(|id| leaving.contains(id)).map(|id| (id, hold.clone())).collect(),
-        );
     }
     /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
     fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {

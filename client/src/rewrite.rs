@@ -2,12 +2,15 @@
 //! snapshot with the same date. [`crate::erase`] then removes the bytes from the stores.
 
 use crate::backup::replay::{Draft, Replay};
+use crate::backup::report::LEFT_OUT_BYTES_MAX;
 use crate::backup::rules::{Exclude, Rules};
 use crate::backup::{self, Gaps};
 use crate::client::Repository;
 use crate::error::{Error, Result};
+use crate::format::scope::Scope;
 use crate::format::{Entry, Node, SnapshotInfo, SnapshotStats};
 use crate::list::{Filter, Snapshot};
+use crate::paths::{BoundedPaths, is_within};
 use crate::pattern::names;
 use crate::progress::{Event, Progress};
 use crate::retention::locked_until_ms;
@@ -18,7 +21,7 @@ use farshore_core::id::{PackNo, SnapshotId};
 use farshore_core::level::LEVEL_REWRITE;
 use farshore_core::units::rfc3339;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// The tag of a rewritten snapshot whose original is kept, as in restic.
 pub(crate) const TAG: &str = "rewrite";
@@ -87,9 +90,19 @@ impl Repository {
     }
 }
 
-/// Whether two snapshots come from the same run of a backup.
-pub(crate) fn have_same_origin(a: &SnapshotInfo, b: &SnapshotInfo) -> bool {
-    (a.scan_start_ms, a.scan_end_ms, &a.user, &a.paths) == (b.scan_start_ms, b.scan_end_ms, &b.user, &b.paths)
+/// Records that what a rewrite has removed was left out, and not deleted.
+fn note_removed(scope: &mut Scope, info: &SnapshotInfo, mut removed: BoundedPaths) {
+    // A source counts as saved whatever was left out above it.
+    let emptied = Vec::from_iter(
+        info.paths.iter().filter(|path| removed.list(false).iter().any(|dir| is_within(path, dir))),
+    );
+    let known = scope.exclusions.iter().flat_map(|all| &all.paths);
+    known.chain(emptied).for_each(|path| removed.add(path.clone(), LEFT_OUT_BYTES_MAX));
+    scope.evidence.unlisted.extend(removed.list(true));
+    match &mut scope.exclusions {
+        Some(all) => all.paths = removed.list(false),
+        None => scope.evidence.unlisted.extend(removed.list(false)),
+    }
 }
 
 /// The rewrite of one snapshot.
@@ -129,7 +142,8 @@ impl Rewrite<'_> {
         lock_ms: Option<u64>,
     ) -> Result<Rewritten> {
         let Rewrite { repository, original, options, .. } = *self;
-        let draft = self.build(replay, &*ctx.progress).await?;
+        let removed = Mutex::default();
+        let draft = self.build(replay, &*ctx.progress, &removed).await?;
         let info = self.describe(&draft);
         let dates = repository.dates().await?;
         let was_ms = dates.of(original.id, original.committed_ms);
@@ -143,7 +157,7 @@ impl Rewrite<'_> {
             (other.info.root, &other.info.host, dates.of(other.id, other.committed_ms))
                 == (info.root, &info.host, date_ms)
                 && other.id != original.id
-                && have_same_origin(&other.info, &info)
+                && other.info.has_same_origin(&info)
                 && original.info.tags.iter().all(|tag| other.info.tags.contains(tag))
         };
         outcome.snapshot =
@@ -155,6 +169,7 @@ impl Rewrite<'_> {
             let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
             let (attachment, mut scope) = repository.appended_fields(original).await?;
             scope.origin.installation.take_if(|_| info.host != original.info.host);
+            note_removed(&mut scope, &info, removed.into_inner().expect("lock poisoned"));
             replay
                 .commit(
                     &draft,
@@ -166,13 +181,19 @@ impl Rewrite<'_> {
         Ok(outcome)
     }
 
-    async fn build(&self, replay: &Replay<'_>, progress: &dyn Progress) -> Result<Draft> {
+    async fn build(
+        &self,
+        replay: &Replay<'_>,
+        progress: &dyn Progress,
+        removed: &Mutex<BoundedPaths>,
+    ) -> Result<Draft> {
         let patterns = Rules { exclude: self.options.exclude.clone(), ..Rules::default() }.excludes();
         let size_max = self.options.larger_than.unwrap_or(u64::MAX);
         let edit = |path: &[u8], entry: Entry| {
             let is_large = matches!(entry.node, Node::File { size, .. } if size > size_max);
             if is_large || patterns.matches(&Vec::from_iter(names(path))) {
                 progress.event(Event::Removed { path });
+                removed.lock().expect("lock poisoned").add(path.into(), LEFT_OUT_BYTES_MAX);
                 return None;
             }
             Some(entry)

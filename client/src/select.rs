@@ -78,6 +78,11 @@ impl Selector {
         (self.include.is_empty() || self.include.matches(&parts)) && !self.exclude.matches(&parts)
     }
 
+    /// Whether an exclude pattern matches a path by more than its first `depth` names.
+    pub(crate) fn excludes_below(&self, path: &RelPath, depth: usize) -> bool {
+        self.exclude.matches_below(&Vec::from_iter(path.parts()), depth + 1)
+    }
+
     /// Whether a file is in the sample.
     pub fn draws(&self, path: &RelPath) -> bool {
         self.sample.is_none_or(|sample| sample.draws(path))

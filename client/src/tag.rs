@@ -53,7 +53,7 @@ impl Repository {
         let listed = records(self.catalogue(), self.id(), false).await?;
         let record = listed.into_iter().map(|(record, _)| record).find(|record| record.id == snapshot.id);
         let record = record.ok_or_else(|| Error::SnapshotMissing(snapshot.id.to_string()))?;
-        let (mut info, _, scope) = SnapshotInfo::open_with_scope(&keys, &record.id, &record.sealed)?;
+        let (mut info, _, scope) = SnapshotInfo::open_record(&keys, &record)?;
         // A change based on stale tags would undo the newer one.
         if info.tags != snapshot.info.tags {
             let short = snapshot.id.short();

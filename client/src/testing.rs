@@ -19,8 +19,8 @@ use bytes::Bytes;
 use farshore_core::__private::os;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
-    ChunkRecord, PackCommit, PackKind, PackRecord, RepoChange, RepoRecord, RepoSettings, ShardRecord,
-    SnapshotKind, SnapshotLabel, SnapshotRecord, StripeRecord,
+    ChunkRecord, PackCommit, PackKind, PackRecord, RepoChange, RepoRecord, RepoSettings, Revision,
+    ShardRecord, SnapshotKind, SnapshotLabel, SnapshotRecord, StripeRecord,
 };
 use farshore_core::erasure::{CODEC_RS, Codec, Scheme};
 use farshore_core::host::{Host, real};
@@ -82,6 +82,9 @@ pub struct State {
     pub closing_hangs: bool,
     pub next_ordinal: u64,
     pub clock_ms: u64,
+    /// The feature level, if it is not the first. With one, snapshots can be dated and rewritten.
+    pub level: Option<u32>,
+    pub dates: BTreeMap<SnapshotId, u64>,
     /// Calls to `get` that a node answered, and to nodes that are down.
     pub gets: u64,
     pub dead_gets: u64,
@@ -300,6 +303,26 @@ impl CatalogueApi for MemoryCluster {
         state.partial_commits += u64::from(snapshot.label.partial);
         state.snapshots.insert((snapshot.repo, snapshot.id), snapshot);
         Ok(SnapshotCommitted { committed_ms, under_target: 0 })
+    }
+    async fn commit_revision(
+        &self,
+        session: SessionId,
+        snapshot: SnapshotRecord,
+        replaces: Option<SnapshotId>,
+        revision: Revision,
+    ) -> Result<SnapshotCommitted> {
+        let (Some(_), Revision::Dated { date_ms, forget }) = (self.state().level, revision) else {
+            return Err(Error::Invalid("this catalogue cannot date or rewrite snapshots".into()));
+        };
+        self.state().dates.insert(snapshot.id, date_ms);
+        self.commit_snapshot(session, snapshot, forget.or(replaces)).await
+    }
+    async fn dates(&self, _: RepoId) -> Result<Dates> {
+        let state = self.state();
+        Ok(Dates { given: state.dates.clone(), may_revise: state.level.is_some() })
+    }
+    fn feature_level(&self) -> u32 {
+        self.state().level.unwrap_or(farshore_core::level::LEVEL_FIRST)
     }
     async fn list_snapshots(
         &self,

@@ -18,6 +18,8 @@ pub mod pack;
 
 pub mod placement;
 
+mod retention_planner;
+
 pub mod catalogue;
 
 pub mod retention;
@@ -66,10 +68,12 @@ mod aliases;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::catalogue::job_snapshots::{fallback_of, is_of_job, mark_unconfirmed, unconfirmed_since};
-    pub use crate::retention::lineage::{
-        Lineage, Succession, has_collapsed, has_failed, owners, recovery_hold, split_by_owner,
+    pub use crate::catalogue::job_snapshots::{
+        confirm, is_of_job, is_unconfirmed, settle, unconfirmed_since,
     };
+    pub use crate::retention::lineage::{Lineage, Succession, has_collapsed, has_failed, owners};
+    pub use crate::retention::result::UNCONFIRMED_TAG;
+    pub use crate::retention_planner::{Hold, Member, Plan, Planner};
 
     /// Support for the tests of all crates.
     #[cfg(any(test, feature = "testing"))]

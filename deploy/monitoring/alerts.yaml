@@ -233,7 +233,7 @@ groups:
           severity: warning
         annotations:
           summary: "JOB_INCOMPLETE in the Farshore cluster"
-          description: "The last run of a job saved a snapshot, but some paths could not be read or changed while they were read. On the job's machine, `farshore status` names the paths. Run: farshore agent status"
+          description: "The last run of a job saved a snapshot, but some paths could not be read, changed while they were read, or were saved before and are now left out. On the job's machine, `farshore status` names the paths. Run: farshore agent status"
       - alert: FarshoreStoreRefusing
         expr: "max by (job) (farshore_health{code=\"STORE_REFUSING\"}) > 0"
         for: 15m

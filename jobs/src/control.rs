@@ -1,26 +1,22 @@
-//! Pauses, resumes, cancels and removes a job, and accepts its incomplete paths.
+//! Pauses, resumes, cancels and removes a job, and takes the user's decisions on its incomplete paths.
 
 use crate::agent;
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease::{cluster_name, send_report};
-use crate::agent::state::{Hold, Kind, Memory, Request};
+use crate::agent::state::{Hold, Kind, Memory, Request, Run};
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::edit::{self, ACCEPT};
-use crate::exit::Exit;
+use crate::exit::{self, Exit};
 use crate::file::{JobsFile, path_text};
-use crate::input::{paths, profile};
+use crate::input::paths;
 use crate::install::local::sheet;
 use crate::output::terminal::warn;
 use crate::record;
 use crate::{environment, timer};
-use farshore_client::list::Filter;
-use farshore_client::tag::TagChange;
 use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::id::SnapshotId;
 use farshore_sdk::local_cluster;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -149,6 +145,26 @@ pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<S
     Ok(new)
 }
 
+/// Gives up what a job had, and its last run has left out. Returns those paths.
+pub fn drop_left_out(config: &ConfigFile, job: &Job) -> Result<Vec<String>, Exit> {
+    let state = config.state_of(job);
+    let paths = state.results().gaps.left_out();
+    let last = state.run_records().runs().find(|run| run.kind == Kind::Backup && run.snapshot_id.is_some());
+    let name = &job.name;
+    match last {
+        _ if paths.is_empty() => {
+            Err(Exit::failure(format!("the last backup of job {name} has left out nothing that the job had")))
+        }
+        // The paths are those of the last run that has succeeded.
+        Some(Run { snapshot_id: Some(id), exit_code: Some(exit::OK), .. }) => {
+            state.give_up(&id).map(|()| paths)
+        }
+        _ => Err(Exit::failure(format!(
+            "the last run of job {name} has not succeeded; do this after one that has"
+        ))),
+    }
+}
+
 /// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
 fn literal(path: &str) -> String {
     let escaped = path.chars().flat_map(|c| "*?[\\".contains(c).then_some('\\').into_iter().chain([c]));
@@ -165,7 +181,6 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     if !cancel(&file.config, &job).await? && was_killed && job.hooks.finally.is_some() {
         notes.warnings.push("its last run has not finished; check that its finally hook has run".into());
     }
-    let results = file.config.state_of(&job).results();
     edit::remove(&mut document, name)?;
     file.write(&document)?;
     announce(&file.config)?;
@@ -174,22 +189,7 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     let global = file.config.global(global, &job);
     let name = cluster_name(&job, &global);
     local_cluster::note_cause(global.profile(), global.repo.as_deref(), &name, &job.name, None);
-    let is_tagged = Box::pin(tag_snapshots(&results.untagged, &global)).await.is_ok();
-    let report = if results.was_tag_refused || !is_tagged && results.awaits_failed_tag() {
-        let records = file.config.state_of(&job).run_records();
-        let good = records.runs().filter(|run| run.kind == Kind::Backup && !run.has_failed());
-        let which = good.filter_map(|run| run.snapshot_id?.parse::<SnapshotId>().ok()).next();
-        let which = which.map_or("newest snapshots".into(), |id| format!("snapshots after {}", id.short()));
-        notes.warnings.push(format!(
-            "this job's {which} are of failed runs, but may be listed as good. The status keeps listing the \
-             job, which protects its good snapshots. Forget the failed ones by their ids, with a key that is \
-             not put-only, then run `farshore agent forget {name}`"
-        ));
-        JobReport::Planned { promised_ms: None }
-    } else {
-        JobReport::Gone
-    };
-    if let Err(exit) = send_report(&global, &job, report).await {
+    if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
         notes.warnings.push(format!(
             "the cluster was not told ({}); if its status still lists the job, run `farshore agent forget {name}`",
             exit.message
@@ -202,20 +202,4 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
         notes.info.push(timer::remove(&file.path).await?);
     }
     Ok(notes)
-}
-
-/// Gives snapshots, by id, the tags that a job's next run would have given them.
-async fn tag_snapshots(untagged: &BTreeMap<String, String>, global: &Global) -> Result<(), Exit> {
-    if untagged.is_empty() {
-        return Ok(());
-    }
-    let repository = profile::open(global).await?;
-    for snapshot in repository.snapshots(&Filter::default()).await? {
-        if let Some(tag) = untagged.get(&snapshot.id.to_string()) {
-            repository
-                .tag(&snapshot, &TagChange::Edit { add: vec![tag.clone()], remove: Vec::new() })
-                .await?;
-        }
-    }
-    Ok(())
 }

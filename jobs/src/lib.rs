@@ -12,6 +12,7 @@ mod recovery;
 
 mod identity;
 mod save;
+mod succession;
 
 mod control;
 
@@ -49,7 +50,7 @@ pub mod __private {
         pub use crate::assessment::Assessment;
     }
     pub mod control {
-        pub use crate::control::{Notes, accept, cancel, is_running, remove, set_paused};
+        pub use crate::control::{Notes, accept, cancel, drop_left_out, is_running, remove, set_paused};
     }
     pub mod credentials {
         pub use crate::credentials::renew;

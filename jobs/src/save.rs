@@ -13,7 +13,7 @@ use crate::input::{backup_options, disk_source, paths, profile};
 use crate::install::local::sheet;
 use crate::monitor::notify::{Message, Target, send};
 use crate::record;
-use crate::{credentials, edit, environment, timer};
+use crate::{credentials, edit, environment, succession, timer};
 use farshore_client::__private::describe_mounts;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
@@ -42,10 +42,8 @@ pub async fn save(
     let mut document = file.document()?;
     let mut notes = Notes::default();
     let table = edit::apply(&mut document, name.as_str(), &args)?;
-    let id = old.as_ref().map_or_else(
-        || unused(name.as_str(), |id| file.config.jobs.iter().any(|job| job.id().as_str() == id)),
-        |old| old.id().to_string(),
-    );
+    let is_taken = |id: &str| file.config.jobs.iter().any(|job| job.id().as_str() == id);
+    let id = old.as_ref().map_or_else(|| unused(name.as_str(), is_taken), |old| old.id().to_string());
     edit::set(table, "id", Some(id.into()));
     // The cluster of `setup` is this user's own, and every other user's jobs have their client in their name.
     if old.is_none() && !(global.is_default_profile && local_cluster::up(global.profile()).is_some()) {
@@ -57,7 +55,14 @@ pub async fn save(
     let job = config.job(name.as_str())?;
     notes.info.extend(check_source(job, old.as_ref(), global)?);
     notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, job, global, may_prompt)).await?);
+    if old.is_none() {
+        let config = file::parse(&document)?;
+        let others = succession::ids_of_others(&config, job, &config.global(global, job)).await;
+        let id = unused(name.as_str(), |id| is_taken(id) || others.contains(id));
+        edit::set(edit::job(&mut document, name.as_str())?, "id", Some(id.into()));
+    }
     let config = file::parse(&document)?;
+    let job = config.job(name.as_str())?;
     if let Some(saved) =
         environment::pin(&mut document, file, (&config, job), &args, global, &mut notes.warnings)?
     {
@@ -67,6 +72,7 @@ pub async fn save(
     file.write(&document)?;
 
     notes.info.extend(old.iter().flat_map(|old| path_notes(&file.config, old, job)));
+    notes.info.extend(succession::describe_change(old.as_ref(), job, &file.config.global(global, job)).await);
     notes.warnings.extend(command_warnings(job, &args));
     notes.warnings.extend(check::warnings(&file.config, global, SystemClock.now_ms()));
     let planned = JobReport::Planned { promised_ms: job.promised_ms() };

@@ -94,7 +94,7 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
             zone::time(info.time_ms),
             info.host.clone(),
             if has_bad {
-                format!("{}  {}", short_kind(info.kind), info.result().as_str())
+                format!("{}  {}", short_kind(info.kind), crate::output::snapshot::result_of(info))
             } else {
                 short_kind(info.kind).into()
             },

@@ -146,8 +146,9 @@ fn a_run_that_is_killed_during_its_hook_displaces_no_good_snapshot() {
     home.ok(&["schedule", "run"]);
     assert_eq!(failed(), [false, true, false]);
     kill_a_run();
-    assert!(!home.text(&["schedule", "remove", "source"]).contains("are of failed runs"));
-    assert_eq!(failed(), [false, true, false, true], "the removal marks it");
+    assert_eq!(home.json(&["snapshots"])[3]["result"], "unconfirmed");
+    home.ok(&["schedule", "remove", "source"]);
+    assert_eq!(failed(), [false, true, false, true], "the removal ends its run");
     assert!(!home.text(&["status"]).contains("running"));
     home.ok(&["forget", "--keep-last=1"]);
     assert_eq!(failed().len(), 2, "the last good one and the killed one");
@@ -189,17 +190,18 @@ fn the_stored_policy_keeps_the_good_snapshots_of_a_put_only_job() {
     assert_eq!(kept(), 4, "forget keeps them too");
     fs::remove_file(home.path("source/bad")).unwrap();
     home.ok(&["schedule", "run"]);
-    assert_eq!(kept(), 2);
-    let good = home.json(&["snapshots"])[1]["short_id"].as_str().unwrap().to_owned();
+    let results = || {
+        home.ok(&["maintain"]);
+        Vec::from_iter(home.json(&["snapshots"]).as_array().unwrap().iter().map(|one| one["result"].clone()))
+    };
+    assert_eq!(results(), ["good", "failed", "good"], "a later success does not make them good");
     home.write("source/bad", "bad");
     for _ in 0..2 {
         home.fails(&["schedule", "run"], 1, "the after hook failed");
     }
-    assert!(
-        home.text(&["schedule", "remove", "source"]).contains(&format!("after {good} are of failed runs"))
-    );
+    home.ok(&["schedule", "remove", "source"]);
     assert!(!home.text(&["status"]).contains("farshore schedule run"));
-    assert_eq!(kept(), 4, "the removal of the job does not make them good");
+    assert_eq!(results(), ["good", "good", "failed", "failed"], "nor does the removal of the job");
 }
 
 #[test]

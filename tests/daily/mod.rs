@@ -6,6 +6,7 @@ mod guide;
 mod job_context;
 mod job_results;
 mod last_state;
+mod left_out;
 mod machines;
 mod maintenance;
 mod next_steps;

@@ -151,6 +151,15 @@ pub enum ScheduleCommand {
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
+    /// Give up the files that a job used to save and now leaves out
+    ///
+    /// A job reports the files that it had if an ignore file, a marker, a size limit or another disk now keeps them
+    /// out, and their last snapshot stays. After this command, that snapshot expires like any other.
+    #[command(after_help = "Examples:\n  farshore schedule drop home")]
+    Drop {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+    },
     /// Bring back the jobs of a lost machine, which its snapshots record
     ///
     /// `setup --recover` does this too. Jobs that exist here stay. A recovered job is paused until its files are

@@ -11,6 +11,8 @@ use farshore_core::retention::BackupResult;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+const UNCONFIRMED: &str = "unconfirmed";
+
 /// A line for each gap of a snapshot at, above or below a path.
 pub fn describe_gaps(info: &farshore_client::SnapshotInfo, path: &[u8]) -> Vec<String> {
     let listed = info.unreadable.iter().filter(|gap| overlap(&gap.path, path));
@@ -18,14 +20,19 @@ pub fn describe_gaps(info: &farshore_client::SnapshotInfo, path: &[u8]) -> Vec<S
         listed.map(|gap| format!("{} could not be read: {}", String::from_utf8_lossy(&gap.path), gap.why));
     let unlisted =
         info.has_unlisted_gaps().then(|| "more paths could not be read than this snapshot lists".into());
-    let failed = (info.result() == BackupResult::Failed)
+    let failed = (info.result() == BackupResult::Failed && !info.is_unconfirmed())
         .then(|| "its run failed, so a source may be empty or incomplete".into());
     failed.into_iter().chain(unlisted).chain(listed).collect()
 }
 
 /// The results of a backup, for a schema.
-pub fn results() -> [&'static str; 3] {
-    BackupResult::ALL.map(BackupResult::as_str)
+pub fn results() -> Vec<&'static str> {
+    BackupResult::ALL.map(BackupResult::as_str).into_iter().chain([UNCONFIRMED]).collect()
+}
+
+/// A snapshot's result in one word.
+pub fn result_of(info: &farshore_client::SnapshotInfo) -> &'static str {
+    if info.is_unconfirmed() { UNCONFIRMED } else { info.result().as_str() }
 }
 
 /// A snapshot. restic's uid, gid and excludes are not recorded.
@@ -54,6 +61,7 @@ pub struct SnapshotJson {
     /// Stands for its host and paths.
     group: String,
     /// Whether its backup was good, met paths that were unreadable or changing, or belongs to a failed run.
+    /// It is unconfirmed while its job runs.
     #[schemars(extend("enum" = results()))]
     result: &'static str,
     /// The program that made the snapshot.
@@ -156,7 +164,7 @@ impl From<&Snapshot> for SnapshotJson {
             username: info.user.clone(),
             tags: info.tags.clone(),
             group: hex(&snapshot.group),
-            result: info.result().as_str(),
+            result: result_of(info),
             program_version: info.program.clone(),
             kind: info.kind.as_str(),
             committed: Time::from_ms(snapshot.committed_ms),

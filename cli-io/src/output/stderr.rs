@@ -55,7 +55,7 @@ pub struct ErrorDetail<'a> {
 /// How a restored path differs from the machine's last state.
 #[derive(Serialize, JsonSchema)]
 pub struct PathRemark {
-    /// `suspect`, `missing`, `older`, `torn` or `unused`. Later releases may add kinds.
+    /// `suspect`, `missing`, `older`, `torn`, `left-out` or `unused`. Later releases may add kinds.
     kind: &'static str,
     /// The path, with everything below it.
     path: String,

@@ -14,6 +14,8 @@ pub struct IncompletePath {
     pub path: Vec<u8>,
     /// Why it could not be read; `None` if it changed while it was read.
     pub error: Option<String>,
+    /// Whether an earlier backup has saved it, and this one has left it out. The error then says why.
+    pub is_left_out: bool,
 }
 
 pub(crate) struct IncompletePaths {
@@ -36,12 +38,16 @@ impl IncompletePaths {
         self.found.lock().expect("lock poisoned")
     }
 
-    pub(super) fn note(&self, path: &[u8], error: Option<&str>) {
+    pub(super) fn note(&self, path: &[u8], error: Option<&str>, is_left_out: bool) {
         let mut found = self.found();
         if self.accepted.matches(&Vec::from_iter(names(path))) {
             found.accepted += 1;
         } else if found.listed.len() < LISTED_MAX {
-            found.listed.push(IncompletePath { path: path.into(), error: error.map(String::from) });
+            found.listed.push(IncompletePath {
+                path: path.into(),
+                error: error.map(String::from),
+                is_left_out,
+            });
         }
     }
 }

@@ -12,6 +12,7 @@
 // two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more, and
 // so do more processors (`Budget`).
 
+mod audit;
 mod blocks;
 mod bundle;
 #[doc(hidden)]
@@ -42,7 +43,7 @@ pub(crate) mod listing;
 #[doc(hidden)]
 pub mod live;
 mod lookups;
-mod options;
+pub(crate) mod options;
 #[doc(hidden)]
 pub mod pack;
 #[doc(hidden)]
@@ -85,17 +86,18 @@ use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::error::{Error, Result};
-use crate::files::{Meta, Source};
+use crate::files::Source;
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::scope::{Origin, Scope};
 use crate::format::snapshot::ACCEPTED_TAG;
-use crate::format::tree::{are_equal, lookup};
-use crate::format::{ChunkSource, Entry, Node, SnapshotInfo, UnreadablePath};
+use crate::format::tree::are_equal;
+use crate::format::{ChunkSource, SnapshotInfo, UnreadablePath};
 #[doc(inline)]
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
 use crate::progress::Event;
 use crate::spawn::spawned;
 use crate::system::System;
+use crate::walk::entry_at;
 #[doc(inline)]
 pub use crate::{BackupReport, IncompletePath, SnapshotKind};
 use bundle::{Bundle, ParentFiles, SparseBundles};
@@ -105,7 +107,7 @@ use chunker::Chunker;
 pub use context::Context;
 use coverage::Coverage;
 use disks::Disks;
-use farshore_core::__private::os;
+use farshore_core::__private::{UNCONFIRMED_TAG, os};
 use farshore_core::catalogue::{Revision, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
@@ -121,6 +123,7 @@ use incomplete::IncompletePaths;
 pub(crate) use label::{label_tags, record};
 use lease::Lease;
 use listing::Pages;
+pub(crate) use options::JobRun;
 pub use options::{Options, Parent, Summary};
 #[doc(inline)]
 pub use parent::Trust;
@@ -195,6 +198,10 @@ pub(crate) struct Extras<'a> {
     pub attachment: Option<&'a [u8]>,
     /// The machine and the job.
     pub origin: Option<&'a Origin>,
+    /// What a job's agent adds.
+    pub job_run: Option<&'a JobRun>,
+    /// The source has a flaw that no path shows.
+    pub is_incomplete: bool,
     /// See [`Backup::accept`](crate::Backup::accept).
     pub accepted: &'a [Pattern],
     /// The system whose files are the source.
@@ -417,6 +424,11 @@ impl<'a> Run<'a> {
             system.live().retain(|path| self.report.note_live(path));
             coverage.add_system(self, system);
         }
+        let job_run = extras.job_run.cloned().unwrap_or_default();
+        if coverage.needs_audit() && !self.options.dry_run {
+            let trees = self.new_trees(list.as_mut()).await;
+            Box::pin(coverage.audit(self, &job_run, root, trees)).await;
+        }
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
             self.report.event(Event::Notice {
                 text: "saving a snapshot even if nothing changed: a put-only key cannot check that the previous one still exists",
@@ -425,16 +437,12 @@ impl<'a> Run<'a> {
         let unchanged = match &base {
             // A put-only key cannot check that its last snapshot still exists.
             Some(base) if self.options.skip_if_unchanged && self.ctx.own_list.is_none() => {
-                let trees = match &mut list {
-                    Some(list) => list.trees().await,
-                    None => None,
-                };
-                self.is_unchanged(base, trees.unwrap_or(self.ctx.chunks.clone()), root).await
+                self.is_unchanged(base, self.new_trees(list.as_mut()).await, root).await
             }
             _ => false,
         };
         let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
-        if extras.system.is_some_and(|system| !system.live().is_empty()) {
+        if extras.is_incomplete || extras.system.is_some_and(|system| !system.live().is_empty()) {
             info.tags.extend(BackupResult::Incomplete.tag().map(String::from));
         }
         // The parent cannot stand for a backup with another result.
@@ -459,7 +467,9 @@ impl<'a> Run<'a> {
         }
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
         let scope = coverage.finish(self, &mut info).await;
-        let record = record(self.ctx, id, &info, extras.attachment, &scope)?;
+        let mut labelled = info.clone();
+        labelled.tags.extend(job_run.is_unconfirmed_at(&*self.ctx.catalogue).then(|| UNCONFIRMED_TAG.into()));
+        let record = record(self.ctx, id, &labelled, extras.attachment, &scope)?;
         let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {
@@ -474,6 +484,14 @@ impl<'a> Run<'a> {
             degraded_packs,
             under_target,
         })
+    }
+
+    /// Reads the tree that this run has stored.
+    async fn new_trees(&self, list: Option<&mut TreeCacheWriter>) -> Arc<dyn ChunkSource> {
+        match list {
+            Some(list) => list.trees().await.unwrap_or(self.ctx.chunks.clone()),
+            None => self.ctx.chunks.clone(),
+        }
     }
 
     fn scheme(&self) -> Scheme {
@@ -633,8 +651,8 @@ impl<'a> Run<'a> {
         }
         for path in &self.options.paths {
             let path = summary_root(path).unwrap_or(path);
-            let was = entry_at(self.ctx.chunks.clone(), base.info.root, path).await;
-            let now = entry_at(trees.clone(), root, path).await;
+            let was = entry_at(&*self.ctx.chunks, base.info.root, path).await;
+            let now = entry_at(&*trees, root, path).await;
             let (Ok(Some(was)), Ok(Some(now))) = (was, now) else { return false };
             // Only the contents of an image count: a device's mtime is the time of the backup.
             let is_same_image = self.options.image && was.node.unbundled() == now.node.unbundled();
@@ -709,19 +727,4 @@ fn data_budget(ctx: &Context) -> usize {
     let waiting =
         (ctx.health.link().round_trip().as_millis() as usize).saturating_mul(DATA_BUDGET_BYTES_PER_MS);
     (DATA_BUDGET_BYTES_WAITING + sealing).saturating_add(waiting).min(DATA_BUDGET_BYTES_MAX)
-}
-
-/// Looks up the entry at a path below a directory. The directory itself gets one without attributes.
-async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) -> Result<Option<Entry>> {
-    let parts: Vec<Vec<u8>> =
-        path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect();
-    for (at, part) in parts.iter().enumerate() {
-        let Some(entry) = lookup(chunks.as_ref(), root, part).await? else { return Ok(None) };
-        match entry.node {
-            _ if at + 1 == parts.len() => return Ok(Some(entry)),
-            Node::Dir { root: below } => root = below,
-            _ => return Ok(None),
-        }
-    }
-    Ok(Some(Entry { name: Vec::new(), node: Node::Dir { root }, meta: Meta::default(), inconsistent: false }))
 }

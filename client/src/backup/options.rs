@@ -2,12 +2,14 @@
 
 use super::parent::Trust;
 use super::report::Gaps;
-use super::rules::Rules;
+use super::rules::{Exclude, Rules};
+use crate::api::CatalogueApi;
 use crate::format::{Compression, SnapshotInfo};
 use crate::retention::GroupBy;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::SnapshotId;
+use farshore_core::level::LEVEL_CONFIRMED_RUNS;
 
 /// What to back up, how, and with which snapshot metadata.
 #[derive(Clone, Debug)]
@@ -75,6 +77,27 @@ impl Default for Options {
             image: false,
             dry_run: false,
         }
+    }
+}
+
+/// What a job's agent tells its backup, apart from the origin.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct JobRun {
+    /// Whether the agent will report the result of the run, so that the snapshot is unconfirmed until then.
+    pub will_report: bool,
+    /// The user has given up what this snapshot of the job has left out.
+    pub given_up: Option<SnapshotId>,
+    /// The patterns that the job itself has, if it has [exclude files](Self::exclude_files) too.
+    pub own_excludes: Option<Vec<Exclude>>,
+    /// The files from which its other patterns come. A change in one is no change of the job.
+    pub exclude_files: Vec<Vec<u8>>,
+}
+
+impl JobRun {
+    /// Nodes below that level would never confirm the snapshot.
+    pub(crate) fn is_unconfirmed_at(&self, catalogue: &dyn CatalogueApi) -> bool {
+        self.will_report && catalogue.feature_level() >= LEVEL_CONFIRMED_RUNS
     }
 }
 

@@ -99,7 +99,7 @@ pub(super) async fn choose_as_of(
             if !fits(&snapshot) || newest.as_ref().is_some_and(|(best, _)| *best >= at) {
                 continue;
             }
-            match SnapshotInfo::open_with_scope(&ctx.keys, &id, &snapshot.sealed) {
+            match SnapshotInfo::open_record(&ctx.keys, &snapshot) {
                 Ok((info, _, own)) => {
                     newest = Some((at, ParentSnapshot { id, info }));
                     scope = own;

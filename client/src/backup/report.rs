@@ -7,15 +7,17 @@ use super::incomplete::{Found, IncompletePaths};
 use crate::files::accounts::{AccountId, in_acls};
 use crate::files::source::join;
 use crate::files::{Meta, Stat};
+use crate::format::scope::Rule;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
-use crate::paths::is_within;
+use crate::paths::{BoundedPaths, PathMap, is_within};
 use crate::progress::{Change, Event, Progress};
-use std::collections::BTreeSet;
+use farshore_core::id::sum_parts;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Space in a scope for the paths that were left out.
-const LEFT_OUT_BYTES_MAX: usize = 64 << 10;
+pub(crate) const LEFT_OUT_BYTES_MAX: usize = 64 << 10;
 
 /// Shared by the stages. No lock is held across an await or while an event is delivered.
 pub struct Report {
@@ -39,8 +41,9 @@ struct Inner {
     shrunk: BTreeSet<Vec<u8>>,
     /// The files and the bytes that were saved at or below some paths.
     watched: Vec<(Vec<u8>, [u64; 2])>,
-    left_out: Vec<Vec<u8>>,
-    left_out_bytes: usize,
+    left_out: BoundedPaths,
+    /// The rule for each of those paths, by its checksum.
+    rules: BTreeMap<[u8; 8], Rule>,
     acl_accounts: BTreeSet<AccountId>,
 }
 
@@ -101,17 +104,25 @@ impl Report {
         self.lock().unreadable.iter().any(|gap| is_within(path, &gap.path))
     }
     /// Records a path that a rule other than a pattern leaves out.
-    pub(super) fn left_out(&self, path: Vec<u8>) {
+    pub(super) fn left_out(&self, path: Vec<u8>, rule: Rule) {
         let mut inner = self.lock();
-        inner.left_out_bytes = inner.left_out_bytes.saturating_add(path.len());
-        if inner.left_out_bytes <= LEFT_OUT_BYTES_MAX {
-            inner.left_out.push(path);
-        }
+        inner.rules.insert(sum_parts(&[&path]), rule);
+        inner.left_out.add(path, LEFT_OUT_BYTES_MAX);
     }
-    /// `None` if there were too many.
-    pub(super) fn take_left_out(&self) -> Option<Vec<Vec<u8>>> {
-        let mut inner = self.lock();
-        (inner.left_out_bytes <= LEFT_OUT_BYTES_MAX).then(|| std::mem::take(&mut inner.left_out))
+    /// The rule that has left out exactly this path, or its contents.
+    pub(super) fn rule_at(&self, path: &[u8]) -> Option<Rule> {
+        self.lock().rules.get(&sum_parts(&[path])).copied()
+    }
+    /// Whether such a rule may have left out something at, above or below a path.
+    pub(super) fn may_omit(&self, path: &[u8]) -> bool {
+        self.lock().left_out.overlaps(path)
+    }
+    /// The paths that were left out, and the directories that have more of them than fit.
+    pub(super) fn list_left_out(&self) -> [Vec<Vec<u8>>; 2] {
+        [false, true].map(|merged| self.lock().left_out.list(merged))
+    }
+    pub(super) fn gaps(&self) -> PathMap {
+        PathMap::of(self.lock().unreadable.iter().map(|gap| &gap.path))
     }
     /// Records a path that no file system snapshot has covered. False if no file was saved from it.
     pub(super) fn note_live(&self, path: &[u8]) -> bool {
@@ -119,7 +130,7 @@ impl Report {
         if let Some(paths) = self.incomplete.as_ref()
             && has_files
         {
-            paths.note(path, Some("not from a file system snapshot, only live"));
+            paths.note(path, Some("not from a file system snapshot, only live"), false);
         }
         has_files
     }
@@ -133,7 +144,7 @@ impl Report {
     /// Records a file that changed while it was read.
     pub(super) fn inconsistent(&self, path: &[u8]) {
         self.count(|stats| stats.inconsistent += 1);
-        self.incomplete.iter().for_each(|paths| paths.note(path, None));
+        self.incomplete.iter().for_each(|paths| paths.note(path, None, false));
     }
     /// Whether a path was requested, or is an ancestor of a requested one.
     fn is_needed(&self, path: &[u8]) -> bool {
@@ -162,17 +173,23 @@ impl Report {
             self.lock().shrunk.extend(of.cloned());
             return self.progress.event(Event::Gone { path });
         }
-        let why = why.to_string();
+        self.gap(path, &why.to_string(), false);
+    }
+    /// Records a path that an earlier backup has saved, and that this one leaves out without the user's word.
+    pub(super) fn withheld(&self, path: &[u8], why: &str) {
+        self.gap(path, why, true);
+    }
+    fn gap(&self, path: &[u8], why: &str, is_left_out: bool) {
         let mut inner = self.lock();
         let Inner { stats, unreadable, used_bytes, known, .. } = &mut *inner;
         if known.contains(path) {
             return;
         }
         stats.unreadable = stats.unreadable.saturating_add(1);
-        SnapshotInfo::note_unreadable(unreadable, used_bytes, path, &why);
+        SnapshotInfo::note_unreadable(unreadable, used_bytes, path, why);
         drop(inner);
-        self.incomplete.iter().for_each(|paths| paths.note(path, Some(&why)));
-        self.progress.event(Event::Problem { path, why: &why });
+        self.incomplete.iter().for_each(|paths| paths.note(path, Some(why), is_left_out));
+        self.progress.event(Event::Problem { path, why });
     }
     /// Takes the requested paths below which an entry vanished during the backup.
     pub fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {

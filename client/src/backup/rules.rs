@@ -4,10 +4,13 @@
 use crate::error::{Error, Result};
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
+use crate::format::scope::Rule;
 use crate::pattern::{BadPattern, Case, Pattern, PatternList, names};
 use farshore_core::__private::os;
+use farshore_core::id::sum_parts;
 use farshore_core::text;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -91,12 +94,25 @@ impl Rules {
         self.excludes().matches(&names(path).collect::<Vec<_>>())
     }
 
+    pub(super) fn is_too_large(&self, stat: &Stat) -> bool {
+        matches!((self.larger_than, &stat.kind), (Some(limit), FileKind::File { size }) if *size > limit)
+    }
+
+    /// The rules other than patterns, as a job's snapshot records them.
+    pub(super) fn fingerprints(&self, exclude_files: &[Vec<u8>]) -> BTreeSet<(u8, u64)> {
+        let named = |rule, parts: &[&[u8]]| (rule, u64::from_le_bytes(sum_parts(parts)));
+        let all = (self.larger_than.map(|limit| (Rule::Size, limit)).into_iter())
+            .chain(self.one_file_system.then_some((Rule::Boundary, 0)))
+            .chain(self.markers.iter().map(|marker| named(Rule::Marker, &[&marker.name, &marker.header])))
+            .chain(self.ignore_files.iter().map(|name| named(Rule::IgnoreFile, &[name])))
+            .chain(exclude_files.iter().map(|name| named(Rule::ExcludeFile, &[name])));
+        all.map(|(rule, value)| (rule as u8, value)).collect()
+    }
+
     /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
     #[doc(hidden)]
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
-        if let (Some(limit), FileKind::File { size }) = (self.larger_than, &stat.kind)
-            && *size > limit
-        {
+        if self.is_too_large(stat) {
             return true;
         }
         let path = &os::from_bytes(path);

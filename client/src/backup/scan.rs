@@ -9,6 +9,7 @@ pub use crate::aliases::pipeline::scan::*;
 use crate::error::{Error, Result};
 use crate::files::own::Sightings;
 use crate::files::{FileKind, Meta, Source, Stat};
+use crate::format::scope::Rule;
 use crate::format::{ChunkSource, Content, DirIter, Entry, Node};
 use crate::progress::Event;
 use farshore_core::id::{ChunkId, Ordinal};
@@ -188,9 +189,9 @@ impl Comparison<'_> {
                 Some(Found::Unreadable(path, error)) => self.report.unreadable(&path, &error),
                 Some(Found::Own(path)) => {
                     own.add(&path);
-                    self.report.left_out(path);
+                    self.report.left_out(path, Rule::Own);
                 }
-                Some(Found::LeftOut(path)) => self.report.left_out(path),
+                Some(Found::LeftOut(path, rule)) => self.report.left_out(path, rule),
                 Some(Found::Notice(text)) => self.report.event(Event::Notice { text: &text }),
                 None if top.is_last_page => items.extend(leave(&mut open).await),
                 None => {

@@ -38,7 +38,7 @@ const ROWS_MAX: usize = 4 << 20;
 /// Bytes of plaintext to seal and write at a time.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The tree cache for one host and set of paths.
+/// The tree cache of one job, or else for one host and set of paths.
 pub struct TreeCache {
     host: Host,
     keys: RepoKeys,
@@ -58,6 +58,17 @@ impl TreeCache {
         group: &[u8; 16],
         cache: Option<&Path>,
     ) -> (Self, Option<String>) {
+        Self::open_first(host, keys, repo, &[*group], cache).await
+    }
+
+    /// Like [`Self::open`], with the first of these names that has a cache. The new one gets the first name.
+    pub(crate) async fn open_first(
+        host: Host,
+        keys: &PutKeys,
+        repo: RepoId,
+        names: &[[u8; 16]],
+        cache: Option<&Path>,
+    ) -> (Self, Option<String>) {
         let mut list = TreeCache {
             host,
             keys: keys.local(repo),
@@ -71,7 +82,7 @@ impl TreeCache {
                 Some("there is no cache directory for the list of unchanged files; set --cache-dir and leave out --no-cache".into()),
             );
         };
-        let why = match list.load(cache, repo, group).await {
+        let why = match list.load(cache, repo, names).await {
             Ok(true) => None,
             Ok(false) => Some("there is no list of an earlier run on this machine".into()),
             Err(error) => Some(format!("the list of the last run cannot be used: {error}")),
@@ -84,7 +95,7 @@ impl TreeCache {
         cache.join(PUT_ONLY_DIR)
     }
 
-    async fn load(&mut self, cache: &Path, repo: RepoId, group: &[u8; 16]) -> Result<bool> {
+    async fn load(&mut self, cache: &Path, repo: RepoId, names: &[[u8; 16]]) -> Result<bool> {
         let failed = |e| Error::local(format!("open directory {}", cache.display()), e);
         // Use the fixed temporary name, so that the next backup replaces the leftover of a killed
         // one. Concurrent backups invalidate each other's cache, which only costs extra reading.
@@ -95,10 +106,17 @@ impl TreeCache {
             path = path.join(part.as_bytes()).expect("it is a plain name");
             dir.make_dir(&path).await.map_err(failed)?;
         }
-        let path = path.join(hex(group).as_bytes()).expect("it is a plain name");
-        let last = self.read(&dir, &path).await;
+        let paths = Vec::from_iter(
+            names.iter().map(|name| path.join(hex(name).as_bytes()).expect("it is a plain name")),
+        );
+        let mut last = Ok(None);
+        for path in &paths {
+            if matches!(last, Ok(None)) {
+                last = self.read(&dir, path).await;
+            }
+        }
         // Set the location even if the old cache is damaged, so that it gets replaced.
-        self.location = Some((dir, path));
+        self.location = paths.into_iter().next().map(|path| (dir, path));
         self.last = last?;
         Ok(self.last.is_some())
     }

@@ -1,6 +1,7 @@
 //! The [`Backup`] builder.
 
 use super::rename::Rename;
+use crate::backup::JobRun;
 use crate::backup::incomplete::{IncompletePath, IncompletePaths};
 use crate::backup::listing::Pages;
 use crate::backup::rules::Exclude;
@@ -72,6 +73,7 @@ pub struct Backup {
     expected_absent: Vec<String>,
     attachment: Option<Vec<u8>>,
     origin: Origin,
+    job_run: JobRun,
     progress: Arc<dyn Progress>,
 }
 
@@ -106,6 +108,9 @@ pub struct BackupReport {
     pub incomplete: Vec<IncompletePath>,
     /// The [group](crate::Snapshot::group) of the snapshot; `None` with a put-only key.
     pub group: Option<[u8; 16]>,
+    /// Whether the snapshot is unconfirmed until its job reports a success.
+    #[doc(hidden)]
+    pub is_unconfirmed: bool,
 }
 
 impl Backup {
@@ -158,6 +163,7 @@ impl Backup {
             expected_absent: Vec::new(),
             attachment: None,
             origin: Origin::default(),
+            job_run: JobRun::default(),
             progress: Arc::new(Silent),
         }
     }
@@ -225,6 +231,13 @@ impl Backup {
             self.options.host_name = self.options.host_name.replacen(&local::host_name(), &own.machine, 1);
         }
         self.origin = origin;
+        self
+    }
+
+    /// Adds what a job's agent knows of this run.
+    #[doc(hidden)]
+    pub fn job_run(mut self, job_run: JobRun) -> Self {
+        self.job_run = job_run;
         self
     }
 
@@ -353,6 +366,7 @@ impl Backup {
             incomplete: Some(&incomplete),
             attachment: self.attachment.as_deref(),
             origin: Some(&self.origin),
+            job_run: Some(&self.job_run),
             accepted: &self.accepted,
             ..Extras::default()
         };
@@ -361,6 +375,8 @@ impl Backup {
                 .whole()
                 .ok()
                 .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
+            is_unconfirmed: summary.snapshot.is_some()
+                && self.job_run.is_unconfirmed_at(self.client.catalogue()),
             summary,
             missing_sources: 0,
             unsaved: BTreeMap::new(),

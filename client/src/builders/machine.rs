@@ -12,9 +12,9 @@ use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
 use crate::paths::PathMap;
-use crate::pattern::Pattern;
+use crate::pattern::{Case, Pattern};
 use crate::progress::{Event, Progress, Silent};
-use crate::restore::{Select, Summary};
+use crate::restore::{NEWER_DIR, Select, Summary};
 use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, SnapshotIndex, Wanted};
 use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::host::compute;
@@ -32,6 +32,8 @@ const FALLBACKS_MAX: usize = 32;
 ///
 /// Each path comes from the newest readable snapshot that looked at it. What that snapshot could not read
 /// comes from the last one that could.
+///
+/// A file that is newer than its backup is replaced too, but is kept in `.farshore-newer` beside it.
 ///
 /// A restore to `/` keeps what describes this machine's disks, boot and network, such as `/etc/fstab`. It puts
 /// the saved versions beside them, and names them in a notice.
@@ -57,7 +59,7 @@ pub struct MachineRestore {
 pub struct MachineReport {
     /// What was restored from each snapshot.
     pub restored: Vec<(SnapshotId, Summary)>,
-    /// What is suspect, missing, older, torn or unused. The most serious come first.
+    /// What is suspect, missing, older, torn, left out or unused. The most serious come first.
     pub remarks: Vec<Remark>,
     /// The entries in restored directories that no snapshot has put there. A directory counts once.
     pub foreign: u64,
@@ -142,6 +144,8 @@ pub struct RestoreStep {
     pub part: Part,
     /// The paths to restore.
     pub select: Select,
+    /// Whether files that are newer than their backup are kept beside the restored ones. They are at first.
+    pub keeps_newer: bool,
     failures: Failures,
     warnings: Option<Arc<Warnings>>,
 }
@@ -151,6 +155,7 @@ impl RestoreStep {
     pub fn restore(&self, target: &Path) -> Restore {
         let mut restore = Restore::new(&self.repository, &self.part.snapshot, target);
         restore.warnings.clone_from(&self.warnings);
+        restore.keeps_newer = self.keeps_newer;
         restore
     }
 
@@ -361,6 +366,7 @@ impl MachinePlan {
             repository: self.repository(),
             part,
             select,
+            keeps_newer: true,
             failures,
             warnings: None,
         });
@@ -423,6 +429,7 @@ impl MachinePlan {
     pub async fn foreign(&self, dir: &Path) -> Result<(u64, Vec<RelPath>)> {
         let Some(files) = &self.state.files else { return Ok(Default::default()) };
         let mut select = self.select.clone();
+        select.exclude.extend(Pattern::parse(NEWER_DIR.as_bytes(), Case::Kept));
         for kept in self.warnings.iter().flat_map(|warnings| &warnings.shared.kept) {
             select
                 .exclude

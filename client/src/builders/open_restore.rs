@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::files::{RealTarget, RelPath};
 use crate::list::Snapshot;
 use crate::progress::Progress;
-use crate::restore::{Options, Summary, Verified};
+use crate::restore::{Newer, Options, Summary, Verified, run_keeping};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ pub struct OpenRestore {
     pub(super) target: Destination,
     pub(super) progress: Arc<dyn Progress>,
     pub(super) warnings: Option<Arc<Warnings>>,
+    pub(super) newer: Option<Newer>,
 }
 
 pub(super) enum Destination {
@@ -36,7 +37,15 @@ impl OpenRestore {
         let OpenRestore { repository, snapshot, options, target, progress, .. } = self;
         match target {
             Destination::Directory(target) => {
-                repository.restore(snapshot, options, target, &**progress).await
+                run_keeping(
+                    &repository.restore_context(),
+                    snapshot,
+                    options,
+                    target,
+                    &**progress,
+                    self.newer.clone(),
+                )
+                .await
             }
             Destination::Bucket(target) => {
                 repository.restore_to_bucket(snapshot, options, target, &**progress).await

@@ -17,7 +17,7 @@ use crate::paths::is_within;
 use crate::pattern::Pattern;
 use crate::pattern::local::LOCAL_CASE;
 use crate::progress::{Event, Progress, Silent};
-use crate::restore::{Options, Overwrite, Summary};
+use crate::restore::{Newer, Options, Overwrite, Summary};
 use farshore_core::__private::os;
 use farshore_core::catalogue::Upkeep;
 use farshore_core::host::{compute, real};
@@ -60,6 +60,7 @@ pub struct Restore {
     how: WriteMode,
     target_options: TargetOptions,
     shares_threads: bool,
+    pub(super) keeps_newer: bool,
     /// Those of the machine, if this is one step of its restore.
     pub(super) warnings: Option<Arc<Warnings>>,
     progress: Arc<dyn Progress>,
@@ -79,6 +80,7 @@ impl Restore {
             how: WriteMode::default(),
             target_options: TargetOptions::default(),
             shares_threads: false,
+            keeps_newer: false,
             warnings: None,
             progress: Arc::new(Silent),
         }
@@ -201,7 +203,13 @@ impl Restore {
         self.keep_runtime(root, &mut options).await;
         let progress = warnings.watch(self.progress);
         let warnings = self.warnings.is_none().then_some(warnings);
+        let newer = self.keeps_newer.then(|| Newer {
+            dir: self.dir.clone(),
+            since_ms: self.snapshot.info.scan_start_ms,
+            compute: self.repository.host().compute.clone(),
+        });
         Ok(OpenRestore {
+            newer,
             repository: self.repository,
             snapshot: self.snapshot,
             options,

@@ -114,6 +114,10 @@ impl SealedRepository {
 }
 
 impl Client {
+    pub(crate) fn catalogue(&self) -> &dyn CatalogueApi {
+        &*self.0.api
+    }
+
     /// Builds a client on any catalogue and shard implementation, for example in a test.
     #[doc(hidden)]
     pub fn from_parts(host: Host, api: Arc<dyn CatalogueApi>, shards: Arc<dyn ShardIo>) -> Client {

@@ -12,6 +12,7 @@ use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
+use crate::format::scope::Origin;
 use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
@@ -67,7 +68,7 @@ impl PutOnly {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        let context = self.backup_context(options, source, cache, progress).await?;
+        let context = self.backup_context(options, extras.origin, source, cache, progress).await?;
         let options = backup::without_cache(options, cache.map(Cache::new).as_ref());
         backup::run_with(&context, &options, extras, started).await
     }
@@ -75,6 +76,7 @@ impl PutOnly {
     pub(crate) async fn backup_context(
         &self,
         options: &backup::Options,
+        origin: Option<&Origin>,
         source: Arc<dyn Source>,
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
@@ -97,7 +99,11 @@ impl PutOnly {
         let keys = put.run(repo.id, &*parts.host.entropy);
         let keys = keys.ok_or_else(|| Error::corrupt("the key slot", "its public key is invalid"))?;
         let group = keys.group(&options.host_name, &options.paths);
-        let (list, why) = TreeCache::open(parts.host.clone(), &put, repo.id, &group, cache).await;
+        // A job accounts for its own last snapshot, whatever paths that had. No path is relative, as its id is.
+        let job = origin.and_then(|origin| origin.job.as_ref());
+        let own = job.map(|(id, _)| keys.group(&options.host_name, &[id.as_bytes().into()]));
+        let names = Vec::from_iter(own.into_iter().chain([group]));
+        let (list, why) = TreeCache::open_first(parts.host.clone(), &put, repo.id, &names, cache).await;
         if let (Some(why), false) = (why, options.kind == SnapshotKind::Full) {
             progress.event(Event::Notice { text: &format!("{why}: everything is read once") });
         }

@@ -5,7 +5,7 @@ use crate::api::GarbageReport;
 use crate::client::Repository;
 use crate::error::Result;
 use crate::list::{Filter, Snapshot};
-use crate::rewrite::{TAG, have_same_origin};
+use crate::rewrite::TAG;
 use crate::transport::erasure::find_remnants;
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
@@ -44,7 +44,7 @@ pub(super) fn kept_originals(snapshots: &[Snapshot]) -> Vec<Holder> {
         let size = |s: &Snapshot| s.info.stats.total_files + s.info.stats.others;
         let new = rewrites
             .iter()
-            .find(|new| have_same_origin(&new.info, &original.info) && size(new) < size(original))?;
+            .find(|new| new.info.has_same_origin(&original.info) && size(new) < size(original))?;
         let original = original.id.short();
         let new = new.id.short();
         Some(Holder::new(format!("snapshot {original}, the original of {new}, until you forget it"), None))

@@ -7,6 +7,7 @@ mod file;
 mod listing;
 mod threads;
 pub(crate) mod view;
+mod volume;
 
 pub use super::syscalls::list_names;
 
@@ -279,6 +280,10 @@ impl Source for RealSource {
                 .collect())
         };
         self.at(path, below).await.unwrap_or_default()
+    }
+
+    async fn volume_id(&self, path: &[u8]) -> Option<u64> {
+        self.at(path, |path| volume::id(as_path(path))).await.ok()
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {

@@ -89,6 +89,12 @@ pub trait Source: Send + Sync {
     async fn mounts_below(&self, _path: &[u8]) -> Vec<Vec<u8>> {
         Vec::new()
     }
+    /// Tells the file system at a path, which need not exist, from any other that may be there another day. It
+    /// should survive a reboot. `None` if it is unknown.
+    #[doc(hidden)]
+    async fn volume_id(&self, _path: &[u8]) -> Option<u64> {
+        None
+    }
     /// Whether an entry, `depth` levels below the path that is backed up, belongs to a Farshore store
     /// or cluster and is left out. A wrapper must pass this call on.
     async fn is_own(&self, _path: &[u8], _depth: usize) -> bool {

@@ -2,10 +2,11 @@
 //! excluded or away. The snapshots of earlier releases have the default.
 
 use crate::files::accounts::AccountNames;
+use crate::paths::{ancestors, is_within};
 use crate::pattern::Pattern;
 use farshore_core::__private::Lineage;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The second appended field of a description. Later releases may append to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -26,9 +27,92 @@ pub struct Scope {
     pub empty_sources: Option<Vec<Vec<u8>>>,
     /// For its gaps, the own time of the last ancestor that looked there. The oldest comes first.
     pub fillers: Vec<(Vec<u8>, u64)>,
-    /// It follows the other fields, unless it is empty.
+    /// It follows the other fields, unless it and the evidence are empty.
     #[serde(skip)]
     pub(crate) system: SystemRecord,
+    /// It follows the system's record, unless it is empty.
+    #[serde(skip)]
+    pub(crate) evidence: Evidence,
+}
+
+/// How far the absence of a file from a snapshot shows that it was deleted.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Evidence {
+    /// The id of the file system at each source and mount point.
+    pub volumes: BTreeMap<Vec<u8>, u64>,
+    /// The directories in which more was left out than the exclusions list.
+    pub unlisted: Vec<Vec<u8>>,
+    /// The gaps that could be read: the job had these paths, and now leaves them out without the user's word.
+    pub withheld: Vec<Vec<u8>>,
+    /// A job's rules, by the number of their [`Rule`], each with its limit or the checksum of its name.
+    pub rules: BTreeSet<(u8, u64)>,
+    /// The own time of the job's oldest snapshot from which on each has accounted for the one before it.
+    pub audited_since_ms: Option<u64>,
+    /// Whether that was the job's first.
+    pub is_from_start: bool,
+}
+
+/// Why a backup leaves out a path that is there, or may be. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Rule {
+    Size = 0,
+    Marker = 1,
+    IgnoreFile = 2,
+    Boundary = 3,
+    ExcludeFile = 4,
+    /// A kernel file system, which has no data to lose.
+    Kernel,
+    Own,
+    List,
+    Link,
+    Volume,
+    Unknown,
+}
+
+impl Rule {
+    /// Why a path that was saved before is a gap now.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Rule::Size => "it has grown beyond --exclude-larger-than",
+            Rule::Marker => "a marker file now leaves it out",
+            Rule::IgnoreFile => "an ignore file now leaves it out",
+            Rule::Boundary | Rule::Kernel => "it is on another file system now",
+            Rule::ExcludeFile => "an exclude file now leaves it out",
+            Rule::Own => "it now looks like one of Farshore's own stores",
+            Rule::List => "it has left the list of paths",
+            Rule::Link => "it has become a link to a place that the job does not save",
+            Rule::Volume => "another file system is there now, without it",
+            Rule::Unknown => "it is still left out",
+        }
+    }
+}
+
+impl Evidence {
+    /// The id of the file system at a path, if it was recorded.
+    pub fn volume_at(&self, path: &[u8]) -> Option<u64> {
+        ancestors(path).find_map(|dir| self.volumes.get(dir).copied())
+    }
+
+    pub fn has_volume_below(&self, dir: &[u8]) -> bool {
+        self.volumes.keys().any(|path| path != dir && is_within(path, dir))
+    }
+
+    /// Whether the user has made a kind of rule stricter since an `older` snapshot, which gives up what it drops.
+    pub fn has_tightened(&self, rule: Rule, older: &Evidence) -> bool {
+        let values = |of: &Evidence| {
+            BTreeSet::from_iter(
+                of.rules.iter().filter(|(kind, _)| *kind == rule as u8).map(|(_, value)| *value),
+            )
+        };
+        match rule {
+            Rule::Kernel => true,
+            // Without a file, only the local cache is excluded in this way.
+            Rule::ExcludeFile if values(self).is_empty() => true,
+            _ if older.audited_since_ms.is_none() => false,
+            Rule::Size => values(older).first().is_none_or(|limit| values(self).first() < Some(limit)),
+            _ => !values(self).is_subset(&values(older)),
+        }
+    }
 }
 
 /// What a restore onto another system needs to know of this one.
@@ -136,6 +220,7 @@ impl Scope {
         lineage.recovered_ms = self.origin.recovered_ms;
         lineage.job = self.origin.job.as_ref().map(|(_, name)| Lineage::job_key(name));
         lineage.needs = self.fillers.iter().map(|(_, time_ms)| *time_ms).collect();
+        lineage.needs.sort_unstable();
         lineage.needs.dedup();
         lineage
     }
@@ -143,14 +228,18 @@ impl Scope {
     /// Decodes the plaintext of the field.
     pub fn decode(bytes: &[u8]) -> Option<Scope> {
         let (scope, rest) = postcard::take_from_bytes(bytes).ok()?;
-        Some(Scope { system: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
+        let (system, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Some(Scope { system, evidence: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
     }
 
     /// The plaintext of the field.
     pub fn encode(&self) -> Vec<u8> {
-        match self.system == SystemRecord::default() {
-            true => super::nodes::encode(self),
-            false => super::nodes::encode(&(self, &self.system)),
+        if self.evidence != Evidence::default() {
+            super::nodes::encode(&(self, &self.system, &self.evidence))
+        } else if self.system != SystemRecord::default() {
+            super::nodes::encode(&(self, &self.system))
+        } else {
+            super::nodes::encode(self)
         }
     }
 
@@ -172,6 +261,10 @@ mod tests {
         let longer = [&stored[..], b"\x01\x01\x07\x02lp\x01\x03lvm\x01x"].concat();
         let with_system = Scope::decode(&[&longer[..], b"later"].concat()).unwrap();
         assert_eq!((with_system.encode(), &*with_system.system.layout["lvm"]), (longer, "x"));
+        let longest =
+            [&stored[..], b"\x00\x00\x01\x02/m\x07\x01\x02/u\x01\x02/w\x01\x02\x09\x01\x05\x01"].concat();
+        let with_evidence = Scope::decode(&[&longest[..], b"later"].concat()).unwrap();
+        assert_eq!((with_evidence.encode(), with_evidence.evidence.volume_at(b"/m/x")), (longest, Some(7)));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);
         assert_eq!((scope.lineage().continues, scope.lineage().needs), (vec![6], vec![9]));
         assert_eq!(Scope::decode(&stored.map(|byte| if byte == b'x' { b'[' } else { byte })), None);

@@ -4,7 +4,8 @@ use super::scope::Scope;
 use crate::crypto::{RepoKeys, open_blob, seal_blob};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
-use farshore_core::catalogue::SnapshotKind;
+use farshore_core::__private::{UNCONFIRMED_TAG, has_failed, is_unconfirmed};
+use farshore_core::catalogue::{SnapshotKind, SnapshotRecord};
 use farshore_core::host::Entropy;
 use farshore_core::id::{ChunkId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_SEALED_BYTES_MAX;
@@ -133,8 +134,18 @@ impl SnapshotInfo {
         self.tags.iter().any(|tag| tag == COLLAPSED_TAG)
     }
 
+    /// Whether the job that made it still runs. Until that has succeeded, its [result](Self::result) is failed.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.tags.iter().any(|tag| tag == UNCONFIRMED_TAG)
+    }
+
     /// Whether its backup was good, incomplete or failed.
     pub fn result(&self) -> BackupResult {
+        if self.is_unconfirmed() { BackupResult::Failed } else { self.own_result() }
+    }
+
+    /// Its result if its job's run succeeds.
+    fn own_result(&self) -> BackupResult {
         let has = |tag: &str| self.tags.iter().any(|own| own == tag);
         let has_gaps = (self.stats.unreadable > 0 || self.stats.inconsistent > 0) && !has(ACCEPTED_TAG);
         let tagged = BackupResult::ALL.into_iter().rfind(|result| result.tag().is_some_and(has));
@@ -150,7 +161,13 @@ impl SnapshotInfo {
     /// The tags that retention goes by, among them that of its result.
     pub(crate) fn retention_tags(&self) -> Vec<String> {
         let own = self.tags.iter().map(String::as_str).filter(|tag| !is_client_tag(tag));
-        self.result().tag().into_iter().chain(own).map(String::from).collect()
+        self.own_result().tag().into_iter().chain(own).map(String::from).collect()
+    }
+
+    /// Whether two snapshots come from the same run of a backup.
+    pub(crate) fn has_same_origin(&self, other: &Self) -> bool {
+        let origin = |of: &Self| (of.scan_start_ms, of.scan_end_ms);
+        (origin(self), &self.user, &self.paths) == (origin(other), &other.user, &other.paths)
     }
 
     /// Whether some paths that could not be read are not listed.
@@ -219,6 +236,24 @@ impl SnapshotInfo {
         Self::open_with_scope(keys, id, sealed).map(|(info, attachment, _)| (info, attachment))
     }
 
+    /// Opens a listed snapshot. Its tags then show the result of its run, which only its label records.
+    pub(crate) fn open_record(
+        keys: &RepoKeys,
+        record: &SnapshotRecord,
+    ) -> Result<(Self, Option<Vec<u8>>, Scope)> {
+        let (mut info, attachment, scope) = Self::open_with_scope(keys, &record.id, &record.sealed)?;
+        info.add_result(record);
+        Ok((info, attachment, scope))
+    }
+
+    pub(crate) fn add_result(&mut self, record: &SnapshotRecord) {
+        if is_unconfirmed(record) {
+            self.tags.push(UNCONFIRMED_TAG.into());
+        } else if has_failed(&record.label.tags) && self.result() != BackupResult::Failed {
+            self.tags.extend(BackupResult::Failed.tag().map(String::from));
+        }
+    }
+
     /// Like [`Self::open_with_attachment`], and also returns the scope.
     pub(crate) fn open_with_scope(
         keys: &RepoKeys,
@@ -255,7 +290,9 @@ impl SnapshotInfo {
         entropy: &dyn Entropy,
     ) -> Result<Vec<u8>> {
         let mut plain = vec![SNAPSHOT_VERSION];
-        plain.extend(postcard::to_stdvec(self).expect("plain data always encodes"));
+        let mut sealed = self.clone();
+        sealed.tags.retain(|tag| tag != UNCONFIRMED_TAG);
+        plain.extend(postcard::to_stdvec(&sealed).expect("plain data always encodes"));
         plain.extend_from_slice(later);
         let sealed = seal_blob(keys, entropy, &purpose(id), &plain);
         if sealed.len() > SNAPSHOT_SEALED_BYTES_MAX {

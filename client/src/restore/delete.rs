@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::files::{RelPath, Target};
 use crate::format::{ChunkSource, DirIter};
 use crate::list::Snapshot;
-use crate::pattern::{Pattern, PatternList};
+use crate::pattern::{Pattern, PatternList, names};
 use crate::select::Selector;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{PAGE_ROWS_MAX, TREE_DEPTH_MAX};
@@ -125,7 +125,7 @@ impl Deleter<'_> {
     }
 
     async fn must_stay(&self, path: &RelPath) -> io::Result<bool> {
-        Ok(!self.select.admits(path) || self.guard.spares(path).await?)
+        Ok(!self.is_selected(path) || self.guard.spares(path).await?)
     }
 
     /// Whether any existing entry below a path must stay.
@@ -266,9 +266,16 @@ impl Deleter<'_> {
         self.target.look(paths).await.into_iter().flatten().flatten().count()
     }
 
+    /// Patterns start at the restore root, but the backup's own exclude patterns start at `/`. Either spares a path.
+    fn is_selected(&self, path: &RelPath) -> bool {
+        let depth = names(self.root).count();
+        self.select.admits(path)
+            && self.saved_at(path).is_some_and(|saved| !self.select.excludes_below(&saved, depth))
+    }
+
     /// Whether a path may be deleted: it is selected, and the backup did not fail to read it.
     fn may_delete(&self, path: &RelPath) -> bool {
-        self.select.admits(path)
+        self.is_selected(path)
             // The target may hold the only copy of a path that was unreadable.
             && self.saved_at(path).is_some_and(|path| !self.snapshot.info.lacks(&path))
     }

@@ -66,6 +66,7 @@ use plan::{After, Planner};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
 use write::Writer;
+pub(crate) use write::{NEWER_DIR, Newer};
 
 /// What to restore, and how.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -129,19 +130,21 @@ pub async fn run(
     target: &dyn Target,
     progress: &dyn Progress,
 ) -> Result<Summary> {
-    boxed(context, snapshot, options, target, progress).await
+    run_keeping(context, snapshot, options, target, progress, None).await
 }
 
-/// The restore is thus compiled once, and with this crate's optimisation.
+/// Like [`run`], but keeps the `newer` files that it replaces. It is boxed, so that the restore is compiled once,
+/// and with this crate's optimisation.
 #[inline(never)]
-fn boxed<'a>(
+pub(crate) fn run_keeping<'a>(
     context: &'a Context,
     snapshot: &'a Snapshot,
     options: &'a Options,
     target: &'a dyn Target,
     progress: &'a dyn Progress,
+    newer: Option<Newer>,
 ) -> BoxFuture<'a, Result<Summary>> {
-    Box::pin(restore(context, snapshot, options, target, progress))
+    Box::pin(restore(context, snapshot, options, target, progress, newer))
 }
 
 async fn restore(
@@ -150,12 +153,14 @@ async fn restore(
     options: &Options,
     target: &dyn Target,
     progress: &dyn Progress,
+    newer: Option<Newer>,
 ) -> Result<Summary> {
     let _outages = context.reader.api.outlast_outages();
     let guard = &Guard::new(target);
     guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let mut writer = Writer::new(target, progress);
+    writer.newer = newer;
     let budget = Budget::of(context.reader.processors());
     let mut packs = BTreeSet::new();
     let mut unreadable = BTreeSet::new();
@@ -261,6 +266,7 @@ async fn restore(
     if let Some(meta) = own {
         writer.finish_dirs(vec![(RelPath::root(), meta)]).await;
     }
+    writer.report_newer(dry_run);
     guard.notice().iter().for_each(|text| writer.notice(text));
     Ok(writer.summary)
 }

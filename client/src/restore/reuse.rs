@@ -126,6 +126,16 @@ impl Reuse<'_> {
         Ready::Write(ready)
     }
 
+    /// Whether the existing file is known to have the contents of the planned one.
+    pub(super) async fn has_contents(&self, file: &PlannedFile, existing: &ExistingEntry) -> bool {
+        if existing.file != Some(file.size) || file.end == FileEnd::Broken {
+            return false;
+        }
+        let Ok(old) = self.target.open_file(&file.path).await else { return false };
+        self.match_chunks(&old, &file.uses, false).await.iter().all(Option::is_some)
+            && self.rest_matches(&old, file).await
+    }
+
     /// Reuses the matching chunks of the existing file. Returns true if `may_be_right` is set and
     /// the whole file matches.
     async fn reuse_chunks(&self, ready: &mut Prepared, may_be_right: bool) -> bool {

@@ -4,7 +4,10 @@
 mod dirs;
 mod files;
 mod links;
+mod newer;
 mod preview;
+
+pub(crate) use newer::{NEWER_DIR, Newer};
 
 use super::Summary;
 use super::plan::{Before, FileEnd, PlannedFile};
@@ -40,6 +43,9 @@ pub struct Writer<'a> {
     unmade: BTreeSet<RelPath>,
     /// Out-of-space errors since the last file was written.
     full_errors: u32,
+    /// Tells the files that must be kept before they are replaced, if any must.
+    pub newer: Option<Newer>,
+    kept_newer: Vec<RelPath>,
     /// The totals so far.
     pub summary: Summary,
 }
@@ -69,6 +75,8 @@ impl<'a> Writer<'a> {
             replaced: BTreeSet::new(),
             unmade: BTreeSet::new(),
             full_errors: 0,
+            newer: None,
+            kept_newer: Vec::new(),
             summary: Summary::default(),
         }
     }
@@ -101,7 +109,20 @@ impl<'a> Writer<'a> {
                 }
             }
             // If `stat` failed, try to write the file anyway. A real problem is reported then.
-            match reuse.decide(file, existing.ok().flatten(), open).await {
+            let existing = existing.ok().flatten();
+            if let Some(existing) = existing.as_ref().filter(|_| !file.continues)
+                && !reuse.overwrite.keeps(existing, file.meta.mtime)
+                && self.is_newer(&file.path, existing, Some(file.size), &file.meta).await
+                && !reuse.has_contents(&file, existing).await
+                && !self.set_aside(&file.path, existing, &file.meta, reuse.dry_run).await
+            {
+                self.note_failed(&file.path, file.meta.nlink);
+                if file.end == FileEnd::GoesOn {
+                    self.carried = Carried::Failed;
+                }
+                continue;
+            }
+            match reuse.decide(file, existing, open).await {
                 Ready::Write(file) => prepared.push(file),
                 Ready::Right(file) => self.keep_matching(file, reuse.dry_run).await,
                 Ready::Stays(file, same) => {
@@ -171,6 +192,12 @@ impl<'a> Writer<'a> {
     /// Creates symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
         for step in steps {
+            if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = &step
+                && !self.keeps(overwrite, path, meta.mtime).await
+                && !self.make_way(path, None, meta).await
+            {
+                continue;
+            }
             match step {
                 Before::Symlink(path, _, meta) | Before::Special(path, _, meta)
                     if self.keeps(overwrite, &path, meta.mtime).await =>

@@ -1,18 +1,16 @@
-//! Applies retention rules to a selection of snapshots. Pure.
+//! Gives the retention planner a selection of snapshots, with what their descriptions tell. Pure.
 
 use super::{ForgetPlan, GroupBy, GroupKey, GroupPlan, Keep, locked_until_ms, stored};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Filter;
-use crate::snapshot_index::{Hold, Saved, SnapshotIndex};
-use farshore_core::__private::{Succession, fallback_of, mark_unconfirmed, split_by_owner};
+use crate::snapshot_index::{Saved, SnapshotIndex};
+use farshore_core::__private::{Member, Planner};
 use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{
-    Candidate, End, Group, Policy, Reason, TagHash, Verdict, emptied_groups, evaluate_with_original_times,
-};
+use farshore_core::retention::{Candidate, End, Group, Policy, Reason, TagHash};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshots that rules apply to.
 #[derive(Clone, Default)]
@@ -31,20 +29,16 @@ pub struct Selection {
 }
 
 impl Selection {
-    fn newest_first<'a>(&self, index: &'a SnapshotIndex) -> Result<Vec<&'a Saved>> {
+    /// The snapshots that count as one series, whatever the filter says. The newest comes first.
+    fn series<'a>(&self, index: &'a SnapshotIndex) -> Result<Vec<&'a Saved>> {
         let mut all: Vec<&Saved> = match self.series_of {
             Some(id) => {
                 index.series_of(index.get(id).ok_or_else(|| Error::SnapshotMissing(id.short()))?).collect()
             }
-            None => index.saved.iter().collect(),
+            None => index.saved.iter().filter(|one| self.groups.contains(&one.snapshot.group)).collect(),
         };
-        all.retain(|one| self.filter.admits(&one.snapshot.info));
         all.sort_by_key(|one| (Reverse(one.date_ms), one.snapshot.id));
         Ok(all)
-    }
-
-    fn is_in_series(&self, saved: &Saved) -> bool {
-        self.series_of.is_some() || self.groups.contains(&saved.snapshot.group)
     }
 }
 
@@ -58,102 +52,91 @@ pub fn plan_selection(
     now_ms: u64,
 ) -> Result<ForgetPlan> {
     let policy = keep.hashed(keys);
-    let all = selection.newest_first(index)?;
-    let series = Vec::from_iter(all.iter().copied().filter(|one| selection.is_in_series(one)));
+    let mut series = selection.series(index)?;
+    let in_series = BTreeSet::from_iter(series.iter().map(|one| one.snapshot.id));
+    series.retain(|one| selection.filter.admits(&one.snapshot.info));
+    let is_selected = |one: &Saved| {
+        selection.filter.admits(&one.snapshot.info)
+            && (selection.series_of.is_none() || in_series.contains(&one.snapshot.id))
+    };
+    let mut members = members(keys, index, &is_selected, selection.recovered_ms, now_ms);
     // If the requested policy is the stored one, its reasons would be listed twice.
-    let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
-    let own = stored(settings)?;
-    let is_stored = own.as_ref().is_some_and(is_own);
-    let own = if is_stored { None } else { own };
-    let kept = own.map(|own| kept_by(&own, keys, &all, &selection.jobs, now_ms)).unwrap_or_default();
-    let mut groups = Vec::new();
-    for (key, members) in group(&all, &series, keep.group_by, selection) {
-        let candidate = |one: &&Saved| Candidate {
-            group: Group::default(),
-            locked_until_ms: locked_until_ms(&one.snapshot, settings, keep.bypass),
-            ..candidate(keys, one)
-        };
-        let mut candidates = Vec::from_iter(members.iter().map(candidate));
-        mark_unconfirmed(&mut candidates, &selection.jobs);
-        split_by_owner(
-            &mut candidates,
-            &Vec::from_iter(members.iter().map(|one| one.owner.filter(|_| keep.group_by.host))),
-        );
-        let mut verdicts = evaluate_with_original_times(&policy, now_ms, &candidates);
-        verdicts.sort_by_key(|verdict| (Reverse(verdict.committed_ms), verdict.id));
-        for verdict in &mut verdicts {
+    let is_requested =
+        |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
+    let own = stored(settings)?.filter(|own| !is_requested(own));
+    let kept = own.map(|own| kept_by(&own, members.clone(), &selection.jobs, now_ms)).unwrap_or_default();
+
+    let newest = series.first().map(|newest| GroupKey::of(&newest.snapshot, keep.group_by));
+    let dropped =
+        BTreeMap::from_iter(if keep.group_by.paths { SnapshotIndex::dropped(&series) } else { Vec::new() });
+    let mut groups = BTreeMap::<GroupKey, (Group, Vec<&Saved>)>::new();
+    for (member, one) in members.iter_mut().zip(&index.saved) {
+        let mut key = GroupKey::of(&one.snapshot, keep.group_by);
+        // A series counts as having the paths of its newest snapshot, and that of a job its host too.
+        if let Some(newest) = newest.as_ref().filter(|_| in_series.contains(&one.snapshot.id)) {
+            key.paths.clone_from(&newest.paths);
+            key.host = if selection.series_of.is_some() { newest.host.clone() } else { key.host };
+        }
+        // The planner tells installations apart in the low half.
+        let next = ((groups.len() as u128) << 64).to_be_bytes();
+        let (group, selected) = groups.entry(key).or_insert((next, Vec::new()));
+        selected.extend(member.is_selected.then_some(one));
+        member.candidate.group = *group;
+        member.candidate.locked_until_ms = locked_until_ms(&one.snapshot, settings, keep.bypass);
+        member.hold = dropped.get(&one.snapshot.id).cloned().or(member.hold.take());
+    }
+
+    let planned = Planner::new(members, &selection.jobs, keep.group_by.host).plan(&policy, now_ms);
+    let mut verdicts = BTreeMap::from_iter(planned.verdicts.into_iter().map(|verdict| (verdict.id, verdict)));
+    let mut plans = Vec::new();
+    for (key, (_, mut selected)) in groups.into_iter().filter(|(_, (_, selected))| !selected.is_empty()) {
+        selected.sort_by_key(|one| (Reverse(one.date_ms), one.snapshot.id));
+        let row = |one: &Saved| Some((one.snapshot.clone(), verdicts.remove(&one.snapshot.id)?));
+        let mut rows = Vec::from_iter(selected.into_iter().filter_map(row));
+        for (_, verdict) in &mut rows {
             verdict.reasons.extend(kept.get(&verdict.id).map(|end| Reason::OwnPolicy { end: *end }));
         }
-        let emptied = is_emptied(&verdicts);
-        groups.push(GroupPlan {
-            key,
-            rows: members.iter().map(|one| one.snapshot.clone()).zip(verdicts).collect(),
-            emptied,
-        });
+        let is_spared = rows.iter().any(|(one, _)| kept.contains_key(&one.id));
+        let emptied = !is_spared && rows.iter().any(|(_, verdict)| planned.emptied.contains(&verdict.group));
+        plans.push(GroupPlan { key, rows, emptied });
     }
-    let tags = all.iter().flat_map(|one| &one.snapshot.info.tags).chain(keep.tags.iter().flatten());
+    let selected = index.saved.iter().filter(|one| is_selected(one));
+    let tags = selected.flat_map(|one| &one.snapshot.info.tags).chain(keep.tags.iter().flatten());
     let names = tags.map(|tag| (TagHash(keys.tag(tag)), tag.clone())).collect();
-    let mut plan = ForgetPlan { policy, now_ms, groups, names, held: BTreeMap::new() };
-    if keep.group_by.paths {
-        plan.hold(SnapshotIndex::dropped(&series).into_iter().collect());
-    }
-    plan.hold(index.holds(all.iter().map(|one| &*one.machine).collect(), selection.recovered_ms, now_ms));
-    // Only a user who has confirmed it can empty a group.
-    if plan.check().is_ok() {
-        plan.hold(index.last_of_jobs(&plan.removed()));
-        plan.hold_leaving(selection.jobs.iter().filter_map(fallback_of), &Hold::LastGood);
-        if is_stored {
-            let succession = Succession::new(all.iter().map(|one| candidate(keys, one)).collect());
-            plan.hold_leaving(succession.held(now_ms), &Hold::Policy);
-        }
-    }
+    let mut plan = ForgetPlan { policy, now_ms, groups: plans, names, held: BTreeMap::new() };
+    plan.hold(planned.holds);
     Ok(plan)
 }
 
-/// A series counts as having the paths of its newest snapshot, and that of a job its host too.
-fn group<'a>(
-    all: &[&'a Saved],
-    series: &[&Saved],
-    by: GroupBy,
-    selection: &Selection,
-) -> BTreeMap<GroupKey, Vec<&'a Saved>> {
-    let newest = series.first().map(|newest| GroupKey::of(&newest.snapshot, by)).unwrap_or_default();
-    let mut groups = BTreeMap::<GroupKey, Vec<&Saved>>::new();
-    for one in all {
-        let mut key = GroupKey::of(&one.snapshot, by);
-        if selection.is_in_series(one) {
-            key.paths.clone_from(&newest.paths);
-        }
-        if selection.series_of.is_some() {
-            key.host.clone_from(&newest.host);
-        }
-        groups.entry(key).or_default().push(one);
-    }
-    groups
-}
-
-/// A snapshot that happens to be locked, verified or suspect must not hide a mistyped tag.
-fn is_emptied(verdicts: &[Verdict]) -> bool {
-    let is_safeguard = |reason: &Reason| {
-        matches!(reason, Reason::Locked { .. } | Reason::LastVerified | Reason::Suspect { .. })
+/// All snapshots in the order of the index, grouped by host and paths as the cluster does.
+fn members(
+    keys: &RepoKeys,
+    index: &SnapshotIndex,
+    is_selected: &dyn Fn(&Saved) -> bool,
+    recovered_ms: u64,
+    now_ms: u64,
+) -> Vec<Member> {
+    let machines =
+        BTreeSet::from_iter(index.saved.iter().filter(|one| is_selected(one)).map(|one| &*one.machine));
+    let known =
+        BTreeMap::from_iter(machines.into_iter().map(|machine| (machine, index.holds(machine, now_ms))));
+    let member = |one: &Saved| {
+        let known = known.get(&*one.machine);
+        let mut lineage = one.scope.lineage();
+        lineage.job = one.job_key();
+        lineage.recovered_ms = known.map_or(0, |(_, last_ms)| recovered_ms.max(*last_ms));
+        let mut member = Member::new(candidate(keys, one), lineage);
+        member.owner = one.owner;
+        member.is_selected = is_selected(one);
+        member.hold = known.and_then(|(holds, _)| holds.get(&one.snapshot.id).cloned());
+        member
     };
-    !emptied_groups(verdicts).is_empty()
-        || verdicts.iter().flat_map(|verdict| &verdict.reasons).all(is_safeguard)
-            && !verdicts.iter().all(Verdict::kept)
+    index.saved.iter().map(member).collect()
 }
 
 /// The snapshots that the stored policy keeps, and when each expires. A filtered list can only keep more.
-fn kept_by(
-    own: &Policy,
-    keys: &RepoKeys,
-    all: &[&Saved],
-    jobs: &[JobRecord],
-    now_ms: u64,
-) -> BTreeMap<SnapshotId, End> {
-    let mut candidates = Vec::from_iter(all.iter().map(|one| candidate(keys, one)));
-    mark_unconfirmed(&mut candidates, jobs);
-    split_by_owner(&mut candidates, &Vec::from_iter(all.iter().map(|one| one.owner)));
-    let verdicts = evaluate_with_original_times(own, now_ms, &candidates);
+fn kept_by(own: &Policy, members: Vec<Member>, jobs: &[JobRecord], now_ms: u64) -> BTreeMap<SnapshotId, End> {
+    let verdicts = Planner::new(members, jobs, true).plan(own, now_ms).verdicts;
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 

@@ -1,61 +1,14 @@
-//! The snapshots that retention must keep whatever its rules say, because a restore needs them.
+//! Tells the retention planner what only a reader of paths can know: which snapshots a restore needs.
 
-use super::layer::{Lost, Role};
+use super::layer::Lost;
 use super::stack::{last_with_a_path, open_gaps, split, witnesses};
 use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
-use farshore_core::__private::{has_collapsed, recovery_hold};
+use farshore_core::__private::{Hold, has_collapsed};
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::SUSPECT_BASELINE_MS;
 use farshore_core::retention::BackupResult;
-use farshore_core::units::rfc3339;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Why a snapshot stays.
-#[derive(Clone, Debug)]
-pub(crate) enum Hold {
-    /// Its successors would not survive the loss of this failure domain.
-    Stronger(String),
-    /// It is the last to have looked at this path.
-    LastWith(Vec<u8>),
-    /// It is the last of a job that still exists. Newer snapshots of its paths may exclude more.
-    LastOfJob,
-    /// It is the last good one of a job that fails or runs.
-    LastGood,
-    /// The retention policy keeps it whatever its rules say, as the last of a removed job or for its gaps.
-    Policy,
-    /// It is from before a recovery, and stays until this time.
-    Recovery(u64),
-    /// It is the last before a collapse or the first after it, and stays until this time.
-    Collapse(u64),
-}
-
-impl Hold {
-    pub fn describe(&self) -> String {
-        match self {
-            Hold::Stronger(domain) => format!("last to survive the loss of {domain}"),
-            Hold::LastWith(path) => format!("last to hold {}", String::from_utf8_lossy(path)),
-            Hold::LastOfJob => "last of its job".into(),
-            Hold::LastGood => "last good one of its job".into(),
-            Hold::Policy => "last of a job, or needed by that one".into(),
-            Hold::Recovery(_) => "from before a recovery or a clone".into(),
-            Hold::Collapse(_) => "around a collapse of its source".into(),
-        }
-    }
-
-    pub fn end_ms(&self) -> Option<u64> {
-        if let Hold::Recovery(ms) | Hold::Collapse(ms) = self { Some(*ms) } else { None }
-    }
-
-    pub fn until(&self) -> String {
-        match self {
-            Hold::LastOfJob => "the job runs again or is removed".into(),
-            Hold::LastGood => "the job succeeds or is removed".into(),
-            Hold::Policy => "it is forgotten by its id".into(),
-            _ => self.end_ms().map_or("a newer one does too".into(), rfc3339),
-        }
-    }
-}
 
 /// A recent snapshot that collapsed or looks encrypted, and the one before it.
 pub(super) struct Suspect<'a> {
@@ -119,57 +72,43 @@ pub(super) fn fork<'a>(newest_first: &[&'a Saved], head: &Saved) -> Option<&'a S
 }
 
 impl SnapshotIndex {
-    /// The holds on the snapshots of these machines. `recovered_ms` is a recovery that no snapshot records yet.
-    pub(crate) fn holds(
-        &self,
-        machines: BTreeSet<&str>,
-        recovered_ms: u64,
-        now_ms: u64,
-    ) -> BTreeMap<SnapshotId, Hold> {
+    /// What the retention planner needs to know of each snapshot of a machine beyond its label: the hold that
+    /// follows from paths, if any, and when the machine was last recovered or cloned.
+    pub(crate) fn holds(&self, machine: &str, now_ms: u64) -> (BTreeMap<SnapshotId, Hold>, u64) {
+        let all = self.of_machine(machine);
+        let cloned_ms = forks(&all).last().map(|one| one.date_ms.saturating_add(1));
+        let recovered_ms = all.iter().map(|one| one.scope.origin.recovered_ms).chain(cloned_ms).max();
         let mut holds = BTreeMap::new();
-        for all in machines.into_iter().map(|machine| self.of_machine(machine)) {
-            let recovered_ms = all
-                .iter()
-                .map(|one| one.scope.origin.recovered_ms)
-                .chain(forks(&all).last().map(|one| one.date_ms.saturating_add(1)))
-                .fold(recovered_ms, u64::max);
-            let recovery = |one: &&Saved| {
-                Some((one.snapshot.id, Hold::Recovery(recovery_hold(recovered_ms, one.date_ms, now_ms)?)))
-            };
-            holds.extend(all.iter().filter_map(recovery));
-            for stack in split(&all) {
-                holds.extend(around_collapses(&stack, now_ms));
-                // A clone's snapshot closes no gap of the original.
-                let mut owners = BTreeSet::from_iter(stack.iter().map(|one| one.owner));
-                if owners.len() > 1 {
-                    owners.remove(&None);
-                }
-                for owner in owners {
-                    let own = stack.iter().copied().filter(|one| one.owner.is_none() || one.owner == owner);
-                    holds.extend(self.fillers(&Vec::from_iter(own)));
-                }
+        for stack in split(&all) {
+            holds.extend(around_collapses(&stack, now_ms));
+            // A clone's snapshot closes no gap of the original.
+            let mut owners = BTreeSet::from_iter(stack.iter().map(|one| one.owner));
+            if owners.len() > 1 {
+                owners.remove(&None);
+            }
+            for owner in owners {
+                let own = stack.iter().copied().filter(|one| one.owner.is_none() || one.owner == owner);
+                holds.extend(self.fillers(&Vec::from_iter(own)));
             }
         }
-        holds
-    }
-
-    /// The holds on those of the `leaving` snapshots that are the last of their jobs.
-    pub(crate) fn last_of_jobs(&self, leaving: &[SnapshotId]) -> BTreeMap<SnapshotId, Hold> {
-        let is_held = |one: &&Saved| leaving.contains(&one.snapshot.id) && self.role(one) == Role::Job;
-        self.heads().into_iter().filter(is_held).map(|one| (one.snapshot.id, Hold::LastOfJob)).collect()
+        (holds, recovered_ms.unwrap_or(0))
     }
 
     fn fillers(&self, stack: &[&Saved]) -> Vec<(SnapshotId, Hold)> {
         let layers = self.layers(stack, &Lost::new());
         let layers = Vec::from_iter(&layers);
         let hold = |path: &[u8]| {
-            Vec::from_iter(witnesses(&layers, path).iter().map(|one| (one.id(), Hold::LastWith(path.into()))))
+            Vec::from_iter(
+                witnesses(&layers, path).iter().map(|one| (one.id(), Hold::LastWith(Some(path.into())))),
+            )
         };
         open_gaps(&layers).iter().rev().flat_map(|gap| hold(gap.path)).collect()
     }
 
-    /// For each path that a series has dropped, the last snapshot with it.
+    /// For each path that a series has dropped, the last snapshot with it. A job's list of paths drops none
+    /// without an account.
     pub(crate) fn dropped(newest_first: &[&Saved]) -> Vec<(SnapshotId, Hold)> {
+        let is_open = |(one, _): &(&Saved, &[u8])| !newest_first[0].has_listed_after(one);
         let last = |worst| {
             let good_enough = newest_first.iter().filter(move |one| one.info().result() <= worst);
             last_with_a_path(newest_first.iter().take(1).chain(good_enough).copied()).into_iter().skip(1)
@@ -178,7 +117,8 @@ impl SnapshotIndex {
         BackupResult::ALL
             .into_iter()
             .flat_map(last)
-            .map(|(one, path)| (one.snapshot.id, Hold::LastWith(path.into())))
+            .filter(is_open)
+            .map(|(one, path)| (one.snapshot.id, Hold::LastWith(Some(path.into()))))
             .collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Saved;
 use crate::format::path_list::summary_root;
+use crate::format::scope::SourceKind;
 use crate::format::snapshot::ACCEPTED_TAG;
 use crate::paths::{PathMap, ancestors};
 use crate::pattern::{Pattern, PatternList, names};
@@ -73,6 +74,10 @@ pub(super) struct Layer<'a> {
     pub patterns: Vec<Pattern>,
     compiled: OnceLock<[PatternList; 2]>,
     pub left_out: PathMap,
+    /// The directories in which it has left out more than it lists. What it lacks there may exist.
+    pub unlisted: PathMap,
+    /// The gaps that its rules have caused.
+    withheld: PathMap,
     pub gaps: PathMap<(Cause, &'a str)>,
     /// The gaps and left-out paths that are such only if the snapshot has no data there.
     pub presumed: Vec<Vec<u8>>,
@@ -102,6 +107,12 @@ impl<'a> Layer<'a> {
             patterns: saved.scope.patterns().map(<[Pattern]>::to_vec).or_else(of_job).unwrap_or_default(),
             compiled: OnceLock::new(),
             left_out: PathMap::of(saved.scope.exclusions.iter().flat_map(|all| &all.paths)),
+            unlisted: match (saved.scope.kind, &saved.scope.exclusions) {
+                // Level 13 recorded no exclusions if there were too many.
+                (SourceKind::Files, None) => PathMap::of(&info.paths),
+                _ => PathMap::of(&saved.scope.evidence.unlisted),
+            },
+            withheld: PathMap::of(&saved.scope.evidence.withheld),
             gaps: gaps(saved, lost),
             presumed: Vec::new(),
         };
@@ -147,13 +158,17 @@ impl<'a> Layer<'a> {
         };
         // A source is saved whatever the rules say of the directories above it.
         let is_left_out = self.left_out.holder(path).is_some_and(|dir| dir.len() >= source.len());
-        if is_left_out || excludes_below(&self.compiled()[0], source, path) {
+        if (is_left_out || self.excludes_by_pattern(path)) && self.withheld.holder(path).is_none() {
             return View::Excluded;
         }
         self.cause(path).map_or(View::Seen, View::Gap)
     }
 
-    fn cause(&self, path: &[u8]) -> Option<Cause> {
+    pub fn excludes_by_pattern(&self, path: &[u8]) -> bool {
+        self.sources.holder(path).is_some_and(|source| excludes_below(&self.compiled()[0], source, path))
+    }
+
+    pub fn cause(&self, path: &[u8]) -> Option<Cause> {
         self.gaps.holder(path)?;
         ancestors(path).filter_map(|dir| Some(self.gaps.0.get(dir)?.0)).max()
     }
@@ -169,7 +184,11 @@ impl<'a> Layer<'a> {
     }
 
     pub fn may_exclude_below(&self, dir: &[u8]) -> bool {
-        self.left_out.has_below(dir) || self.compiled()[0].may_match_within(&Vec::from_iter(names(dir)))
+        self.left_out.has_below(dir) || self.unlisted.overlaps(dir) || self.may_match_below(dir)
+    }
+
+    pub fn may_match_below(&self, dir: &[u8]) -> bool {
+        self.compiled()[0].may_match_within(&Vec::from_iter(names(dir)))
     }
 
     pub fn has_same_rules_below(&self, other: &Layer, dir: &[u8]) -> bool {
@@ -177,6 +196,7 @@ impl<'a> Layer<'a> {
             && self.sources.holder(dir) == other.sources.holder(dir)
             && self.sources.below(dir).eq(other.sources.below(dir))
             && self.left_out.below(dir).eq(other.left_out.below(dir))
+            && self.unlisted.overlaps(dir) == other.unlisted.overlaps(dir)
     }
 
     /// Its gaps with their causes and reasons. One above its sources stands for those.
@@ -226,4 +246,10 @@ fn gaps<'a>(saved: &'a Saved, lost: &Lost) -> PathMap<(Cause, &'a str)> {
         "the stores cannot supply it now",
     );
     PathMap(gaps)
+}
+
+/// Whether a backup began before an earlier one had ended.
+pub(super) fn overlaps_in_time(later: &Layer, layer: &Layer) -> bool {
+    let are_live = [later, layer].iter().all(|one| one.saved.scope.kind == SourceKind::Files);
+    are_live && later.saved.began_ms() < layer.saved.ended_ms() && !later.saved.is_rewrite_of(layer.saved)
 }

@@ -6,10 +6,10 @@ use super::stack::{Choice, leaves_to_others, witnesses};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::source::join;
-use crate::format::tree::{lookup, name_is_sound};
+use crate::format::tree::name_is_sound;
 use crate::format::{ChunkSource, DirBuilder, DirIter, Entry, Node};
 use crate::pattern::names;
-use crate::walk::{Step, Walk};
+use crate::walk::{Step, Walk, entry_at};
 use bytes::Bytes;
 use farshore_core::id::{ChunkId, SnapshotId};
 use farshore_core::limits::TREE_DEPTH_MAX;
@@ -39,13 +39,7 @@ pub(super) fn failure(layer: &Layer, path: &[u8], error: Error) -> Failure {
 
 /// The node at an absolute path.
 pub(super) async fn node_at(trees: &dyn ChunkSource, root: ChunkId, path: &[u8]) -> Result<Option<Node>> {
-    let mut node = Node::Dir { root };
-    for name in Vec::from_iter(names(path)) {
-        let Node::Dir { root } = node else { return Ok(None) };
-        let Some(entry) = lookup(trees, root, name).await? else { return Ok(None) };
-        node = entry.node;
-    }
-    Ok(Some(node))
+    Ok(entry_at(trees, root, path).await?.map(|entry| entry.node))
 }
 
 /// Whether there is a file at or below a path that is not empty.
@@ -193,6 +187,7 @@ impl Merge<'_> {
             }
             // The directories that lead to a mount point may come and go with it.
             (_, Some(witness)) if witness.gaps.has_below(path) || witness.left_out.has_below(path) => {}
+            (_, Some(witness)) if witness.unlisted.overlaps(path) => {}
             // All that older snapshots have below a deleted directory was deleted with it.
             (_, Some(witness)) if !found.iter().any(|(layer, _)| layer.age == witness.age) => {
                 inner.retain(|layer| layer.age < witness.age)

@@ -1,8 +1,8 @@
 //! The snapshots of a repository by machine and series, which restores, retention and the console share.
 //!
 //! This file sorts snapshots into machines and series. `layer` says what one snapshot knows of a path, and
-//! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, and `state`
-//! what a restore gives. None of them does I/O, apart from reading trees through a `ChunkSource`.
+//! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, `state` what a
+//! restore gives, and `account` what it leaves out. None of them does I/O, apart from reading trees through a `ChunkSource`.
 //!
 //! A *series* is the snapshots of one job on one machine, or the manual backups of one set of paths. A
 //! job has an `id`, which a new name or new paths do not change.
@@ -28,6 +28,7 @@
 //!   `--files-from` list, and any directory in a list of up to 64 literal paths. Any other directory that
 //!   empties without having been a mount point has seen a deletion.
 //! - It belongs to a recovered job that still waits for its files.
+//! - The job had it, and now leaves it out without the user's word (`backup/audit.rs`).
 //!
 //! A snapshot has *collapsed* if it is empty, has lost over half its size and at least 1 MiB, or has lost
 //! over nine tenths and at least 16 KiB. What it no longer looks at does not count, nor does a failed run
@@ -39,6 +40,7 @@
 //! gone looks like a deletion, and is noticed only as a collapse. Paths that its job had dropped are only
 //! named.
 
+mod account;
 mod holds;
 mod jobs;
 mod layer;
@@ -48,7 +50,6 @@ mod remarks;
 mod stack;
 mod state;
 
-pub(crate) use holds::Hold;
 pub use jobs::HomeMove;
 pub use layer::Role;
 pub(crate) use layer::excludes_below;
@@ -61,7 +62,8 @@ use crate::error::Result;
 use crate::format::SnapshotInfo;
 use crate::format::scope::{Installation, Mount, Scope, SourceKind};
 use crate::list::{Snapshot, Unreadable, records};
-use farshore_core::__private::owners;
+use crate::paths::is_within;
+use farshore_core::__private::{Lineage, owners};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use jobs::{JobsRecord, RecordedJob};
@@ -101,6 +103,9 @@ pub struct Saved {
     /// The installation that owns it today.
     pub(crate) owner: Option<u64>,
     record: Option<Arc<JobsRecord>>,
+    began_ms: u64,
+    /// Whether its tree is shown with other paths than it is stored with.
+    is_moved: bool,
 }
 
 /// What the snapshots of one series have in common, apart from their owner.
@@ -119,6 +124,8 @@ impl Saved {
         let date_ms = dates.of(snapshot.id, snapshot.committed_ms);
         Saved {
             machine: machine_of(&snapshot.info.host).into(),
+            began_ms: snapshot.info.time_ms.min(date_ms),
+            is_moved: false,
             snapshot,
             date_ms,
             scope,
@@ -137,9 +144,72 @@ impl Saved {
         self.scope.origin.job.as_ref().map(|(id, _)| id.as_str()).or(job_of(self.info()))
     }
 
+    /// Whether its job was given exactly these paths, or this command.
+    pub fn is_of_job_with(&self, paths: &[String]) -> bool {
+        match self.recorded_job() {
+            Some(job) => BTreeSet::from_iter(&job.paths) == BTreeSet::from_iter(paths),
+            None => self.info().paths.iter().all(|saved| paths.iter().any(|path| path.as_bytes() == saved)),
+        }
+    }
+
     /// The installation that made it.
     pub fn installation(&self) -> Option<&Installation> {
         self.scope.origin.installation.as_ref()
+    }
+
+    /// When its backup began, in Unix milliseconds. The catalogue's time stands in for a clock that was wrong.
+    pub fn began_ms(&self) -> u64 {
+        self.began_ms
+    }
+
+    fn duration_ms(&self) -> u64 {
+        self.info().scan_end_ms.saturating_sub(self.info().scan_start_ms)
+    }
+
+    fn ended_ms(&self) -> u64 {
+        self.began_ms.saturating_add(self.duration_ms())
+    }
+
+    /// Whether its job has accounted for an `older` snapshot, run by run.
+    fn has_audited(&self, older: &Saved) -> bool {
+        self.scope.evidence.audited_since_ms.is_some_and(|since_ms| {
+            self.series() == older.series()
+                && (older.scope.evidence.audited_since_ms == Some(since_ms)
+                    || older.info().time_ms == since_ms)
+        })
+    }
+
+    /// The same for the paths that have left its list.
+    fn has_listed_after(&self, older: &Saved) -> bool {
+        self.scope.origin.is_listed && self.has_audited(older)
+    }
+
+    fn is_rewrite_of(&self, other: &Saved) -> bool {
+        self.info().has_same_origin(other.info())
+    }
+
+    /// An unknown file system counts as the same, and so does the one that a recovery has put in its place.
+    fn is_on_same_volume(&self, other: &Saved, path: &[u8]) -> bool {
+        let ids = self.scope.evidence.volume_at(path).zip(other.scope.evidence.volume_at(path));
+        ids.is_none_or(|(own, its)| own == its)
+            || self.scope.origin.recovered_ms != other.scope.origin.recovered_ms
+    }
+
+    fn has_same_volumes_below(&self, other: &Saved, dir: &[u8]) -> bool {
+        let tops = [self, other].into_iter().flat_map(|one| one.scope.evidence.volumes.keys());
+        tops.filter(|top| is_within(top, dir)).all(|top| self.is_on_same_volume(other, top))
+    }
+
+    /// The tags of a manual backup of a stream, which may be all that tells it from another.
+    fn stream_tags(&self) -> Option<BTreeSet<String>> {
+        let is_stream = self.scope.kind == SourceKind::Dump && self.job().is_none();
+        is_stream.then(|| self.info().group_tags().into_iter().collect())
+    }
+
+    /// Stands for its job on its machine, also if an earlier release has made it.
+    pub(crate) fn job_key(&self) -> Option<u64> {
+        let Source { machine, socket, job, .. } = self.source();
+        Some(Lineage::job_key(&format!("{machine}{socket}/{}", job?)))
     }
 
     fn info(&self) -> &SnapshotInfo {
@@ -182,13 +252,35 @@ pub struct SnapshotIndex {
     pub(crate) unreadable: Vec<Unreadable>,
 }
 
+/// A backup that seems to have ended longer before its commit had a wrong clock.
+const COMMIT_DELAY_MS_MAX: u64 = 3_600_000;
+
+/// A snapshot's own time counts unless it contradicts its date, or lies before that of an earlier snapshot. Early
+/// imports and copies have no scope, and a date long after their time. So only those of one installation or series
+/// are compared.
+fn correct_clocks(oldest_first: &mut [Saved]) {
+    let mut latest = BTreeMap::new();
+    let began = Vec::from_iter(oldest_first.iter().map(|one| {
+        let key = one.installation().map(|own| own.id).ok_or(one.source());
+        let last_ms: &mut u64 = latest.entry(key).or_default();
+        let by_date_ms = one.date_ms.saturating_sub(one.duration_ms());
+        let is_dated = one.scope.kind != SourceKind::Unknown;
+        let earliest_ms = if is_dated { by_date_ms.saturating_sub(COMMIT_DELAY_MS_MAX) } else { 0 };
+        let is_plausible = (earliest_ms.max(*last_ms)..=one.date_ms).contains(&one.info().time_ms);
+        let began_ms = if is_plausible { one.info().time_ms } else { by_date_ms };
+        *last_ms = began_ms.max(*last_ms);
+        began_ms
+    }));
+    oldest_first.iter_mut().zip(began).for_each(|(one, began_ms)| one.began_ms = began_ms);
+}
+
 impl SnapshotIndex {
     /// Finds the machine and the owner of each snapshot.
     pub fn new(mut saved: Vec<Saved>) -> Self {
         saved
             .sort_by_key(|one| (one.date_ms, one.snapshot.committed_ms, one.info().time_ms, one.snapshot.id));
-        let owners =
-            owners(&Vec::from_iter(saved.iter().map(|one| (one.info().time_ms, one.scope.lineage()))));
+        let lineages = Vec::from_iter(saved.iter().map(|one| one.scope.lineage()));
+        let owners = owners(saved.iter().map(Saved::began_ms).zip(&lineages));
         let names = saved.iter().filter_map(Saved::installation).map(|own| (own.id, own.machine.clone()));
         let names = BTreeMap::from_iter(names);
         for (one, owner) in saved.iter_mut().zip(owners) {
@@ -200,6 +292,7 @@ impl SnapshotIndex {
             BTreeMap::from_iter(saved.iter().rev().filter_map(|one| Some((one.source(), one.owner?))));
         let owners = Vec::from_iter(saved.iter().map(|one| one.owner.or(first.get(&one.source()).copied())));
         saved.iter_mut().zip(owners).for_each(|(one, owner)| one.owner = owner);
+        correct_clocks(&mut saved);
         SnapshotIndex { saved, unreadable: Vec::new() }
     }
 
@@ -211,7 +304,7 @@ impl SnapshotIndex {
         let mut decoded = BTreeMap::new();
         for (record, marks) in listed.into_iter().filter(|(record, _)| !record.label.partial) {
             let farshore_core::catalogue::SnapshotRecord { id, committed_ms, group, .. } = record;
-            match SnapshotInfo::open_with_scope(keys, &id, &record.sealed) {
+            match SnapshotInfo::open_record(keys, &record) {
                 Ok((info, attachment, scope)) => {
                     let snapshot = Snapshot { id, committed_ms, group, marks, info };
                     let decode = |bytes: &Option<Vec<u8>>| JobsRecord::decode(bytes.as_ref()?).map(Arc::new);

@@ -1,5 +1,6 @@
-//! Follows a home directory that a recovery has moved. The earlier snapshots of the machine are restored as if
-//! they had been made at the new place, so later ones replace them as usual. Nothing stored is changed.
+//! Puts trees where they belong: a home directory that a recovery has moved, and what restic has saved by a
+//! relative path. Such snapshots are restored as if they had been made at that place, so later ones replace them
+//! as usual. Nothing stored is changed.
 
 use super::jobs::HomeMove;
 use super::state::{LastState, Wanted};
@@ -8,10 +9,12 @@ use crate::crypto::RepoKeys;
 use crate::error::Result;
 use crate::files::Meta;
 use crate::files::source::join;
-use crate::format::tree::lookup;
+use crate::format::path_list::summary_root;
+use crate::format::scope::SourceKind;
 use crate::format::{ChunkSource, DirBuilder, DirIter, Entry, Node};
 use crate::paths::{ancestors, is_within};
 use crate::pattern::names;
+use crate::walk::entry_at;
 use farshore_core::id::ChunkId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +37,17 @@ impl SnapshotIndex {
         let machines = self.machines(&wanted.filter);
         moves.retain(|moved| moved.is_valid() && machines.contains(&*moved.machine));
         let mut editor = Editor { made: LastState::default(), stored, keys, local };
+        let machines = BTreeSet::from_iter(machines.into_iter().map(String::from));
+        let may_be_relative = |one: &&mut Saved| {
+            one.scope.kind == SourceKind::Unknown && one.job().is_none() && machines.contains(&one.machine)
+        };
+        for one in self.saved.iter_mut().filter(may_be_relative) {
+            match editor.place(one).await {
+                Err(error) if !error.is_of_data() => return Err(error),
+                // The plan names what cannot be read.
+                _ => {}
+            }
+        }
         for moved in &moves {
             for one in self.saved.iter_mut().filter(|one| moved.applies_to(one)) {
                 match editor.rename(one.info().root, moved.from.as_bytes(), moved.to.as_bytes()).await {
@@ -45,6 +59,7 @@ impl SnapshotIndex {
                     Err(error) => return Err(error),
                 }
                 moved.rename_paths(one);
+                one.is_moved = true;
             }
         }
         Ok(editor.made)
@@ -75,6 +90,8 @@ impl HomeMove {
             .chain(scope.mounts.iter_mut().map(|mount| &mut mount.path))
             .chain(scope.empty_sources.iter_mut().flatten())
             .chain(scope.fillers.iter_mut().map(|(path, _)| path))
+            .chain(&mut scope.evidence.unlisted)
+            .chain(&mut scope.evidence.withheld)
             .chain(&mut scope.origin.unrestored);
         paths
             .filter(|path| is_within(path, from))
@@ -91,6 +108,65 @@ struct Editor<'a> {
 }
 
 impl Editor<'_> {
+    /// restic records `/home/me/photos` for `photos` or `.`, and saves that as `/photos` or as `/`.
+    async fn place(&mut self, one: &mut Saved) -> Result<()> {
+        let info = &one.snapshot.info;
+        let mut places = Vec::new();
+        for path in &info.paths {
+            let is_gap = info.unreadable.iter().any(|gap| is_within(path, &gap.path));
+            if is_gap || summary_root(path).is_some() {
+                return Ok(());
+            }
+            let ends = (0..path.len()).filter(|at| path[*at] == b'/').map(|at| &path[at..]);
+            let mut found = None;
+            for end in Vec::from_iter(ends) {
+                found = entry_at(&*self.stored, info.root, end).await?.map(|entry| (end, entry));
+                if found.is_some() {
+                    break;
+                }
+            }
+            places.push((path, found));
+        }
+        if places.iter().all(|(path, found)| found.as_ref().is_some_and(|(end, _)| end == path)) {
+            return Ok(());
+        }
+        let tops = self.list(Some(info.root)).await?;
+        let first_names =
+            BTreeSet::from_iter(places.iter().filter_map(|(_, found)| names(found.as_ref()?.0).next()));
+        let is_explained = tops.keys().all(|name| first_names.contains(&name[..]));
+        let Some(first) = tops.values().next() else { return Ok(()) };
+        let above = Meta { mode: 0o755, xattrs: Vec::new(), ..first.meta.clone() };
+        let entries = match &places[..] {
+            _ if is_explained => {
+                places.into_iter().filter_map(|(path, found)| Some((path, found?.1))).collect()
+            }
+            [(path, _)] => {
+                let mut meta = above.clone();
+                (self.local)(path, &mut meta);
+                vec![(
+                    *path,
+                    Entry {
+                        name: Vec::new(),
+                        node: Node::Dir { root: info.root },
+                        meta,
+                        inconsistent: false,
+                    },
+                )]
+            }
+            // It then speaks for no path, and its files are listed.
+            _ => {
+                one.snapshot.info.paths.clear();
+                return Ok(());
+            }
+        };
+        let mut root = self.build(&BTreeMap::new())?;
+        for (path, entry) in entries {
+            root = self.set(root, path, Some(entry), &above).await?;
+        }
+        one.snapshot.info.root = root;
+        one.is_moved = true;
+        Ok(())
+    }
     /// The new root, or `None` if the snapshot has something at the new place already.
     async fn rename(&mut self, root: ChunkId, from: &[u8], to: &[u8]) -> Result<Option<ChunkId>> {
         if self.entry(root, to).await?.is_some() {
@@ -104,12 +180,10 @@ impl Editor<'_> {
     }
 
     async fn entry(&self, root: ChunkId, path: &[u8]) -> Result<Option<Entry>> {
-        let trees = self.made.trees(self.stored.clone());
-        let Some((dir, name)) = ancestors(path).nth(1).zip(names(path).last()) else { return Ok(None) };
-        match super::merge::node_at(&*trees, root, dir).await? {
-            Some(Node::Dir { root }) => lookup(&*trees, root, name).await,
-            _ => Ok(None),
+        if path == b"/" {
+            return Ok(None);
         }
+        entry_at(&*self.made.trees(self.stored.clone()), root, path).await
     }
 
     /// Sets or removes the entry at a path, and returns the new root. Missing directories get `above`.

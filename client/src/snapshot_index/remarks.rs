@@ -25,14 +25,16 @@ pub enum RemarkKind {
     Older,
     /// The file changed while it was read.
     Torn,
-    /// A backup is not restored, because newer snapshots replace or exclude its paths.
+    /// A backup is not restored, because newer snapshots replace it.
     Unused,
+    /// An older snapshot has files that are not restored, and that were neither deleted nor given up.
+    LeftOut,
 }
 
 impl RemarkKind {
     /// The lower-case name.
     pub fn as_str(self) -> &'static str {
-        ["suspect", "missing", "older", "torn", "unused"][self as usize]
+        ["suspect", "missing", "older", "torn", "unused", "left-out"][self as usize]
     }
 }
 
@@ -145,7 +147,7 @@ pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
     {
         let text = format!(
             "is marked {}; for the state before it, add --before {}",
-            info.result().as_str(),
+            if info.is_unconfirmed() { "unconfirmed" } else { info.result().as_str() },
             layer.id().short()
         );
         remarks.extend(about(RemarkKind::Suspect, saved, &text));
@@ -192,6 +194,35 @@ pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) ->
         Remark::new(RemarkKind::Unused, path, saved.snapshot.id, text)
     };
     last.filter(|(saved, _)| !known.contains(&saved.snapshot.id)).map(remark).collect()
+}
+
+/// The jobs that may have existed at a past time, and have only later snapshots.
+pub(super) fn of_later(then: &[&Saved], now: &[&Saved], before_ms: u64) -> Vec<Remark> {
+    let record = then.iter().find_map(|one| one.record.as_ref());
+    let mut remarks = Vec::new();
+    for oldest in by_series(now).iter().filter_map(|series| series.last()) {
+        let Some(job) = oldest.job() else { continue };
+        let evidence = &oldest.scope.evidence;
+        let has_existed = match evidence.audited_since_ms {
+            Some(since_ms) if since_ms == oldest.info().time_ms && evidence.is_from_start => false,
+            // A clock that was ahead shows nothing.
+            Some(since_ms)
+                if since_ms < oldest.began_ms() && (since_ms < before_ms || evidence.is_from_start) =>
+            {
+                since_ms < before_ms
+            }
+            _ => record.is_none_or(|record| record.job(job).is_some()),
+        };
+        if has_existed && !then.iter().any(|one| one.job() == Some(job)) {
+            let id = oldest.snapshot.id.short();
+            let text = format!(
+                "is the oldest of {}, which has none from before that time; to get it: farshore restore {id} --target DIRECTORY",
+                source_of(oldest.info())
+            );
+            remarks.extend(about(RemarkKind::Missing, oldest, &text));
+        }
+    }
+    remarks
 }
 
 /// Two installations with one name have run the same job, or the same file of jobs on the same paths.

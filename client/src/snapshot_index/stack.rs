@@ -3,10 +3,11 @@
 //! A path is part of the machine if the newest snapshot of a series asks for it. It then comes from the newest
 //! snapshot that looked at it, of whatever series. All lists here are newest first.
 //!
-//! - What a newer snapshot excludes comes back only if a job that still exists covers it. Manual backups
-//!   can also split a tree, if one names a folder that the other excludes.
+//! - Snapshots count by when they began, since a slow one may end after a later one.
+//! - What a newer snapshot excludes comes back only if a job that still exists covers it, or if a manual backup
+//!   has named that folder.
 //! - A removed job, or a path that a job has dropped, is restored where no newer snapshot covers its
-//!   place. The list of snapshots marks it. A path that has left a `--files-from` list is only named.
+//!   place. The list of snapshots marks it.
 //! - A job's `before` hook may create or mount its path. Another snapshot that has no data there has not
 //!   seen a deletion.
 //! - Hard links between files from different snapshots become copies.
@@ -14,11 +15,13 @@
 //!   If two have one name, the older goes into a directory named after its snapshot.
 
 use super::jobs::RecordedJob;
+use super::layer::overlaps_in_time;
 use super::layer::{Cause, Layer, Lost, Role, View};
 use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
 use crate::paths::PathMap;
 use farshore_core::retention::BackupResult;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Splits a machine's snapshots into those that share paths: all of files, and each series of dumps.
@@ -27,6 +30,7 @@ pub(super) fn split<'a>(all: &[&'a Saved]) -> Vec<Vec<&'a Saved>> {
     for saved in all {
         stacks.entry(saved.is_dump().then(|| saved.series())).or_default().push(saved);
     }
+    stacks.values_mut().for_each(|stack| stack.sort_by_key(|one| Reverse(one.began_ms())));
     stacks.into_values().collect()
 }
 
@@ -91,6 +95,11 @@ fn is_hidden(old: &Layer, new: &Layer) -> bool {
         && new.presumed.is_empty()
         && old.has_same_rules_below(new, b"/")
         && old.gaps == new.gaps
+        && (new.unlisted.0.is_empty() || new.saved.has_audited(old.saved))
+        && old.saved.scope.fillers == new.saved.scope.fillers
+        && old.saved.stream_tags() == new.saved.stream_tags()
+        && new.saved.has_same_volumes_below(old.saved, b"/")
+        && !overlaps_in_time(new, old)
 }
 
 /// Where a snapshot lacks the path of another job, it may have excluded that without a record, or the job's hook
@@ -146,7 +155,15 @@ impl<'a> Choice<'a> {
                 _ => choice.candidates.extend(layer.leads_below(path).then_some(layer)),
             }
         }
-        choice.candidates.extend(choice.witness.into_iter().chain(stray));
+        choice.candidates.extend(choice.witness);
+        // It may have left the path out without a record, so another job that saves it has a say.
+        if let Some(witness) = choice.witness.filter(|witness| witness.unlisted.holder(path).is_some()) {
+            let saves = |head: &&Layer| {
+                head.age > witness.age && head.role == Role::Job && head.view(path) == View::Seen
+            };
+            choice.candidates.extend(choice.heads.iter().copied().filter(saves).take(1));
+        }
+        choice.candidates.extend(stray);
         choice
     }
 
@@ -191,15 +208,14 @@ pub(super) fn witnesses<'a>(layers: &[&'a Layer<'a>], dir: &[u8]) -> Vec<&'a Lay
     found
 }
 
-/// What a newer snapshot excludes, only a job that still exists asks for. A script's manual backups may also
-/// split a tree between them.
+/// What a newer snapshot excludes, only a job that still exists asks for, or a manual backup that has named it.
 fn heads_at<'a>(layers: &[&'a Layer<'a>], path: &[u8]) -> Vec<&'a Layer<'a>> {
     let mut heads = Vec::new();
     let mut excluding: Vec<&Layer> = Vec::new();
     for head in layers.iter().filter(|layer| layer.role != Role::Earlier) {
         let view = head.view(path);
         let is_left_to_it = |newer: &&Layer| {
-            (newer.role, head.role) == (Role::Manual, Role::Manual)
+            head.role == Role::Manual
                 && head.sources.holder(path).is_none_or(|source| newer.view(source) == View::Excluded)
         };
         if view != View::Outside && (head.role == Role::Job || excluding.iter().all(is_left_to_it)) {

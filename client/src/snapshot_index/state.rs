@@ -1,5 +1,6 @@
 //! Works out the last state of a machine: what each snapshot supplies, and what the user must know.
 
+use super::account::Account;
 use super::layer::{Layer, Lost, Role, View};
 use super::merge::{Failure, Merge, failure, has_data, node_at};
 use super::remarks::{self, Remark, RemarkKind};
@@ -119,11 +120,6 @@ impl LastState {
 }
 
 impl Saved {
-    /// When its backup began, in Unix milliseconds.
-    pub fn began_ms(&self) -> u64 {
-        self.info().time_ms.min(self.date_ms)
-    }
-
     /// Tells its machine from others with that name.
     pub(super) fn qualified_machine(&self) -> Option<String> {
         Some(format!("{}@{:010x}", self.machine, self.owner?))
@@ -208,7 +204,13 @@ impl SnapshotIndex {
             tags.is_empty() && paths.is_empty() && !hosts.iter().any(|host| host.contains(':'));
         if state.is_unfiltered {
             index.add_recovered_jobs(&mut all);
-            state.remarks.extend(index.of_absent(&all).into_iter().filter(|_| wanted.before_ms.is_none()));
+            if wanted.before_ms.is_none() {
+                state.remarks.extend(index.of_absent(&all));
+            }
+        }
+        if let Some(before_ms) = wanted.before_ms {
+            let later = self.select(&wanted.filter).into_iter().filter(|one| one.machine == machine);
+            state.remarks.extend(remarks::of_later(&all, &Vec::from_iter(later), before_ms));
         }
         state.remarks.extend(remarks::of_namesakes(&all));
         for stack in split(&all) {
@@ -281,7 +283,12 @@ impl LastState {
             self.parts.push(part);
         }
         let used = Vec::from_iter(parts.iter().map(|(layer, _)| *layer));
-        self.remarks.extend(remarks::of_unused(stack, &layers, &used));
+        let account =
+            Account { stack, trees: &trees, restored: roots.get(&None).copied(), listed: BTreeSet::new() };
+        let left_out = Box::pin(account.run(&layers)).await?;
+        let mut unused = remarks::of_unused(stack, &layers, &used);
+        unused.retain(|unused| left_out.iter().all(|remark| remark.snapshot != unused.snapshot));
+        self.remarks.extend(left_out.into_iter().chain(unused));
         self.jobs.extend(
             stack
                 .iter()

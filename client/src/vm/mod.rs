@@ -179,7 +179,7 @@ impl Job<'_> {
                 freeze_error.iter().filter(|_| frozen.is_err()).for_each(|text| self.notify(text));
                 frozen?;
                 fleecing.export().await?;
-                Ok(DiskBackup { freeze_error, ..self.save(&ctx, &disks, Some(fleecing)).await? })
+                self.save(&ctx, &disks, Some(fleecing), freeze_error).await
             };
             fleecing.guarded(scratch, work.boxed()).await
         };
@@ -195,7 +195,7 @@ impl Job<'_> {
     async fn export(&mut self, export: &ExportSource, id: u64) -> Result<DiskBackup> {
         let disk = export.begin((!self.options.dry_run).then_some(id)).await?;
         let ctx = self.context(vec![disk.name.clone()]).await?;
-        self.save(&ctx, &[disk], None).await
+        self.save(&ctx, &[disk], None, None).await
     }
 
     async fn context(&mut self, names: Vec<String>) -> Result<Context> {
@@ -204,22 +204,28 @@ impl Job<'_> {
         match self.to {
             Access::Whole(repository) => repository.backup_context(unused, self.progress.clone()).await,
             Access::PutOnly(put) => {
-                put.backup_context(&self.options, unused, self.cache, self.progress.clone()).await
+                put.backup_context(&self.options, None, unused, self.cache, self.progress.clone()).await
             }
         }
     }
 
-    async fn save(&self, ctx: &Context, disks: &[Disk], view: Option<&dyn FrozenView>) -> Result<DiskBackup> {
+    async fn save(
+        &self,
+        ctx: &Context,
+        disks: &[Disk],
+        view: Option<&dyn FrozenView>,
+        freeze_error: Option<String>,
+    ) -> Result<DiskBackup> {
         let disks = Disks { disks, view, reports: Default::default() };
         let summary = backup::run_with(
             ctx,
             &self.options,
-            Extras { disks: Some(&disks), ..self.extras },
+            Extras { disks: Some(&disks), is_incomplete: freeze_error.is_some(), ..self.extras },
             Default::default(),
         )
         .await?;
         let disks = disks.reports.lock().expect("lock poisoned").clone();
-        Ok(DiskBackup { summary, disks, freeze_error: None })
+        Ok(DiskBackup { summary, disks, freeze_error })
     }
 
     fn notify(&self, text: &str) {

@@ -148,6 +148,7 @@ fn status(snapshot: &Snapshot, retention: &Retention) -> Markup {
         @match snapshot.info.result() {
             BackupResult::Good => {},
             BackupResult::Incomplete => { span.pill.warn { "incomplete" } " " },
+            _ if snapshot.info.is_unconfirmed() => { span.pill.warn { "unconfirmed" } " " },
             _ => { span.pill.error { "failed" } " " },
         }
         @if unreadable > 0 { span.pill.warn { "lacks " (counted(unreadable, "unreadable path")) } }

@@ -70,7 +70,7 @@ pub struct JobDrill {
 pub enum JobReport {
     /// Starts a run, or renews its lease, for `for_ms`. Refused while another agent runs the job.
     Begin { run: [u8; 16], for_ms: u64, promised_ms: Option<u64> },
-    /// The run has made a snapshot.
+    /// The run has made a snapshot, and has succeeded. From level 14 this confirms the snapshot.
     Saved { run: [u8; 16], snapshot: SnapshotId },
     /// The run has failed.
     Failed { run: [u8; 16], code: u8 },

@@ -1,9 +1,42 @@
-//! Tells the snapshots of a job by their labels and by its record.
+//! Tells the snapshots of a job, and the results of their runs, by their labels and by its record.
+//!
+//! From level 14 the label is the one record of a run's result. A job's snapshot is committed as unconfirmed,
+//! and only the job's report of a success confirms it. That needs no key. A run that fails, or is killed, leaves
+//! it unconfirmed, which reads as failed once the run has ended.
 
 use super::{JobRecord, SnapshotRecord};
 use crate::id::SnapshotId;
 use crate::retention::lineage::Lineage;
-use crate::retention::{Candidate, Group, TagHash, UNCONFIRMED};
+use crate::retention::{BackupResult, Candidate, Group, TagHash, UNCONFIRMED};
+
+/// Whether a snapshot waits for the success of its run.
+pub fn is_unconfirmed(snapshot: &SnapshotRecord) -> bool {
+    snapshot.label.tags.contains(&UNCONFIRMED.0)
+}
+
+/// Records that the run of a snapshot has succeeded, if the job with this name has made it. Returns whether
+/// that has changed the label.
+pub fn confirm(snapshot: &mut SnapshotRecord, job: &str) -> bool {
+    let is_due = is_unconfirmed(snapshot) && is_of_job(snapshot, job, None);
+    snapshot.label.tags.retain(|tag| !is_due || *tag != UNCONFIRMED.0);
+    is_due
+}
+
+/// Shows an unconfirmed snapshot as failed, unless its run is still open.
+pub fn settle(snapshot: &mut SnapshotRecord, jobs: &[JobRecord], now_ms: u64) {
+    let is_running = |job: &JobRecord| {
+        let ended_ms = job.saved.map(|saved| saved.at_ms).max(job.failed.map(|failed| failed.at_ms));
+        job.run.is_some_and(|run| run.until_ms > now_ms)
+            && ended_ms < Some(snapshot.committed_ms)
+            && is_of_job(snapshot, job.name.as_str(), None)
+    };
+    if is_unconfirmed(snapshot) && !jobs.iter().any(is_running) {
+        let failed = BackupResult::Failed.tag().and_then(TagHash::reserved).map(|tag| tag.0);
+        let tags = &mut snapshot.label.tags;
+        tags.retain(|tag| *tag != UNCONFIRMED.0 && Some(*tag) != failed);
+        tags.extend(failed);
+    }
+}
 
 /// Whether the job with this name in the cluster has made a snapshot. That of an earlier release must have the
 /// paths and a tag of one that the job has `reported`.
@@ -29,13 +62,12 @@ pub fn unconfirmed_since(job: &JobRecord) -> Option<u64> {
 }
 
 /// The last good snapshot of a job whose latest run has not succeeded. Retention must keep it.
-pub fn fallback_of(job: &JobRecord) -> Option<SnapshotId> {
+pub(crate) fn fallback_of(job: &JobRecord) -> Option<SnapshotId> {
     unconfirmed_since(job).and(job.saved).map(|saved| saved.snapshot)
 }
 
-/// Marks the snapshots that jobs have made since their last success, so that they displace no good one. They
-/// may look good: a hook can still fail a run, and a put-only key cannot tag its snapshot afterwards.
-pub fn mark_unconfirmed(candidates: &mut [Candidate], jobs: &[JobRecord]) {
+/// Marks the snapshots that jobs have made since their last success, as the agents of earlier releases do not.
+pub(crate) fn mark_unconfirmed(candidates: &mut [Candidate], jobs: &[JobRecord]) {
     for job in jobs {
         let Some(since_ms) = unconfirmed_since(job) else { continue };
         let good = fallback_of(job);
@@ -52,7 +84,7 @@ pub fn mark_unconfirmed(candidates: &mut [Candidate], jobs: &[JobRecord]) {
 mod tests {
     use super::*;
     use crate::catalogue::{JobFailed, JobRun, JobSaved};
-    use crate::retention::{BackupResult, evaluate_with_original_times};
+    use crate::retention::evaluate_with_original_times;
     use crate::units::DAY_MS;
 
     /// Takes the tags of a snapshot a day, and returns the days whose snapshots `last=2` keeps.

@@ -1,12 +1,10 @@
 //! How snapshots relate to each other: which installation and job made one, and which older ones it
 //! needs. This is what nodes too know of a machine's snapshots, from the tags of a label.
 
-use super::{BackupResult, Candidate, Group, TagHash};
-use crate::id::{SnapshotId, sum_parts};
-use crate::limits::{
-    COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, RECOVERY_HOLD_MS, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK,
-};
-use std::collections::{BTreeMap, BTreeSet};
+use super::{BackupResult, Candidate, Group, TagHash, UNCONFIRMED};
+use crate::id::sum_parts;
+use crate::limits::{COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK};
+use std::collections::BTreeMap;
 
 /// A tag has two zero bytes, a byte for its kind, and a value of 40 bits.
 const VALUE_BITS: u32 = 40;
@@ -87,7 +85,8 @@ pub(super) fn is_lineage(tag: &TagHash) -> bool {
 
 /// For each snapshot, given with its own time, the installation that owns it today. One that went on backing
 /// up after it was taken over is a clone's original, and keeps its snapshots.
-pub fn owners(all: &[(u64, Lineage)]) -> Vec<Option<u64>> {
+pub fn owners<'a>(all: impl IntoIterator<Item = (u64, &'a Lineage)>) -> Vec<Option<u64>> {
+    let all = &Vec::from_iter(all);
     let mut last_ms = BTreeMap::new();
     for (time_ms, lineage) in all {
         let last = last_ms.entry(lineage.installation).or_insert(0);
@@ -107,7 +106,7 @@ pub fn owners(all: &[(u64, Lineage)]) -> Vec<Option<u64>> {
 }
 
 /// Splits the groups that several installations share. The first keeps the snapshots without an owner.
-pub fn split_by_owner(candidates: &mut [Candidate], owners: &[Option<u64>]) {
+pub(crate) fn split_by_owner(candidates: &mut [Candidate], owners: &[Option<u64>]) {
     let mut first = BTreeMap::<Group, (u64, u64)>::new();
     for (candidate, owner) in candidates.iter().zip(owners) {
         let Some(claim) = owner.map(|owner| (candidate.committed_ms, owner)) else { continue };
@@ -120,9 +119,11 @@ pub fn split_by_owner(candidates: &mut [Candidate], owners: &[Option<u64>]) {
     }
 }
 
-/// Until when a recovery holds a snapshot of this date, if it does.
-pub fn recovery_hold(recovered_ms: u64, date_ms: u64, now_ms: u64) -> Option<u64> {
-    Some(recovered_ms.saturating_add(RECOVERY_HOLD_MS)).filter(|end| date_ms < recovered_ms && now_ms < *end)
+impl Candidate {
+    /// The time by its machine's clock, unless that was ahead.
+    pub(crate) fn own_time_ms(&self) -> u64 {
+        self.label_ms.min(self.committed_ms)
+    }
 }
 
 /// Whether a source has lost so much that its user must be told.
@@ -145,38 +146,10 @@ pub struct Succession {
 impl Succession {
     /// Relates all snapshots of a repository.
     pub fn new(mut candidates: Vec<Candidate>) -> Self {
-        let lineages = Vec::from_iter(candidates.iter().map(|c| (c.label_ms, Lineage::of(&c.tags))));
-        let owners = owners(&lineages);
+        let lineages = Vec::from_iter(candidates.iter().map(|c| Lineage::of(&c.tags)));
+        let owners = owners(candidates.iter().map(Candidate::own_time_ms).zip(&lineages));
         split_by_owner(&mut candidates, &owners);
-        Succession {
-            candidates,
-            lineages: lineages.into_iter().map(|(_, lineage)| lineage).collect(),
-            owners,
-        }
-    }
-
-    fn complete(&self) -> impl Iterator<Item = (&Candidate, &Lineage)> {
-        self.candidates.iter().zip(&self.lineages).filter(|(candidate, _)| !candidate.partial)
-    }
-
-    /// What no policy may remove: the last snapshot of each job, those that fill its gaps, and those from
-    /// before a recent recovery.
-    pub fn held(&self, now_ms: u64) -> BTreeSet<SnapshotId> {
-        let mut oldest_first = Vec::from_iter(self.complete());
-        oldest_first.sort_by_key(|(c, _)| c.committed_ms);
-        let newest = BTreeMap::from_iter(oldest_first.iter().map(|all| ((all.0.group, all.1.job), all)));
-        let needed = BTreeSet::from_iter(newest.values().flat_map(|(_, lineage)| &lineage.needs));
-        let recoveries = oldest_first.iter().map(|(c, lineage)| (c.group, lineage.recovered_ms));
-        let recoveries = BTreeMap::from_iter(recoveries.filter(|(_, ms)| *ms > 0));
-        let is_held = |(c, lineage): &(&Candidate, &Lineage)| {
-            needed.contains(&Lineage::truncate(c.label_ms))
-                || lineage.job.is_some() && newest[&(c.group, lineage.job)].0.id == c.id
-                || recoveries
-                    .get(&c.group)
-                    .and_then(|ms| recovery_hold(*ms, c.committed_ms, now_ms))
-                    .is_some()
-        };
-        self.complete().filter(is_held).map(|(c, _)| c.id).collect()
+        Succession { candidates, lineages, owners }
     }
 
     /// Those of the `newer` snapshots that take the place of `old`, all by position. The closest relatives
@@ -208,14 +181,16 @@ impl Succession {
     }
 }
 
-/// Whether the tags of a label are those of a failed run.
+/// Whether the tags of a label are those of a run that has failed, or has not succeeded yet.
 pub fn has_failed(tags: &[[u8; 8]]) -> bool {
-    BackupResult::Failed.tag().and_then(TagHash::reserved).is_some_and(|failed| tags.contains(&failed.0))
+    let failed = BackupResult::Failed.tag().and_then(TagHash::reserved);
+    failed.into_iter().chain([UNCONFIRMED]).any(|tag| tags.contains(&tag.0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::SnapshotId;
     use crate::units::DAY_MS;
 
     fn nightly(all: &[(u8, Lineage)]) -> Vec<Candidate> {
@@ -251,18 +226,10 @@ mod tests {
     #[test]
     fn an_installation_that_goes_on_keeps_its_snapshots() {
         let heir = Lineage { continues: vec![1], since_ms: 5, ..by(2) };
-        assert_eq!(owners(&[(4, by(1)), (6, heir.clone())]), [Some(2); 2]);
-        assert_eq!(owners(&[(4, by(1)), (6, heir), (7, by(1))]), [1, 2, 1].map(Some));
+        assert_eq!(owners([(4, &by(1)), (6, &heir)]), [Some(2); 2]);
+        assert_eq!(owners([(4, &by(1)), (6, &heir), (7, &by(1))]), [1, 2, 1].map(Some));
         let split = Succession::new(nightly(&[(0, Lineage::default()), (0, by(1)), (0, by(2))])).candidates;
         assert!(split[0].group == split[1].group && split[1].group != split[2].group);
-    }
-
-    #[test]
-    fn gaps_and_recoveries_hold_snapshots() {
-        let last = Lineage { needs: vec![2 * DAY_MS], recovered_ms: DAY_MS, ..by(1) };
-        let all = Succession::new(nightly(&[by(1), by(1), by(1), by(1), last].map(|made| (0, made))));
-        let held = |day| Vec::from_iter(all.held(day * DAY_MS).iter().map(|id| id.0[0]));
-        assert_eq!((held(30), held(31)), (vec![0, 2, 4], vec![2, 4]));
     }
 
     #[test]

@@ -1,7 +1,5 @@
-//! Decides which snapshots a retention policy keeps, and why. Pure. `forget` on the client and automatic
-//! retention on a node both start from this verdict, and then keep further snapshots that a restore needs:
-//! the node by their labels (`lineage.rs`), and the client by their contents
-//! (`client/src/snapshot_index/holds.rs`). docs/one-machine/retention.md lists all safeguards.
+//! Decides which snapshots the rules of a retention policy keep, and why. Pure. The planner
+//! (`retention_planner.rs`) starts from these verdicts, and holds further snapshots that a restore needs.
 //!
 //! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. This
 //! module's additions only ever keep more:
@@ -32,7 +30,7 @@ pub(crate) mod lineage;
 mod original_times;
 mod policy;
 mod reason;
-mod result;
+pub(crate) mod result;
 mod rules;
 mod suspect;
 #[cfg(test)]

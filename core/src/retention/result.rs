@@ -40,10 +40,12 @@ impl BackupResult {
 
 const INCOMPLETE: (&str, TagHash) = ("farshore:incomplete", TagHash(*b"\0\0incomp"));
 const FAILED: (&str, TagHash) = ("farshore:failed", TagHash(*b"\0\0failed"));
-/// Marks a candidate whose job has not reported a success since. It is never stored.
+/// The tag of a snapshot whose job still runs. Only its label has it, until the job reports a success.
+pub const UNCONFIRMED_TAG: &str = "farshore:unconfirmed";
 pub(crate) const UNCONFIRMED: TagHash = TagHash(*b"\0\0unconf");
 /// The tags that have the same hash in every repository.
-const RESERVED: [(&str, TagHash); 3] = [(ENCRYPTED_TAG, ENCRYPTED_TAG_HASH), INCOMPLETE, FAILED];
+const RESERVED: [(&str, TagHash); 4] =
+    [(ENCRYPTED_TAG, ENCRYPTED_TAG_HASH), INCOMPLETE, FAILED, (UNCONFIRMED_TAG, UNCONFIRMED)];
 
 impl TagHash {
     /// The hash of a tag that nodes understand; `None` for a user's tag.
@@ -52,7 +54,7 @@ impl TagHash {
     }
 
     pub(crate) fn is_reserved(&self) -> bool {
-        RESERVED.iter().any(|(_, hash)| hash == self) || *self == UNCONFIRMED || super::is_lineage(self)
+        RESERVED.iter().any(|(_, hash)| hash == self) || super::is_lineage(self)
     }
 }
 
@@ -66,7 +68,7 @@ impl Candidate {
     }
 
     /// The worst that its result can turn out to be.
-    pub(super) fn worst_result(&self) -> BackupResult {
+    pub(crate) fn worst_result(&self) -> BackupResult {
         if self.tags.contains(&UNCONFIRMED) { BackupResult::Failed } else { self.result() }
     }
 }

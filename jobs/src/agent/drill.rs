@@ -2,9 +2,10 @@
 
 use super::config::{Drill, Hook, drill_args};
 use super::lease::{cluster_name, send_report};
-use super::run::{Outcome, finish};
+use super::run::finish;
 use super::runner::{Active, Runner};
 use super::state::{Failure, Kind, Run};
+use super::steps::Outcome;
 use super::turns::Turn;
 use crate::exit::{self, Exit};
 use farshore_core::catalogue::JobReport;

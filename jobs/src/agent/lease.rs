@@ -14,6 +14,7 @@ use farshore_core::limits::NAME_BYTES_MAX;
 use farshore_core::topology::Name;
 use farshore_proto::tls::{Caller, identify_pem};
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -69,6 +70,7 @@ pub(crate) struct Lease<'a> {
     pub run: [u8; 16],
     promised_ms: Option<u64>,
     connection: Mutex<Option<(Client, RepoId)>>,
+    is_known: AtomicBool,
 }
 
 impl<'a> Lease<'a> {
@@ -76,7 +78,14 @@ impl<'a> Lease<'a> {
         let name = cluster_name(job, global);
         let run = random(&OsEntropy);
         let promised_ms = job.promised_ms();
-        Lease { global, name, run, promised_ms, connection: Mutex::default() }
+        Lease {
+            global,
+            name,
+            run,
+            promised_ms,
+            connection: Mutex::default(),
+            is_known: AtomicBool::default(),
+        }
     }
 
     fn connection(&self) -> MutexGuard<'_, Option<(Client, RepoId)>> {
@@ -100,7 +109,14 @@ impl<'a> Lease<'a> {
     /// Returns whether another run holds the lease.
     pub async fn report(&self, report: JobReport) -> Result<bool, Exit> {
         let (client, repo) = self.connect().await?;
-        Ok(client.operator()?.report_job(repo, &self.name, report).await?.is_some())
+        let taken_until = client.operator()?.report_job(repo, &self.name, report).await?;
+        self.is_known.store(true, Ordering::Relaxed);
+        Ok(taken_until.is_some())
+    }
+
+    /// Whether the cluster takes reports on this job. It refuses another client's, and too many.
+    pub fn is_known(&self) -> bool {
+        self.is_known.load(Ordering::Relaxed)
     }
 
     /// Returns whether another run holds the lease. Fails only if the cluster cannot be reached.

@@ -8,6 +8,7 @@ mod scheduler;
 pub mod check;
 mod drill;
 mod run;
+mod steps;
 mod summary;
 mod upkeep;
 
@@ -93,6 +94,7 @@ pub fn serve<'a>(
             config_error: error.into(),
             store,
             turns: Default::default(),
+            clock: Arc::new(SystemClock),
             global: global.clone(),
             program: spawn::program()?,
             stop: Sender::new(false),

@@ -3,11 +3,33 @@
 use super::config::{ConfigFile, Job};
 use super::state::Hold;
 use crate::install::identity::Identity;
-use farshore_client::__private::Origin;
+use farshore_client::__private::{JobRun, Origin};
 use farshore_core::__private::os;
+use farshore_core::id::SnapshotId;
 use farshore_core::topology::Name;
+use serde::{Deserialize, Serialize};
 
 pub(super) const VARIABLE: &str = "FARSHORE_ORIGIN";
+pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
+
+/// The part of a [`JobRun`] that only the agent knows.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RunFacts {
+    pub will_report: bool,
+    pub given_up: Option<SnapshotId>,
+}
+
+/// What the agent has told this process of its run.
+pub fn inherited_run() -> JobRun {
+    let mut run = JobRun::default();
+    if let Some(facts) =
+        std::env::var(RUN_VARIABLE).ok().and_then(|text| serde_json::from_str::<RunFacts>(&text).ok())
+    {
+        run.will_report = facts.will_report;
+        run.given_up = facts.given_up;
+    }
+    run
+}
 
 /// What the agent has passed to this process.
 pub fn inherited() -> Option<Origin> {

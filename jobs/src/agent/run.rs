@@ -1,19 +1,19 @@
-//! Runs a job's backup once: first hook, lease, backup, retention, report, and the last hook. The backup is a
-//! `farshore backup` child process, so its memory is released and its crash cannot kill the agent.
+//! Runs a job's backup once, by the steps of `steps.rs`. The backup is a `farshore backup` child process, so its
+//! memory is released and its crash cannot kill the agent.
 
 use super::config::{Hook, backup_args, forget_args, tag};
 use super::lease::Lease;
 use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
-use super::state::{Failure, Kind};
+use super::state::Kind;
+use super::steps::{ELSEWHERE, Event, Outcome, RunState, Shape, Step};
 use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
 use crate::exit::{self, Exit};
 use crate::input::holds;
 use crate::install::identity::Identity;
 use farshore_core::catalogue::JobReport;
-use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
@@ -24,53 +24,18 @@ use std::future::pending;
 use std::time::Duration;
 
 const COLLAPSED: &str = "its source has shrunk to less than half";
-const ELSEWHERE: &str = "another machine runs this job now, or a run was killed within the last five minutes";
 /// How long maintenance may delay a `finally` hook that is not known to detach a store. It may have to restart
 /// a service.
 const MAINTENANCE_BEFORE_HOOK_MAX: Duration = Duration::from_secs(60);
-/// How long a run that was stopped may take to tag its snapshot, which would otherwise look good.
+/// How long a run that was stopped may take to tag its snapshot.
 const TAG_AFTER_STOP_MAX: Duration = Duration::from_secs(20);
 /// The number of paths that the summary of a backup lists at most.
 const LISTED_MAX: usize = 1_000;
-
-/// The outcome of a run.
-#[derive(Debug)]
-pub(super) enum Outcome {
-    /// The backup is good or incomplete, or the drill passed.
-    Saved,
-    /// The backup is saved, but `keep` has failed. Another backup would not help.
-    RetentionFailed(Exit),
-    Failed(Exit),
-    Cancelled,
-    /// Another machine holds the job's lease.
-    Elsewhere,
-}
-
-impl Outcome {
-    pub fn failure(&self) -> Option<&Exit> {
-        if let Outcome::RetentionFailed(exit) | Outcome::Failed(exit) = self { Some(exit) } else { None }
-    }
-
-    pub fn is_saved(&self) -> bool {
-        matches!(self, Outcome::Saved | Outcome::RetentionFailed(_))
-    }
-
-    /// The error that the run's record gets.
-    pub fn error(&self) -> Option<Exit> {
-        match self {
-            Outcome::Cancelled => Some(Exit::code(exit::INTERRUPTED, "it was cancelled")),
-            Outcome::Elsewhere => Some(Exit::failure(ELSEWHERE)),
-            _ => self.failure().cloned(),
-        }
-    }
-}
 
 /// The snapshot of a run, whatever its result.
 struct Snapshot {
     id: SnapshotId,
     summary: BackupSummary,
-    /// The result that it was committed with.
-    result: BackupResult,
 }
 
 /// A backup in progress.
@@ -78,6 +43,8 @@ struct Backup<'a> {
     runner: &'a Runner<'a>,
     run: &'a Active<'a>,
     lease: &'a Lease<'a>,
+    /// Further flags of the backup.
+    further: &'a [&'a str],
     snapshot: Option<Snapshot>,
 }
 
@@ -95,24 +62,28 @@ pub(super) async fn back_up<'a>(
     let lease = Lease::new(job, &runner.global);
     // Only now, so that a reader sees either the request or its run.
     runner.config.state_of(job).run_request().take();
-    let mut backup = Backup { runner, run: &run, lease: &lease, snapshot: None };
-    let outcome = match condition {
-        Ok(()) => Box::pin(lease.renew_during(backup.with_hooks(further))).await,
-        Err(exit) => backup.report(Outcome::Failed(exit)).await,
+    let mut backup = Backup { runner, run: &run, lease: &lease, further, snapshot: None };
+    let shape = Shape {
+        is_shared: is_shared(job, &runner.global),
+        has_before: job.hooks.before.is_some(),
+        is_after_strict: job.hooks.strict.contains(&Hook::After),
     };
-    tracing::info!(job = %job.name, ?outcome, "backup ended");
-    let error = outcome.error();
-    let now = SystemClock.now_ms();
-    if !matches!(outcome, Outcome::Elsewhere) {
-        store.update_results(&job.name, |results| {
-            results.failure =
-                error.as_ref().map(|exit| Failure::new(run.log.number(), exit, runner.was_stopped(&run)));
-            results.saved_ms = if outcome.is_saved() { Some(now) } else { results.saved_ms };
-        });
-    }
+    let mut state = RunState::new(shape, condition);
+    let steps = async {
+        while let Some(step) = state.step {
+            let event = backup.take(step, &state).await.unwrap_or_else(Event::Failed);
+            state.advance(event, run.was_cancelled()).inspect(|exit| run.log.add_cause(&exit.message));
+        }
+    };
+    Box::pin(lease.renew_during(steps)).await;
+    tracing::info!(job = %job.name, outcome = ?state.outcome, "backup ended");
+    let now_ms = runner.agent.clock.now_ms();
+    store.update_results(&job.name, |results| {
+        state.conclude(results, run.log.number(), runner.was_stopped(&run), now_ms)
+    });
     let gaps = store.results(&job.name).gaps.describe();
-    run.log.finish(error.as_ref().map_or(Ok(gaps.as_deref()), Err));
-    outcome
+    run.log.finish(state.outcome.error().as_ref().map_or(Ok(gaps.as_deref()), Err));
+    state.outcome
 }
 
 /// Whether a run of this job does the cluster's upkeep itself, because nothing may follow its last hook.
@@ -133,61 +104,43 @@ pub(super) async fn finish(runner: &Runner<'_>, run: Option<&Active<'_>>, code: 
     runner.hook(Hook::Finally, &[("FARSHORE_EXIT_CODE", code.to_string())], run).await
 }
 
-fn after_saving(exit: Exit) -> Exit {
-    Exit::code(exit.code, format!("the files are saved, but {exit}"))
-}
-
 impl Backup<'_> {
-    async fn with_hooks(&mut self, further: &[&str]) -> Outcome {
+    async fn take(&mut self, step: Step, state: &RunState) -> Result<Event, Exit> {
         let Backup { runner, run, lease, .. } = *self;
-        // Machines that share a job must not both run its hooks. Otherwise the first hook comes first, since it
-        // may be what makes the cluster reachable.
-        let early = if is_shared(runner.job, &runner.global) { Some(lease.acquire().await) } else { None };
-        if let Some(Ok(true)) = early {
-            tracing::info!(job = %runner.job.name, "{ELSEWHERE}");
-            return Outcome::Elsewhere;
-        }
-        tracing::info!(job = %runner.job.name, "backup started");
-        let is_leased = matches!(early, Some(Ok(_)));
-        let mut outcome = match self.prepare(early).await {
-            Ok(true) => Outcome::Elsewhere,
-            Ok(false) => {
-                let saved = self.save(further).await;
-                self.conclude(saved).await
+        let code = || [("FARSHORE_EXIT_CODE", state.outcome.code().to_string())];
+        match step {
+            Step::Lease if lease.acquire().await? => {
+                tracing::info!(job = %runner.job.name, "{ELSEWHERE}");
+                return Ok(Event::Elsewhere);
             }
-            Err(exit) => self.conclude(Err(exit)).await,
-        };
-        let code = outcome.error().filter(|_| !outcome.is_saved()).map_or(exit::OK, |exit| exit.code);
-        if !is_leased {
-            outcome = self.report(outcome).await;
-            self.do_upkeep().await;
-        }
-        // A service may still be stopped or frozen, which needs an operator's attention. The snapshot keeps
-        // its result, because retention has relied on that.
-        match (finish(runner, Some(run), code).await, &mut outcome) {
-            (Err(exit), Outcome::Saved | Outcome::RetentionFailed(_)) => {
-                return self.report(Outcome::Failed(after_saving(exit))).await;
+            Step::Lease => {}
+            Step::Before => {
+                tracing::info!(job = %runner.job.name, "backup started");
+                runner.hook(Hook::Before, &[], Some(run)).await?;
+                run.turn.progress(false);
             }
-            (Err(exit), Outcome::Failed(first)) => first.message += &format!("; {exit}"),
-            (Err(exit), Outcome::Cancelled | Outcome::Elsewhere) => run.log.add_cause(&exit.message),
-            _ => {}
-        }
-        if is_leased { self.report(outcome).await } else { outcome }
-    }
-
-    /// Runs the first hook and connects. Returns whether another machine runs the job.
-    async fn prepare(&self, early: Option<Result<bool, Exit>>) -> Result<bool, Exit> {
-        self.runner.hook(Hook::Before, &[], Some(self.run)).await?;
-        self.run.turn.progress(false);
-        let acquired = async {
-            match early {
-                Some(Err(_)) if self.runner.job.hooks.before.is_some() => self.lease.acquire().await,
-                Some(acquired) => acquired,
-                // Only a run of this machine that was killed can hold the lease.
-                None => self.lease.acquire().await.map(|_| false),
+            Step::Connect => {
+                // Of a job that is not shared, only a run of this machine that was killed can hold the lease.
+                if self.unless_stopped(lease.acquire()).await?? && is_shared(runner.job, &runner.global) {
+                    return Ok(Event::Elsewhere);
+                }
             }
-        };
-        self.unless_stopped(acquired).await?
+            Step::Save => self.save().await?,
+            Step::After => {
+                let id = self.snapshot.as_ref().map(|own| ("FARSHORE_SNAPSHOT", own.id.to_string()));
+                runner.hook(Hook::After, id.as_slice(), Some(run)).await?;
+            }
+            Step::OnFailure => runner.hook(Hook::Failed, &code(), Some(run)).await?,
+            Step::Report => {
+                self.tag_for_earlier_releases(&state.outcome).await;
+                self.report(&state.outcome, state.is_leased).await?;
+            }
+            Step::Retention => self.keep(&state.outcome).await?,
+            Step::ReportRetention | Step::LastReport => self.report(&state.outcome, false).await?,
+            Step::Upkeep => self.do_upkeep().await,
+            Step::Finally => finish(runner, Some(run), state.outcome.code()).await?,
+        }
+        Ok(Event::Done)
     }
 
     async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Exit> {
@@ -198,43 +151,7 @@ impl Backup<'_> {
         }
     }
 
-    /// Runs the `after` or `failed` hook, marks the snapshot with the result, and applies retention.
-    async fn conclude(&self, mut saved: Result<SnapshotId, Exit>) -> Outcome {
-        let Backup { runner, run, .. } = *self;
-        let warn = |exit: Exit| run.log.add_cause(&exit.message);
-        if let Ok(id) = saved {
-            // If the run is killed during a hook that can fail it, the next run tags its snapshot.
-            if runner.job.hooks.strict.contains(&Hook::After) {
-                self.note_result(BackupResult::Failed);
-            }
-            match runner.hook(Hook::After, &[("FARSHORE_SNAPSHOT", id.to_string())], Some(run)).await {
-                Err(exit) if runner.job.hooks.strict.contains(&Hook::After) => {
-                    saved = Err(after_saving(exit))
-                }
-                told => told.unwrap_or_else(warn),
-            }
-        }
-        if let Err(exit) = &saved {
-            runner
-                .hook(Hook::Failed, &[("FARSHORE_EXIT_CODE", exit.code.to_string())], Some(run))
-                .await
-                .unwrap_or_else(warn);
-        }
-        let result = match (&saved, runner.agent.store.results(&runner.job.name).gaps.describe()) {
-            (Err(_), _) => BackupResult::Failed,
-            (_, Some(_)) => BackupResult::Incomplete,
-            (_, None) => BackupResult::Good,
-        };
-        self.mark(result).await;
-        let retention = self.keep(result).await;
-        match (saved, retention) {
-            (Err(_), _) if run.was_cancelled() => Outcome::Cancelled,
-            (Err(exit), _) => Outcome::Failed(exit),
-            (Ok(_), retention) => retention.map_or_else(Outcome::RetentionFailed, |()| Outcome::Saved),
-        }
-    }
-
-    async fn save(&mut self, further: &[&str]) -> Result<SnapshotId, Exit> {
+    async fn save(&mut self) -> Result<(), Exit> {
         let runner = self.runner;
         let run = self.run;
         let lease = self.lease;
@@ -245,7 +162,8 @@ impl Backup<'_> {
         // The other paths are still saved.
         let sources = self.unless_stopped(sources::check_before(job, &runner.agent.store)).await?;
         let own_tag = tag(&lease.name);
-        let mut flags = further.to_vec();
+        let mut flags = self.further.to_vec();
+        run.will_report.set(lease.is_known());
         let failed_tag = if sources.is_err() { BackupResult::Failed.tag() } else { None };
         for tag in (lease.name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
             flags.extend(["--tag", tag]);
@@ -274,15 +192,13 @@ impl Backup<'_> {
             return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
         self.record(id, &summary);
-        let result = BackupResult::ALL.into_iter().find(|result| result.as_str() == summary.result);
-        self.snapshot =
-            Some(Snapshot { id, summary: summary.clone(), result: result.unwrap_or(BackupResult::Good) });
+        self.snapshot = Some(Snapshot { id, summary: summary.clone() });
         let checked = self.unless_stopped(sources::check(job, &summary, &runner.agent.store)).await?;
         checked
             .and(sources)
             .map_err(|why| Exit::code(exit::SOURCE_UNREADABLE, format!("not a good backup: {why}")))?;
         self.record_gaps(&summary);
-        Ok(id)
+        Ok(())
     }
 
     fn record(&self, id: SnapshotId, summary: &BackupSummary) {
@@ -300,10 +216,10 @@ impl Backup<'_> {
         }
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
             if summary.collapsed {
-                results.collapsed = Some((SystemClock.now_ms(), id.short()));
+                results.collapsed = Some((self.runner.agent.clock.now_ms(), id.short()));
             }
             if summary.looks_encrypted {
-                results.encrypted = Some((SystemClock.now_ms(), id.short()));
+                results.encrypted = Some((self.runner.agent.clock.now_ms(), id.short()));
             }
         });
     }
@@ -311,7 +227,8 @@ impl Backup<'_> {
     fn record_gaps(&self, summary: &BackupSummary) {
         let job = self.runner.job;
         self.runner.agent.store.update_results(&job.name, |results| {
-            results.gaps = results.gaps.after(&summary.incomplete_paths, &job.paths, SystemClock.now_ms());
+            results.gaps =
+                results.gaps.after(&summary.incomplete_paths, &job.paths, self.runner.agent.clock.now_ms());
             summary.freeze_error.iter().for_each(|why| results.gaps.add("freeze", why.clone()));
             if summary.incomplete_paths.len() >= LISTED_MAX {
                 // The others have no names here, so each doubling is a new problem.
@@ -323,52 +240,35 @@ impl Backup<'_> {
         });
     }
 
-    /// Notes the tag that the run's snapshot needs to show this result, if any.
-    fn note_result(&self, result: BackupResult) {
-        // An unchanged source has the snapshot of an earlier run, which this run can only confirm.
-        let is_own = |own: &&Snapshot| own.summary.snapshot_id.is_some() || result == BackupResult::Good;
-        let Some(own) = self.snapshot.as_ref().filter(is_own) else { return };
-        self.runner.agent.store.update_results(&self.runner.job.name, |results| {
-            match result.tag().filter(|_| own.result < result) {
-                Some(tag) => results.untagged.insert(own.id.to_string(), tag.into()),
-                None => results.untagged.remove(&own.id.to_string()),
-            };
-        });
-    }
-
-    /// Tags the run's snapshot if it does not show this result yet, and those that earlier runs could not tag.
-    async fn mark(&self, result: BackupResult) {
+    /// Below level 14 a snapshot is never unconfirmed, so only a tag can show that its run has failed. The state
+    /// of an earlier release may owe such tags too.
+    async fn tag_for_earlier_releases(&self, outcome: &Outcome) {
+        let Some(Snapshot { id, summary }) = &self.snapshot else { return };
         let runner = self.runner;
-        let store = &self.runner.agent.store;
-        let name = &self.runner.job.name;
-        self.note_result(result);
-        let has_failed = result == BackupResult::Failed;
-        store.update_results(name, |results| results.was_tag_refused &= has_failed);
-        if self.snapshot.is_some() {
-            for (id, tag) in store.results(name).untagged {
-                let stop = async {
-                    runner.stopped(Some(self.run)).await;
-                    tokio::time::sleep(TAG_AFTER_STOP_MAX).await;
-                };
-                let args = ["tag", "--quiet", "--add", &tag, &id].map(OsString::from);
-                match runner
-                    .farshore_until(args.into(), self.run, stop, &mut drop)
-                    .await
-                    .map(|ended| ended.code)
-                {
-                    Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
-                    // The snapshot may be gone, or the key put-only.
-                    Ok(code) => store.update_results(name, |results| {
-                        results.untagged.remove(&id);
-                        results.was_tag_refused |= has_failed && code != exit::OK;
-                    }),
-                }
+        let store = &runner.agent.store;
+        let name = &runner.job.name;
+        // An unchanged source has the snapshot of an earlier run.
+        if !outcome.is_saved() && summary.snapshot_id.is_some() && !summary.unconfirmed {
+            let tag = BackupResult::Failed.tag().map(|tag| (id.to_string(), tag.into()));
+            store.update_results(name, |results| results.untagged.extend(tag));
+        }
+        for (id, tag) in store.results(name).untagged {
+            let stop = async {
+                runner.stopped(Some(self.run)).await;
+                tokio::time::sleep(TAG_AFTER_STOP_MAX).await;
+            };
+            let args = ["tag", "--quiet", "--add", &tag, &id].map(OsString::from);
+            match runner.farshore_until(args.into(), self.run, stop, &mut drop).await.map(|ended| ended.code)
+            {
+                Err(_) | Ok(exit::UNAVAILABLE | exit::INTERRUPTED) => return,
+                // The snapshot may be gone, or the key put-only.
+                Ok(_) => store.update_results(name, |results| _ = results.untagged.remove(&id)),
             }
         }
     }
 
     /// Applies retention. A failed run can forget only the snapshots of other failed runs.
-    async fn keep(&self, result: BackupResult) -> Result<(), Exit> {
+    async fn keep(&self, outcome: &Outcome) -> Result<(), Exit> {
         let Backup { runner, run, .. } = *self;
         let results = runner.agent.store.results(&runner.job.name);
         // The user may have been changing the rules of a file that is now invalid, and a bad snapshot without its
@@ -383,7 +283,7 @@ impl Backup<'_> {
             return Ok(());
         };
         run.log.note("applying retention");
-        let failed = if result == BackupResult::Failed { result.tag() } else { None };
+        let failed = if outcome.is_saved() { None } else { BackupResult::Failed.tag() };
         let mut args = forget_args(runner.job, snapshot.id);
         args.extend(failed.map(|tag| format!("--tag={tag}").into()));
         let ended = runner.farshore(args, run, pending(), &mut drop).await?;
@@ -391,12 +291,13 @@ impl Backup<'_> {
         if has_failed { Err(ended.because("the backup is saved, but its retention failed")) } else { Ok(()) }
     }
 
-    /// Tells the cluster, which also ends the lease.
-    async fn report(&self, outcome: Outcome) -> Outcome {
+    /// Tells the cluster, which confirms the snapshot of a successful run. That also ends the lease, unless it
+    /// `keeps_lease`.
+    async fn report(&self, outcome: &Outcome, keeps_lease: bool) -> Result<(), Exit> {
         let Backup { runner, lease, .. } = *self;
         let is_current = runner.agent.config().job(runner.job.name.as_str()).is_ok();
-        if matches!(outcome, Outcome::Elsewhere) || !is_current {
-            return outcome;
+        if matches!(outcome, Outcome::Elsewhere) || !is_current && !outcome.is_saved() {
+            return Ok(());
         }
         let gaps = runner.agent.store.results(&runner.job.name).gaps.describe();
         // That is how the operator of a cluster hears of it.
@@ -414,16 +315,27 @@ impl Backup<'_> {
             &runner.job.name,
             problem.as_ref(),
         );
+        // The report of another run leaves this one's lease alone.
+        let run = if keeps_lease { [0; 16] } else { lease.run };
         let saved = if outcome.is_saved() { self.snapshot.as_ref() } else { None };
-        let saved = saved.map(|snapshot| JobReport::Saved { run: lease.run, snapshot: snapshot.id });
-        let failed = problem.map(|exit| JobReport::Failed { run: lease.run, code: exit.code });
-        for report in saved.into_iter().chain(failed).filter(|_| self.may_connect()) {
-            if let Err(exit) = lease.report(report).await {
-                tracing::warn!(job = %lease.name, error = %exit.message, "cannot report the job's outcome");
+        let reports = saved.map(|own| (JobReport::Saved { run, snapshot: own.id }, own.summary.unconfirmed));
+        let failed = problem.map(|exit| (JobReport::Failed { run, code: exit.code }, false));
+        let mut confirmed = Ok(());
+        for (report, is_needed) in reports.into_iter().chain(failed).filter(|_| self.may_connect()) {
+            match lease.report(report).await {
+                Err(exit) if is_needed => {
+                    confirmed = Err(Exit::code(exit.code, format!("the cluster was not told: {exit}")))
+                }
+                Err(exit) => {
+                    tracing::warn!(job = %lease.name, error = %exit.message, "cannot report the job's outcome")
+                }
+                Ok(_) => {}
             }
         }
-        lease.disconnect();
-        outcome
+        if !keeps_lease {
+            lease.disconnect();
+        }
+        confirmed
     }
 
     /// A cluster must not start without the stores that the first hook has failed to attach.

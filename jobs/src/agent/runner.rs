@@ -37,6 +37,8 @@ pub(super) struct Runner<'a> {
 pub(super) struct Active<'a> {
     pub log: Recorder,
     pub turn: Turn<'a>,
+    /// Whether its result will be reported to the cluster.
+    pub will_report: Cell<bool>,
     was_cancelled: Cell<bool>,
 }
 
@@ -64,7 +66,7 @@ impl<'a> Runner<'a> {
         let echoes = self.agent.scope == Scope::Service || !self.global.quiet && !self.global.json;
         self.config.state_of(self.job).cancel_request().take();
         let log = self.config.state_of(self.job).run_records().begin(kind, echoes);
-        Active { log, turn, was_cancelled: Cell::new(false) }
+        Active { log, turn, will_report: Cell::new(false), was_cancelled: Cell::new(false) }
     }
 
     /// Resolves when the agent stops, or the run is cancelled.
@@ -104,11 +106,16 @@ impl<'a> Runner<'a> {
     }
 
     /// A `farshore` command with the job's global flags in its environment.
-    fn command(&self, args: Vec<OsString>) -> Result<Command, Exit> {
+    fn command(&self, args: Vec<OsString>, run: &Active<'_>) -> Result<Command, Exit> {
         let mut command = self.enter(Command::new(&self.agent.program))?;
         if args.first().is_some_and(|verb| verb == "backup") {
             let origin = origin::of_job(self.config, self.job, &lease::cluster_name(self.job, &self.global));
             command.env(origin::VARIABLE, serde_json::to_string(&origin).map_err(Exit::failure)?);
+            let own = origin::RunFacts {
+                will_report: run.will_report.get(),
+                given_up: self.config.state_of(self.job).given_up(),
+            };
+            command.env(origin::RUN_VARIABLE, serde_json::to_string(&own).map_err(Exit::failure)?);
         }
         command.args(args).env(JOBS_FILE_VARIABLE, &self.agent.file);
         for (name, value) in variables(&self.global) {
@@ -158,7 +165,7 @@ impl<'a> Runner<'a> {
     ) -> Result<Ended, Exit> {
         run.turn.progress(false);
         let on_output = |line: process::Line<'_>| self.log(run, &line);
-        process::run(self.command(args)?, stop, &on_output, Some(on_line))
+        process::run(self.command(args, run)?, stop, &on_output, Some(on_line))
             .await
             .map_err(|exit| self.explain(exit))
     }

@@ -3,11 +3,12 @@
 use super::config::{ConfigFile, Job};
 use super::drill;
 use super::due::{Due, Plan};
-use super::run::{self, Outcome};
+use super::run;
 use super::runner::Runner;
 use super::schedule::local_offset_minutes as offset;
 use super::shared::{Agent, Scope};
 use super::state::{self, Memory, Request};
+use super::steps::Outcome;
 use super::turns::Turn;
 use super::watch::Changes;
 use crate::exit::{self, Exit};
@@ -280,7 +281,7 @@ impl Scheduler {
         condition: Result<(), Exit>,
     ) -> bool {
         let job = runner.job;
-        let now = SystemClock.now_ms();
+        let now = self.agent.clock.now_ms();
         // The failure count starts over with each scheduled run.
         let failures = if memory.retry_ms.is_some() { memory.failures } else { 0 };
         let memory = Memory { served_ms: now, failures, ..memory };
@@ -307,14 +308,14 @@ impl Scheduler {
                 Memory { failures: 0, retry_ms: None, full_ms, ..memory }
             }
             // The times that passed during the run are cancelled with it.
-            Outcome::Cancelled => Memory { served_ms: SystemClock.now_ms(), retry_ms: None, ..memory },
+            Outcome::Cancelled => Memory { served_ms: self.agent.clock.now_ms(), retry_ms: None, ..memory },
             // Retry once the other machine has finished.
             Outcome::Elsewhere => {
-                let retry_ms = job.watch.is_none().then(|| SystemClock.now_ms() + LEASE_RETRY_MS);
+                let retry_ms = job.watch.is_none().then(|| self.agent.clock.now_ms() + LEASE_RETRY_MS);
                 Memory { retry_ms, ..memory }
             }
             Outcome::Failed(Exit { code, .. }) => {
-                after_failed_backup(job, &memory, code, SystemClock.now_ms())
+                after_failed_backup(job, &memory, code, self.agent.clock.now_ms())
             }
         };
         self.agent.store.put(&job.name, after);

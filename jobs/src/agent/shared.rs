@@ -7,7 +7,7 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::install::identity::Identity;
 use crate::monitor::notify::Notifier;
-use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::host::WallClock;
 use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::local_cluster;
 use std::cell::RefCell;
@@ -38,6 +38,7 @@ pub(super) struct Agent {
     pub store: Store,
     pub notifier: Notifier,
     pub turns: Turns,
+    pub clock: Arc<dyn WallClock>,
     pub global: Global,
     /// Path of the `farshore` executable.
     pub program: PathBuf,
@@ -95,7 +96,7 @@ impl Agent {
     /// its job, since a backup may be about to meet it.
     pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
         let config = self.config();
-        let now = SystemClock.now_ms();
+        let now = self.clock.now_ms();
         let mut found = Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config));
         found.extend(Identity::question(&config.state));
         // These stay as they are, whether they are open or not.

@@ -28,7 +28,7 @@ pub struct BackupSummary {
     pub collapsed: bool,
     pub(super) durability: Durability,
     pub(super) incomplete_paths: Vec<Gap>,
-    pub result: String,
+    pub unconfirmed: bool,
     pub files_inconsistent: u64,
     parent: Option<String>,
     sources_missing: u64,

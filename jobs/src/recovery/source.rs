@@ -3,7 +3,7 @@
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease;
 use crate::agent::shared::is_shared;
-use crate::agent::state::Hold;
+use crate::agent::state::{Hold, Survivors};
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
@@ -22,6 +22,17 @@ use farshore_sdk::home::Defaults;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::sync::Notify;
+
+/// A source that lacks this many more files than it has kept is not examined further.
+const MISSING_LEAD_MAX: u64 = 10_000;
+
+/// What is at a job's paths before any restore.
+enum Found {
+    LastState,
+    /// Most files are the very ones that were saved, and none is older than its backup.
+    Survived(Survivors),
+    Other,
+}
 
 /// The jobs that wait for their source, and back up to this repository.
 fn held<'a>(config: &'a ConfigFile, repository: &Repository, global: &Global) -> Vec<&'a Job> {
@@ -81,41 +92,55 @@ pub(super) async fn release_present(
             one.job() == Some(job.id().as_str())
                 || wanted.filter.hosts.contains(&one.machine) && job.paths.iter().any(overlaps)
         };
-        let is_back = !index.saved.iter().any(displaces)
-            || match MachinePlan::new(repository, index.clone(), wanted, Default::default()).await {
-                Ok(plan) => is_back_with_files(job) && is_present(&plan, job, &settings_files(file)).await,
-                Err(_) => false,
-            };
-        if is_back {
-            control::lift(&file.config, job, Hold::Source)?;
+        let found = if !index.saved.iter().any(displaces) {
+            Found::LastState
+        } else {
+            match MachinePlan::new(repository, index.clone(), wanted, Default::default()).await {
+                Ok(plan) if is_back_with_files(job) => examine(&plan, job, &settings_files(file)).await,
+                _ => Found::Other,
+            }
+        };
+        match found {
+            Found::LastState => control::lift(&file.config, job, Hold::Source)?,
+            Found::Survived(survivors) => file.config.state_of(job).note_survivors(&survivors)?,
+            Found::Other => {}
         }
     }
     Ok(())
 }
 
-/// Whether every file of a job has the size and the time of the last state. It stops at the first that has not.
-async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool {
-    if !is_settled(&plan.state, job) {
-        return false;
-    }
-    let Some(files) = plan.state.files.as_ref() else {
-        return false;
+/// Compares the sizes and times of a job's files with the last state.
+async fn examine(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> Found {
+    let Some(files) = plan.state.files.as_ref().filter(|_| is_settled(&plan.state, job)) else {
+        return Found::Other;
     };
     let repository = plan.repository();
     let stop = Notify::new();
-    let mut differs = false;
+    let mut changes = Survivors::default();
+    let mut all = 0;
+    let mut same_inodes = 0;
+    let mut is_other = false;
     let mut each = |entry: ListedEntry| {
         let path = &*os::local_path(&entry.path);
         let is_its = job.paths.is_empty() || job.paths.iter().any(|dir| path.starts_with(dir));
-        if let Node::File { size, .. } = entry.node
-            && is_its
-            && !differs
-            && !settings.iter().any(|own| own == path)
-        {
-            let saved = (size, entry.meta.mtime.secs, entry.meta.mtime.nanos.into());
-            differs =
-                !path.symlink_metadata().is_ok_and(|now| (now.len(), now.mtime(), now.mtime_nsec()) == saved);
-            differs.then(|| stop.notify_one());
+        let Node::File { size, .. } = entry.node else { return };
+        if !is_its || is_other || settings.iter().any(|own| own == path) {
+            return;
+        }
+        all += 1;
+        match path.symlink_metadata() {
+            Ok(now) => {
+                let order = (now.mtime(), now.mtime_nsec())
+                    .cmp(&(entry.meta.mtime.secs, entry.meta.mtime.nanos.into()));
+                same_inodes += u64::from(now.ino() == entry.meta.ino);
+                changes.newer += u64::from(order.is_gt());
+                is_other = order.is_lt() || order.is_eq() && now.len() != size;
+            }
+            Err(_) => changes.missing += 1,
+        }
+        is_other |= changes.missing > same_inodes + MISSING_LEAD_MAX;
+        if is_other {
+            stop.notify_one();
         }
     };
     let is_listed = tokio::select! {
@@ -123,7 +148,13 @@ async fn is_present(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> bool
         () = stop.notified() => false,
         listed = repository.ls(files, b"/", true, &mut each) => listed.is_ok(),
     };
-    is_listed && !differs
+    match changes {
+        _ if !is_listed || is_other => Found::Other,
+        Survivors { newer: 0, missing: 0 } => Found::LastState,
+        // An emptied or partly restored source has nothing newer.
+        Survivors { newer: 1.., .. } if 2 * same_inodes >= all => Found::Survived(changes),
+        _ => Found::Other,
+    }
 }
 
 /// Whether a state has all of a job that any restore could give.

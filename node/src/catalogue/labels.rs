@@ -7,7 +7,8 @@ use super::stored_live;
 use super::tables::{LiveSets, Trash};
 use super::view::View;
 use farshore_core::__private::{
-    BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job, unconfirmed_since,
+    BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job, is_unconfirmed, settle,
+    unconfirmed_since,
 };
 use farshore_core::catalogue::{JobFailed, JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
@@ -34,6 +35,18 @@ pub(crate) fn unmarked_candidate(snapshot: &SnapshotRecord) -> Candidate {
 }
 
 impl View {
+    /// Shows the unconfirmed snapshots of runs that have ended as failed. They are of one repository.
+    pub(super) fn settle(&self, rows: &mut [SnapshotRecord]) -> Result<(), CatalogueError> {
+        let Some(first) = rows.iter().find(|row| is_unconfirmed(row)) else { return Ok(()) };
+        let jobs = self.jobs_of(first.repo)?;
+        rows.iter_mut().for_each(|row| settle(row, &jobs, self.time_ms()));
+        Ok(())
+    }
+
+    pub(crate) fn jobs_of(&self, repo: RepoId) -> Result<Vec<JobRecord>, CatalogueError> {
+        Ok(self.jobs()?.into_iter().filter(|(of, _)| *of == repo).map(|(_, job)| job).collect())
+    }
+
     /// The wanted snapshots of a repository or of its trash, with their dates and without checkpoints.
     pub(super) fn labels(
         &self,

@@ -392,7 +392,8 @@ impl View {
         limit: usize,
         with_live: bool,
     ) -> Result<Page<SnapshotRecord, SnapshotId>, CatalogueError> {
-        self.records::<Snapshots>(repo, after, limit, with_live)
+        let mut page = self.records::<Snapshots>(repo, after, limit, with_live)?;
+        self.settle(&mut page.rows).map(|()| page)
     }
     /// One snapshot without its live set.
     pub(crate) fn snapshot_row(
@@ -414,7 +415,8 @@ impl View {
         after: Option<SnapshotId>,
         limit: usize,
     ) -> Result<Page<SnapshotRecord, SnapshotId>, CatalogueError> {
-        self.records::<Trash>(repo, after, limit, false)
+        let mut page = self.records::<Trash>(repo, after, limit, false)?;
+        self.settle(&mut page.rows).map(|()| page)
     }
     /// A page of snapshots or of the trash, bounded in rows and in bytes.
     fn records<R: Rows<Key = (RepoId, SnapshotId), Value = SnapshotRecord>>(

@@ -2,10 +2,10 @@
 //! the clear: groups and tags are keyed hashes, and times are catalogue time.
 
 use crate::catalogue::unmarked_candidate;
-use farshore_core::__private::Succession;
+use farshore_core::__private::Planner;
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate, Policy, emptied_groups, evaluate_with_original_times};
+use farshore_core::retention::{BadPolicy, Candidate};
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
@@ -27,13 +27,7 @@ pub fn plan_retention(
     now_ms: u64,
     candidates: &[Candidate],
 ) -> Result<Vec<SnapshotId>, BadPolicy> {
-    let policy: Policy = policy.parse()?;
-    let succession = Succession::new(candidates.to_vec());
-    let held = succession.held(now_ms);
-    let verdicts = evaluate_with_original_times(&policy, now_ms, &succession.candidates);
-    let spared = emptied_groups(&verdicts);
-    let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group) && !held.contains(&v.id));
-    Ok(due.map(|v| v.id).collect())
+    Ok(Planner::of_labels(candidates.to_vec(), &[]).plan(&policy.parse()?, now_ms).leaving())
 }
 
 #[cfg(test)]

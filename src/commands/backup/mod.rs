@@ -3,7 +3,7 @@
 mod disks;
 mod summary;
 
-use crate::args::{BackupArgs, Global};
+use crate::args::{BackupArgs, Excludes, Global};
 use crate::exit::{self, Exit};
 use crate::input::backup_options::options;
 use crate::input::path_lists::{self, Expanded};
@@ -16,8 +16,8 @@ use crate::jobs::record;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
-use farshore_client::__private::Origin;
-use farshore_client::backup::{Gaps, Options, Parent};
+use farshore_client::__private::{JobRun, Origin};
+use farshore_client::backup::{Exclude, Gaps, Options, Parent};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::client::Access;
 use farshore_client::format::UnreadablePath;
@@ -73,6 +73,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         .fs_snapshot(args.fs_snapshot)
         .accept(accepted)
         .origin(origin(&args))
+        .job_run(job_run(&args, global)?)
         .attach(record::for_backup(global))
         .expect_absent(local_cluster::expected_absent(global.profile()))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
@@ -97,6 +98,23 @@ fn origin(args: &BackupArgs) -> Origin {
         .iter()
         .any(|lists| !lists.is_empty());
     origin
+}
+
+fn job_run(args: &BackupArgs, global: &Global) -> Result<JobRun, Exit> {
+    let mut run = origin::inherited_run();
+    let Excludes { exclude, iexclude, exclude_file, iexclude_file } = &args.exclusions.excludes;
+    run.exclude_files =
+        exclude_file.iter().chain(iexclude_file).map(|file| os::stored_path(file).into()).collect();
+    if !run.exclude_files.is_empty() && origin::inherited().is_some() {
+        let own = Excludes {
+            exclude: exclude.clone(),
+            iexclude: iexclude.clone(),
+            exclude_file: Vec::new(),
+            iexclude_file: Vec::new(),
+        };
+        run.own_excludes = Some(patterns::excludes(&own, b"", global, Exclude::parse)?);
+    }
+    Ok(run)
 }
 
 /// Applies the flags for files, buckets or a stream.
@@ -142,6 +160,7 @@ async fn report(
         summary: &summary,
         disks: &disks,
         incomplete: &incomplete,
+        is_unconfirmed: saved.is_unconfirmed,
         group,
         freeze_error: freeze_error.as_deref(),
         policy,

@@ -23,6 +23,7 @@ pub struct Outcome<'a> {
     pub summary: &'a backup::Summary,
     pub disks: &'a [DiskReport],
     pub incomplete: &'a [IncompletePath],
+    pub is_unconfirmed: bool,
     pub group: Option<[u8; 16]>,
     pub freeze_error: Option<&'a str>,
     pub policy: Policy,
@@ -49,6 +50,8 @@ pub struct Summary {
     /// The snapshot's result, as `snapshots` shows it.
     #[schemars(extend("enum" = results()))]
     result: &'static str,
+    /// Whether a job has started this backup, and the result holds only if its run succeeds.
+    unconfirmed: bool,
     /// The first thousand of the paths that make it incomplete.
     incomplete_paths: Vec<IncompleteJson>,
     /// The host name that it records.
@@ -85,6 +88,8 @@ struct IncompleteJson {
     path: String,
     /// Why it could not be read; null if it changed while it was read.
     error: Option<String>,
+    /// Whether an earlier backup has saved it, and this one has left it out. `error` then says why.
+    left_out: bool,
 }
 
 /// The redundancy of a new snapshot.
@@ -116,10 +121,15 @@ impl Outcome<'_> {
             backup_end: Time::from_ms(end_ms),
             snapshot_id: summary.snapshot.map(Id::new),
             result: info.result().as_str(),
+            unconfirmed: self.is_unconfirmed,
             incomplete_paths: self
                 .incomplete
                 .iter()
-                .map(|gap| IncompleteJson { path: display_path(&gap.path), error: gap.error.clone() })
+                .map(|gap| IncompleteJson {
+                    path: display_path(&gap.path),
+                    error: gap.error.clone(),
+                    left_out: gap.is_left_out,
+                })
                 .collect(),
             hostname: info.host.clone(),
             group: self.group.map(|group| hex(&group)),

@@ -1,7 +1,7 @@
 //! `farshore restore --all`: restores the last state of one machine, as the library plans it.
 
 use super::{Request, report_foreign, restore};
-use crate::args::Global;
+use crate::args::{Global, OverwriteMode};
 use crate::exit::{self, Exit};
 use crate::input::prompt;
 use crate::input::signals::interruptible;
@@ -45,7 +45,8 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     }
     let mut failure = None;
     let mut has_entries = false;
-    while let Some(step) = interruptible(plan.next()).await? {
+    while let Some(mut step) = interruptible(plan.next()).await? {
+        step.keeps_newer = !matches!(args.overwrite, Some(OverwriteMode::Always));
         match restore_part(request, &step, file.as_ref()).await {
             Ok(any) => has_entries |= any,
             Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),

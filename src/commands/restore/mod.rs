@@ -133,7 +133,7 @@ async fn find(
     let doubts = [
         (latest.info.looks_encrypted(), "looks encrypted by ransomware"),
         (latest.info.has_collapsed(), "has shrunk to less than half of the one before it"),
-        (latest.info.result() == BackupResult::Failed, "is of a failed run"),
+        (latest.info.result() == BackupResult::Failed && !latest.info.is_unconfirmed(), "is of a failed run"),
     ];
     for (_, doubt) in doubts.iter().filter(|(applies, _)| *applies) {
         warn(global, &format!("the latest snapshot {doubt}; `farshore snapshots` lists earlier ones"));

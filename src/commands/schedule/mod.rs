@@ -67,6 +67,17 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
                 ),
             );
         }
+        (Some(ScheduleCommand::Drop { job }), _) => {
+            let job = choose(&file, job)?;
+            let dropped = control::drop_left_out(&file.config, job)?.join("\n  ");
+            print_info(
+                global,
+                &format!(
+                    "With its next run, job {} gives these up. They then stay only until their snapshots expire:\n  {dropped}",
+                    job.name
+                ),
+            );
+        }
         (Some(ScheduleCommand::Recover { host, yes, no_timer, old_home }), _) => {
             let choices = recovery::Choices { host, enables_commands: yes, no_timer, old_home };
             Box::pin(recovery::resume(&mut file, choices, global)).await?.print(global);

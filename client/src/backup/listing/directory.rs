@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::files::mounts::Unexamined;
 use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Stat};
+use crate::format::scope::Rule;
 use crate::format::tree::name_is_sound;
 use crate::pattern::{self, PatternList};
 use farshore_core::limits::TREE_DEPTH_MAX;
@@ -36,7 +37,7 @@ pub(crate) enum Found {
     /// A part of Farshore's own stores or state, which is left out.
     Own(Vec<u8>),
     /// A rule other than a pattern leaves it out, or its contents.
-    LeftOut(Vec<u8>),
+    LeftOut(Vec<u8>, Rule),
     Notice(String),
 }
 
@@ -216,7 +217,7 @@ impl<'a> Lister<'a> {
                 self.source.list(&dir.path).await.map_err(|error| draft.unreadable(&dir.path, error)).ok();
         }
         if let Some(marker) = marker {
-            draft.found.push(Found::LeftOut(dir.path.clone()));
+            draft.found.push(Found::LeftOut(dir.path.clone(), Rule::Marker));
             asked.entry(marker).or_default().whole = true;
         }
         if whole {
@@ -294,6 +295,7 @@ impl<'a> Lister<'a> {
         // to one.
         let mut whole = is_target || (in_target && !is_excluded(&self.excludes, &path, dir.target_depth));
         let mut is_skipped = false;
+        let is_kernel = Unexamined::of(&stat).is_some_and(|mount| mount.is_kernel);
         if let Some(mount) = Unexamined::of(&stat)
             && (whole || !below.is_empty())
         {
@@ -339,7 +341,15 @@ impl<'a> Lister<'a> {
         let elsewhere =
             is_skipped || elsewhere && whole && !left_out && self.is_boundary(&path, &stat, draft).await;
         let is_dir = stat.kind == FileKind::Dir;
-        draft.found.extend((left_out || elsewhere).then(|| Found::LeftOut(path.clone())));
+        if left_out || elsewhere {
+            let rule = match left_out {
+                _ if is_kernel => Rule::Kernel,
+                true if self.rules.is_too_large(&stat) => Rule::Size,
+                true => Rule::IgnoreFile,
+                false => Rule::Boundary,
+            };
+            draft.found.push(Found::LeftOut(path.clone(), rule));
+        }
         if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {
             return;
         }

@@ -20,6 +20,9 @@ pub(crate) struct Gap {
     pub path: String,
     /// `None` if it changed while it was read.
     pub error: Option<String>,
+    /// Whether the job had it, and has left it out.
+    #[serde(default)]
+    pub left_out: bool,
 }
 
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub(crate) struct Gap {
 pub struct Gaps {
     /// The unreadable paths with their errors, by the time at which they were first found.
     unreadable: BTreeMap<u64, BTreeMap<String, String>>,
+    /// Those of them that the job had, and now leaves out.
+    left_out: BTreeSet<String>,
     /// The files that changed, by their area.
     changed: BTreeMap<String, BTreeSet<String>>,
     /// What else is wrong, by a name for it.
@@ -38,6 +43,7 @@ pub(crate) struct Group {
     pub name: String,
     pub text: String,
     pub is_intermittent: bool,
+    pub is_left_out: bool,
 }
 
 impl Gaps {
@@ -49,7 +55,8 @@ impl Gaps {
         };
         let is_full = self.unreadable.len() >= GROUPS_MAX
             && found.iter().any(|gap| gap.error.is_some() && since(&gap.path).is_none());
-        for Gap { path, error } in found.iter().cloned() {
+        for Gap { path, error, left_out } in found.iter().cloned() {
+            gaps.left_out.extend(left_out.then(|| path.clone()));
             let Some(error) = error else {
                 let area = Some(area(Path::new(&path), sources))
                     .filter(|area| gaps.changed.len() < GROUPS_MAX || gaps.changed.contains_key(area));
@@ -74,15 +81,31 @@ impl Gaps {
         unreadable.chain(self.changed.keys().filter(|area| !area.is_empty()))
     }
 
+    /// The paths that the job had, and now leaves out.
+    pub(crate) fn left_out(&self) -> Vec<String> {
+        self.left_out.iter().cloned().collect()
+    }
+
     pub(crate) fn groups(&self) -> impl Iterator<Item = Group> {
         let group = |name: &dyn ToString, text, is_intermittent| Group {
             name: name.to_string(),
             text,
             is_intermittent,
+            is_left_out: false,
         };
-        let unreadable = self.unreadable.iter().map(move |(since, paths)| {
-            let error = paths.values().next().map_or("", String::as_str);
-            group(since, format!("{} could not be read ({error})", named(paths.keys())), false)
+        let unreadable = self.unreadable.iter().flat_map(move |(since, paths)| {
+            [false, true].into_iter().filter_map(move |is_left_out| {
+                let own =
+                    Vec::from_iter(paths.keys().filter(|path| self.left_out.contains(*path) == is_left_out));
+                let error = &paths[*own.first()?];
+                let (name, what) = match is_left_out {
+                    true if own.len() == 1 => (format!("{since} left out"), "is no longer saved"),
+                    true => (format!("{since} left out"), "are no longer saved"),
+                    false => (since.to_string(), "could not be read"),
+                };
+                let text = format!("{} {what} ({error})", named(own.into_iter()));
+                Some(Group { is_left_out, ..group(&name, text, false) })
+            })
         });
         let changed = self.changed.iter().map(move |(area, paths)| {
             group(area, format!("{} changed during the backup", named(paths.iter())), true)
@@ -158,7 +181,7 @@ mod tests {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         for night in 0..100 {
-            found.push(Gap { path: format!("/{night}"), error: Some("denied".into()) });
+            found.push(Gap { path: format!("/{night}"), error: Some("denied".into()), left_out: false });
             gaps = gaps.after(&found, &[], 2 * night);
             assert_eq!(gaps.groups().filter(|group| seen.insert(group.name.clone())).count(), 1);
             assert!(gaps.after(&found, &[], 2 * night + 1) == gaps && gaps.groups().count() <= GROUPS_MAX);

@@ -1,7 +1,9 @@
-//! Keeps a recovered job from running. A hold is an empty file in the state directory, which no restore
+//! Keeps a recovered job from running. A hold is a file in the state directory, which no restore
 //! overwrites, so an old copy of the file of jobs cannot lift it.
 
+use crate::output::text::count;
 use farshore_core::topology::Name;
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 pub(super) const DIR: &str = "holds";
@@ -38,5 +40,24 @@ impl Hold {
 
     pub(super) fn path(self, state: &Path, job: &Name) -> PathBuf {
         state.join(DIR).join(format!("{}-{job}", ["commands", "source"][self as usize]))
+    }
+}
+
+/// How the files that have outlived a machine differ from their last backup.
+#[derive(Serialize, Deserialize, Default)]
+pub(crate) struct Survivors {
+    pub newer: u64,
+    pub missing: u64,
+}
+
+impl Survivors {
+    /// Like [`Hold::describe`].
+    pub(super) fn describe(&self, job: &Name, restore: &str) -> (&'static str, String) {
+        let [newer, missing] = [self.newer, self.missing].map(|files| count(files, "file"));
+        let next = format!(
+            "since its last backup, {newer} changed and {missing} went. To go on with them as they are: farshore \
+             schedule resume {job}. To go back to the backup, which sets newer files aside: {restore}"
+        );
+        ("is paused, although its files have survived", next)
     }
 }

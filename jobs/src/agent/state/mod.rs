@@ -13,9 +13,9 @@ mod runs;
 
 pub(crate) use gaps::Gap;
 pub(crate) use heartbeat::Heartbeat;
-pub(crate) use hold::Hold;
+pub(crate) use hold::{Hold, Survivors};
 pub use requests::Request;
-pub(crate) use results::Failure;
+pub(crate) use results::{Failure, Results};
 pub(crate) use runs::Recorder;
 pub use runs::{Kind, Run, RunRecords, RunResult};
 pub use store::{Memory, Store, is_claimed};
@@ -23,11 +23,11 @@ pub use store::{Memory, Store, is_claimed};
 use super::config::{ConfigFile, Job};
 use crate::exit::Exit;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
 use farshore_sdk::files;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::home::Defaults;
-use results::Results;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use store::Record;
 
 /// Its mtime is when `agent run --once` last checked the cluster.
@@ -113,8 +113,38 @@ impl JobState<'_> {
     }
 
     pub(crate) fn place(self, hold: Hold) -> Result<(), Exit> {
+        self.write_marker(&hold.path(self.dir, self.job.id()), "")
+    }
+
+    fn write_marker(self, path: &Path, text: &str) -> Result<(), Exit> {
         files::make_dir(&self.dir.join(hold::DIR))?;
-        files::write(&hold.path(self.dir, self.job.id()), "", false)
+        files::write(path, text, false)
+    }
+
+    /// Adds to the hold on its source that most of its files are still there.
+    pub(crate) fn note_survivors(self, survivors: &Survivors) -> Result<(), Exit> {
+        self.write_marker(
+            &Hold::Source.path(self.dir, self.job.id()),
+            &serde_json::to_string(survivors).map_err(Exit::failure)?,
+        )
+    }
+
+    fn survivors(self) -> Option<Survivors> {
+        let text = files::read(&self.hold()?.path(self.dir, self.job.id())).ok()?;
+        serde_json::from_str(&text).ok()
+    }
+
+    fn given_up_path(self) -> PathBuf {
+        self.dir.join(hold::DIR).join(format!("dropped-{}", self.job.id()))
+    }
+
+    /// Records that the user gives up what a snapshot has left out. That has no effect once the job has a newer one.
+    pub(crate) fn give_up(self, snapshot: &str) -> Result<(), Exit> {
+        self.write_marker(&self.given_up_path(), snapshot)
+    }
+
+    pub(crate) fn given_up(self) -> Option<SnapshotId> {
+        files::read(&self.given_up_path()).ok()?.parse().ok()
     }
 
     pub(crate) fn lift(self, hold: Hold) -> Result<(), Exit> {
@@ -127,13 +157,16 @@ impl JobState<'_> {
         }
     }
 
-    /// Whether a restore would end its pause.
+    /// Whether a restore is what should end its pause.
     pub fn waits_for_files(self) -> bool {
-        self.job.has_files() && self.hold() == Some(Hold::Source)
+        self.job.has_files() && self.hold() == Some(Hold::Source) && self.survivors().is_none()
     }
 
     /// What it waits for after a recovery, and the next step.
     pub fn describe_hold(self) -> Option<(&'static str, String)> {
+        if let Some(survivors) = self.survivors() {
+            return Some(survivors.describe(&self.job.name, &self.restore_command()));
+        }
         Some(self.hold()?.describe(&self.job.name, self.job.has_files().then(|| self.restore_command())))
     }
 

@@ -33,10 +33,8 @@ pub struct Results {
     pub stalled_ms: Option<u64>,
     /// When the source last collapsed, and in which snapshot.
     pub collapsed: Option<(u64, String)>,
-    /// The snapshots that still need the tag of their run's result, with that tag.
+    /// The snapshots that still need the tag of their run's result, with that tag. Only those below level 14 do.
     pub untagged: BTreeMap<String, String>,
-    /// Whether a run has failed since the last success, and its snapshot could not be tagged.
-    pub was_tag_refused: bool,
     /// Whether its hooks were seen to attach or detach a store.
     pub attaches_stores: bool,
 }
@@ -91,11 +89,6 @@ impl Results {
                 .collect(),
             ..Results::new(now_ms)
         }
-    }
-
-    /// Whether the snapshot of a failed or killed run still needs its tag.
-    pub(crate) fn awaits_failed_tag(&self) -> bool {
-        self.untagged.values().any(|tag| Some(&**tag) == BackupResult::Failed.tag())
     }
 
     /// Records that the agent ended during a backup.
@@ -155,11 +148,15 @@ impl Results {
             "fix that, or count it as normal with `farshore schedule accept {name}`; then run it again: \
              farshore schedule run {name}"
         );
+        let decide = format!(
+            "if that is not intended, undo it and run the job again; otherwise give that up with `farshore schedule \
+             drop {name}`. Until then its last snapshot stays"
+        );
         let gaps = self.gaps.groups().map(|group| {
             let mut finding = subject.finding(
                 Code::JobIncomplete,
                 &format!("made an incomplete backup: {}", group.text),
-                &next,
+                if group.is_left_out { &decide } else { &next },
             );
             (finding.instance, finding.is_intermittent) = (group.name, group.is_intermittent);
             finding

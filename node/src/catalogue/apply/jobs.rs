@@ -4,8 +4,10 @@ use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::Outcome;
+use farshore_core::__private::confirm;
 use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved, Refusal, Reply};
 use farshore_core::id::RepoId;
+use farshore_core::level::LEVEL_CONFIRMED_RUNS;
 use farshore_core::limits::{JOB_RUN_MS_MAX, JOBS_MAX, JOBS_PER_REPO_MAX};
 use farshore_core::topology::Name;
 
@@ -47,6 +49,12 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
         JobReport::Saved { run, snapshot } => {
             (job.run, job.failed) = (other(&run), None);
             job.saved = Some(JobSaved { at_ms: now, snapshot });
+            if tx.state.level >= LEVEL_CONFIRMED_RUNS
+                && let Some(mut row) = tx.get::<Snapshots>(&(repo, snapshot))?
+                && confirm(&mut row, name.as_str())
+            {
+                tx.put::<Snapshots>(&(repo, snapshot), &row)?;
+            }
         }
         JobReport::Failed { run, code } => {
             job.run = other(&run);

@@ -4,10 +4,10 @@
 use crate::maintain::context::NodeContext;
 use crate::raft::types::{Entry, EntryPayload};
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, RepoChange};
+use farshore_core::catalogue::{Command, JobReport, RepoChange};
 
 /// Whether the command's reply promises something that must outlast the replicas. The steps of a
-/// running backup do not, nor do reports.
+/// running backup do not, nor do reports, except the one that confirms a snapshot.
 pub(crate) fn is_awaited(command: &Command) -> bool {
     match command {
         Command::CommitSnapshot { snapshot, .. } => !snapshot.label.partial,
@@ -18,7 +18,8 @@ pub(crate) fn is_awaited(command: &Command) -> bool {
         | Command::EndMigration { .. }
         | Command::SetUpkeep { .. }
         | Command::Grant { .. }
-        | Command::Revoke { .. } => true,
+        | Command::Revoke { .. }
+        | Command::ReportJob { report: JobReport::Saved { .. }, .. } => true,
         _ => false,
     }
 }

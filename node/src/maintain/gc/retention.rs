@@ -5,9 +5,9 @@
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
-use crate::plan::{candidate, plan_retention};
+use crate::plan::candidate;
 use crate::worker::WorkFailed;
-use farshore_core::__private::{fallback_of, mark_unconfirmed, unconfirmed_since};
+use farshore_core::__private::{Planner, unconfirmed_since};
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
@@ -40,21 +40,20 @@ impl RetentionEnforcer {
             *before != settings || now_ms >= at_ms.saturating_add(RETENTION_RECHECK_MS)
         });
         let is_repaired = view.counts().under_target == 0 && self.waiting.contains(&repo);
-        let jobs = Vec::from_iter(view.jobs()?.into_iter().filter(|(of, _)| *of == repo).map(|(_, job)| job));
+        let jobs = view.jobs_of(repo)?;
         let unconfirmed = Vec::from_iter(jobs.iter().filter_map(unconfirmed_since));
         let is_confirmed = self.deferred.get(&repo).into_iter().flatten().any(|ms| !unconfirmed.contains(ms));
         if !is_due && !is_repaired && !is_confirmed {
             return Ok(());
         }
         let mut candidates = candidates(&view, repo, &settings)?;
-        mark_unconfirmed(&mut candidates, &jobs);
         if now_ms < view.time_ms() {
             // A snapshot whose date may be wrong must not push others out.
             candidates.retain(|candidate| candidate.committed_ms <= now_ms);
         }
-        match plan_retention(policy, now_ms, &candidates) {
-            Ok(mut due) => {
-                due.retain(|id| !jobs.iter().any(|job| fallback_of(job) == Some(*id)));
+        match policy.parse() {
+            Ok(policy) => {
+                let mut due = Planner::of_labels(candidates, &jobs).plan(&policy, now_ms).leaving();
                 let kept = snapshots_to_keep(ctx, repo, &due).await?;
                 due.retain(|id| !kept.contains_key(id));
                 forget(ctx, repo, &due).await?;

@@ -433,14 +433,14 @@ pub(super) const TABLE: [Entry; 48] = [
         about: About {
             name: "JOB_INCOMPLETE",
             severity: Severity::Warn,
-            meaning: "The last run of a job saved a snapshot, but some paths could not be read or \
-                changed while they were read.",
+            meaning: "The last run of a job saved a snapshot, but some paths could not be read, \
+                changed while they were read, or were saved before and are now left out.",
             metrics: &["jobs.incomplete"],
             command: "farshore agent status",
         },
         advice: "On the job's machine, `farshore status` names the paths. Make them readable, \
             dump or stop the program that writes them, or accept them with `farshore \
-            schedule accept JOB`.",
+            schedule accept JOB`. `farshore schedule drop JOB` gives up those that are left out.",
     },
     Entry {
         code: Code::JobStalled,

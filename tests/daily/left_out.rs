@@ -1,0 +1,170 @@
+//! What the commands say and do when files leave a job, or are about to be replaced. `tests/life/account/`
+//! draws the causes.
+
+use crate::client::notifications::Receiver;
+use crate::harness::home::{Home, STORES};
+use crate::harness::runner::{failed, passed};
+use farshore_client::testing::skip;
+use std::fs;
+use std::process::Command;
+
+fn snapshots(home: &Home) -> usize {
+    home.json(&["snapshots"]).as_array().unwrap().len()
+}
+
+#[test]
+fn what_an_ignore_file_takes_from_a_job_is_reported_once_and_stays_until_it_is_dropped() {
+    let home = Home::set_up(&STORES);
+    let hook = Receiver::start();
+    home.write("source/thesis/text", "text");
+    let notify = format!("--notify={}/json", hook.url);
+    home.ok(&["schedule", "source", "--no-timer", "--git-ignore", "--keep-last=1", &notify]);
+    home.ok(&["schedule", "run"]);
+    home.fails(&["schedule", "drop"], 1, "has left out nothing");
+    home.write("source/thesis/.gitignore", "*");
+    for _ in 0..2 {
+        assert!(home.text(&["schedule", "run"]).contains("text is no longer saved (an ignore file"));
+    }
+    assert_eq!((hook.changes("JOB_INCOMPLETE").len(), snapshots(&home)), (1, 2));
+    assert!(home.text(&["status"]).contains("farshore schedule drop source"));
+    home.fails(&["restore", "--all", "--target=back"], 3, "older: ");
+
+    assert!(home.ok(&["schedule", "drop"]).contains("thesis/text"));
+    home.write("source/thesis/new", "never saved");
+    home.ok(&["schedule", "run"]);
+    assert_eq!((home.results("source").pop().unwrap(), snapshots(&home)), ("good".into(), 1));
+    home.ok(&["restore", "--all", "--target=back"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_change_of_the_job_says_what_it_drops_and_a_change_of_its_exclude_file_is_reported() {
+    let home = Home::set_up(&STORES);
+    ["source/private/diary", "source/old/letter", "source/tax/form"]
+        .iter()
+        .for_each(|name| home.write(name, "x"));
+    home.write("excludes", "*.tmp");
+    home.ok(&["schedule", "source", "--no-timer", "--exclude=private", "--exclude-file=excludes"]);
+    home.ok(&["schedule", "run"]);
+    let said = home.ok(&["schedule", "--name=source", "--no-timer", "--exclude=old"]);
+    assert!(
+        said.contains("no longer excluded: private") && said.contains("source/old (1 file, 1 B)"),
+        "{said}"
+    );
+    home.ok(&["schedule", "run"]);
+    home.ok(&["restore", "--all", "--target=back"]);
+    home.write("excludes", "tax");
+    assert!(home.text(&["schedule", "run"]).contains("source/tax is no longer saved (an exclude file"));
+    assert_eq!(home.results("source"), ["good", "good", "incomplete"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn another_file_system_at_the_same_place_shows_no_deletion() {
+    let home = Home::set_up(&STORES);
+    let run_with = |disk: &str, script: &str| {
+        let mut command = home.enter(Command::new("unshare"));
+        let script = format!("mount --bind {disk} source/photos && {script}");
+        command.args(["--map-current-user", "--keep-caps", "--mount", "sh", "-c", &script]);
+        command.arg(env!("CARGO_BIN_EXE_farshore")).output()
+    };
+    ["disk/wedding", "disk/cat", "other/cat", "other/dog", "source/photos/hidden"]
+        .iter()
+        .for_each(|name| home.write(name, "x"));
+    if !run_with("disk", "true").is_ok_and(|output| output.status.success()) {
+        return skip("no user namespaces");
+    }
+    home.ok(&["schedule", "source", "--no-timer", "--keep-last=1"]);
+    for disk in ["disk", "other", "other"] {
+        passed(run_with(disk, "\"$0\" schedule run").unwrap());
+        home.wait_until_stopped();
+    }
+    assert_eq!(home.results("source"), ["good", "incomplete", "incomplete"]);
+    home.fails(&["restore", "--all", "--target=back"], 3, "photos/wedding: from snapshot");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_job_with_the_name_of_a_removed_one_expires_only_its_own_snapshots() {
+    let home = Home::set_up(&STORES);
+    ["old/data/file", "new/data/file"].iter().for_each(|name| home.write(name, "x"));
+    for (path, keep) in [("old/data", "--keep-last=9"), ("new/data", "--keep-last=1")] {
+        home.ok(&["schedule", path, "--no-timer", keep]);
+        (0..3).for_each(|_| _ = home.ok(&["schedule", "run", "data"]));
+        home.ok(&["schedule", "remove", "data"]);
+    }
+    assert_eq!(snapshots(&home), 3 + 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_recovery_notices_surviving_files_and_a_restore_keeps_the_newer_ones() {
+    let home = Home::set_up(&STORES);
+    ["source/thesis", "source/touched"].iter().for_each(|name| home.write(name, "chapter 1"));
+    home.ok(&["schedule", "source", "--no-timer"]);
+    home.ok(&["schedule", "run"]);
+    home.write("source/thesis", "chapter 2");
+    home.write("source/touched", "chapter 1");
+    fs::remove_file(home.path(".config/farshore/agent.toml")).unwrap();
+    fs::remove_dir_all(home.path(".local/state")).unwrap();
+    let said = home.text(&["schedule", "recover", "--no-timer", "--yes"]);
+    assert!(said.contains("its files have survived") && !said.contains("Next:"), "{said}");
+
+    let read = |name: &str| fs::read_to_string(home.path(name)).ok();
+    assert!(home.text(&["restore", "--all", "--target=/"]).contains("newer than their backup (1)"));
+    home.write("source/thesis", "chapter 3");
+    home.ok(&["restore", "--all", "--target=/", "--in-place"]);
+    let kept = ["thesis", ".farshore-newer/thesis", ".farshore-newer/2-thesis"]
+        .map(|name| read(&format!("source/{name}")).unwrap());
+    assert_eq!(kept, ["chapter 1", "chapter 2", "chapter 3"]);
+    home.write("source/thesis", "chapter 4");
+    home.ok(&["restore", "--all", "--target=/", "--overwrite=always"]);
+    assert_eq!(fs::read_dir(home.path("source/.farshore-newer")).unwrap().count(), 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn delete_spares_what_the_same_exclude_has_left_out_of_the_backup() {
+    let home = Home::set_up(&STORES);
+    let source = home.path("source").display().to_string();
+    for pattern in
+        [&format!("{source}/private"), "source/private", "private", &format!("{source}/*/only-copy")]
+    {
+        ["source/private/only-copy", "source/extra"].iter().for_each(|name| home.write(name, "x"));
+        home.ok(&["backup", &source, "--exclude", pattern, "--exclude=extra"]);
+        home.ok(&[
+            "restore",
+            &format!("latest:{source}"),
+            "--target",
+            &source,
+            "--delete",
+            "--exclude",
+            pattern,
+        ]);
+        assert!(
+            home.path("source/private/only-copy").exists() && !home.path("source/extra").exists(),
+            "{pattern}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_list_reaches_every_depth_and_a_restore_lists_what_it_cannot_account_for() {
+    let home = Home::set_up(&STORES);
+    ["source/top.odt", "source/a/plan.odt", "source/a/b/tax.odt"]
+        .iter()
+        .for_each(|name| home.write(name, "x"));
+    home.write("list", format!("{}/**/*.odt", home.path("source").display()));
+    home.ok(&["backup", "--files-from=list"]);
+    assert_eq!(home.json(&["snapshots"])[0]["paths"].as_array().unwrap().len(), 3);
+
+    home.back_up();
+    home.ok(&["backup", "source", "--exclude=file"]);
+    let output = home.run(&["restore", "--all", "--target=back"]);
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    failed(output, 3, "left-out: ");
+    let (_, advice) = said.lines().find_map(|line| line.split_once("to get that: farshore ")).unwrap();
+    home.ok(&Vec::from_iter(advice.split(' ').map(|word| word.trim_matches('\''))));
+    assert_eq!(fs::read_to_string(home.path("DIRECTORY/file")).unwrap(), "first");
+}
