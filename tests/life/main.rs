@@ -1,7 +1,9 @@
-//! A seeded model of a user's life. `story` draws what happens, `oracle` says what must come back, and
-//! either the library's planner or the real command has to agree.
+//! Seeded models of a user's life. In the exact one, `story` draws what happens, `oracle` says what must come
+//! back, and either the library's planner or the real command has to agree. `account` draws far more accidents,
+//! and checks only that no file disappears in silence.
 #![expect(clippy::disallowed_methods, reason = "tests use the real machine")]
 
+mod account;
 mod command;
 mod oracle;
 mod planner;
@@ -15,24 +17,31 @@ use std::sync::Mutex;
 use world::Product;
 
 /// `FARSHORE_LIFE_START` and `FARSHORE_LIFE_SEEDS` choose other seeds.
-fn live<P: Product>(seeds: u64, steps: usize, product: impl Fn() -> P + Sync) {
+fn for_each_seed(seeds: u64, play: impl Fn(u64) + Sync) {
     let setting = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
     let start = setting("FARSHORE_LIFE_START", 0);
     let seeds = Mutex::new(start..start + setting("FARSHORE_LIFE_SEEDS", seeds));
     let failed = Mutex::new(Vec::new());
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
-            let mut life = story::Life::new(seed, product());
-            if catch_unwind(AssertUnwindSafe(|| life.run(steps))).is_err() {
-                println!("seed {seed}:\n  {}", life.log.join("\n  "));
+            if catch_unwind(AssertUnwindSafe(|| play(seed))).is_err() {
                 failed.lock().unwrap().push(seed);
-            } else if !P::IS_SIMULATED {
-                println!("seed {seed} has passed:\n  {}", life.log.join("\n  "));
             }
         }
     };
     std::thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(work)));
-    assert_eq!(*failed.lock().unwrap(), [0; 0], "these seeds have failed");
+    assert_eq!(*failed.lock().unwrap(), [0; 0], "these seeds have failed; run one alone to read its story");
+}
+
+fn live<P: Product>(seeds: u64, steps: usize, product: impl Fn() -> P + Sync) {
+    for_each_seed(seeds, |seed| {
+        let mut life = story::Life::new(seed, product());
+        let lived = catch_unwind(AssertUnwindSafe(|| life.run(steps)));
+        if lived.is_err() || !P::IS_SIMULATED {
+            println!("seed {seed}:\n  {}", life.log.join("\n  "));
+        }
+        lived.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    });
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// Whether a path is part of the machine. `None` where a script's manual backups may have split a tree.
+    /// Whether a path is part of the machine. `None` where a manual backup has named what a newer one excludes.
     fn is_wanted(&self, newest_first: &[&Backup], path: &str) -> Option<bool> {
         let last_run = newest_first.iter().find(|one| one.task.job.is_some()).map(|one| one.number);
         let mut seen = BTreeSet::new();
@@ -67,7 +67,7 @@ impl Oracle {
                 && one.task.source_of(path).is_some_and(|source| !newest.task.covers(source))
         };
         match newest.task.covers(path) {
-            false if newest.task.job.is_none() && around.any(has_part) => None,
+            false if around.any(has_part) => None,
             covers => Some(covers),
         }
     }
@@ -79,7 +79,9 @@ impl Oracle {
         let is_readable = |one: &Backup| !(is_from_drawer && one.is_weak);
         let readable = Vec::from_iter(all.iter().copied().filter(|one| is_readable(one)));
         let is_accepted = all.iter().find(|one| one.task.covers(DEEP)).is_some_and(|one| one.task.accepts);
-        let mut may_warn = readable.len() < all.len();
+        let is_later =
+            |one: &Backup| one.task.job.is_some() && all.iter().all(|then| then.task.id() != one.task.id());
+        let mut may_warn = readable.len() < all.len() || self.backups.iter().any(is_later);
         for path in &Vec::from_iter(all_paths()) {
             let got = restored.files.get(path);
             let is_wanted = self.is_wanted(&all, path);
@@ -88,6 +90,8 @@ impl Oracle {
             may_warn |= is_wanted != Some(false) && is_in_doubt(&all, path);
             if !is_wanted.unwrap_or(got.is_some()) {
                 assert_eq!(got, None, "{path} is mixed in");
+                // The other model checks that it is listed where it must be.
+                may_warn |= readable.iter().any(|one| one.saw(path) && one.world.files.contains_key(path));
                 continue;
             }
             assert_eq!(

@@ -1,12 +1,12 @@
 //! Draws the events of one life, and has the oracle check each.
 
 use crate::oracle::{Backup, Oracle};
-use crate::world::{DEEP, Mishap, Product, SOURCES, Task, World, all_paths, is_in};
+use crate::world::{DEEP, Dice, Mishap, Product, SOURCES, Task, World, all_paths, is_in};
 
 pub struct Life<P> {
     product: P,
     oracle: Oracle,
-    dice: blake3::OutputReader,
+    dice: Dice,
     world: World,
     jobs: Vec<Task>,
     day: u64,
@@ -18,7 +18,7 @@ pub struct Life<P> {
 
 impl<P: Product> Life<P> {
     pub fn new(seed: u64, product: P) -> Self {
-        let dice = blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof();
+        let dice = Dice::new(seed);
         let world = World { files: all_paths().zip(1..).collect(), ..World::default() };
         Life {
             product,
@@ -33,41 +33,31 @@ impl<P: Product> Life<P> {
         }
     }
 
-    fn roll(&mut self, sides: usize) -> usize {
-        let mut bytes = [0; 2];
-        self.dice.fill(&mut bytes);
-        usize::from(u16::from_le_bytes(bytes)) % sides
-    }
-
-    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.roll(choices.len())].clone()
-    }
-
     fn next(&mut self) -> u64 {
         self.serial += 1;
         self.serial
     }
 
     fn task(&mut self) -> Task {
-        let mut paths = Vec::from_iter((0..self.pick(&[1, 1, 2])).map(|_| self.pick(&SOURCES)));
+        let mut paths = Vec::from_iter((0..self.dice.pick(&[1, 1, 2])).map(|_| self.dice.pick(&SOURCES)));
         paths.sort();
         paths.dedup();
-        let exclude = self.pick(&[None, None, Some("x.tmp"), Some("sub"), Some("disk"), Some("deep")]);
-        Task { job: None, paths, exclude, accepts: self.roll(4) == 0, keep: 1 + self.roll(2) }
+        let exclude = self.dice.pick(&[None, None, Some("x.tmp"), Some("sub"), Some("disk"), Some("deep")]);
+        Task { job: None, paths, exclude, accepts: self.dice.roll(4) == 0, keep: 1 + self.dice.roll(2) }
     }
 
     pub fn run(&mut self, steps: usize) {
-        if self.roll(2) == 0 {
+        if self.dice.roll(2) == 0 {
             self.back_up_by_hand();
         }
         self.add_job();
         for _ in 0..steps {
             self.mishap(&[Mishap::NewKey, Mishap::SecondMachine, Mishap::LostStore], 12);
             self.event();
-            self.day += if P::IS_SIMULATED { self.pick(&[1, 1, 1, 20]) } else { 0 };
-            let job = self.pick(&self.jobs.clone());
+            self.day += if P::IS_SIMULATED { self.dice.pick(&[1, 1, 1, 20]) } else { 0 };
+            let job = self.dice.pick(&self.jobs.clone());
             self.back_up(&job);
-            if self.roll(4) == 0 {
+            if self.dice.roll(4) == 0 {
                 self.restore();
             }
         }
@@ -75,8 +65,8 @@ impl<P: Product> Life<P> {
     }
 
     fn event(&mut self) {
-        let at = self.roll(self.jobs.len());
-        match self.roll(16) {
+        let at = self.dice.roll(self.jobs.len());
+        match self.dice.roll(16) {
             0 | 1 => self.back_up_by_hand(),
             2 | 3 if self.jobs.len() < 3 => self.add_job(),
             4 if self.jobs.len() > 1 => {
@@ -89,7 +79,7 @@ impl<P: Product> Life<P> {
             8 => self.product.rename_host(),
             9 | 10 => {
                 self.world.unreadable =
-                    self.pick(&[None, None, Some(DEEP), Some("/top/a/sub"), Some("/top/a/doc")])
+                    self.dice.pick(&[None, None, Some(DEEP), Some("/top/a/sub"), Some("/top/a/doc")])
             }
             11 => self.world.is_disk_away ^= true,
             12 if P::IS_SIMULATED => self.world.busy = self.world.busy.xor(Some("/top/b/log")),
@@ -113,7 +103,7 @@ impl<P: Product> Life<P> {
     fn mishap(&mut self, choices: &[Mishap], sides: usize) {
         if !P::IS_SIMULATED
             && !self.world.is_store_away
-            && let Some(mishap) = choices.get(self.roll(sides))
+            && let Some(mishap) = choices.get(self.dice.roll(sides))
         {
             self.log.push(format!("{mishap:?}"));
             self.product.meet(*mishap);
@@ -135,7 +125,7 @@ impl<P: Product> Life<P> {
 
     fn work(&mut self) {
         for path in all_paths() {
-            match self.roll(8) {
+            match self.dice.roll(8) {
                 _ if path.ends_with("log") && !is_in(&path, DEEP) => {}
                 0 | 1 => {}
                 2 => {
@@ -147,7 +137,7 @@ impl<P: Product> Life<P> {
             let version = self.next();
             self.world.files.insert(path, version);
         }
-        if self.roll(8) == 0 {
+        if self.dice.roll(8) == 0 {
             self.world.files.retain(|path, _| !is_in(path, DEEP));
         }
     }
@@ -184,7 +174,7 @@ impl<P: Product> Life<P> {
     }
 
     fn restore(&mut self) {
-        let at = self.roll(2 * self.oracle.backups.len());
+        let at = self.dice.roll(2 * self.oracle.backups.len());
         let before = self.oracle.backups.get(at + 1).map(|one| one.number);
         let is_from_drawer = before.is_none() && self.world.is_store_away;
         self.log.push(format!("restore before={before:?} drawer={is_from_drawer}"));
@@ -196,7 +186,7 @@ impl<P: Product> Life<P> {
     fn lose_machine(&mut self) {
         self.mishap(&[Mishap::Fire], 2);
         self.mishap(&[Mishap::OtherUser], 2);
-        let is_fresh = self.roll(2) == 0;
+        let is_fresh = self.dice.roll(2) == 0;
         self.log.push(format!("the machine is lost; fresh={is_fresh}"));
         let files = all_paths().filter(|_| is_fresh).map(|path| (path, 0)).collect();
         let mut restored = self.product.recover(&World { files, ..World::default() });

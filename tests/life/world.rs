@@ -14,6 +14,24 @@ pub const NAMES: [&str; 3] = ["log", "doc", "x.tmp"];
 /// The version of each file.
 pub type Files = BTreeMap<String, u64>;
 
+pub struct Dice(blake3::OutputReader);
+
+impl Dice {
+    pub fn new(seed: u64) -> Self {
+        Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof())
+    }
+
+    pub fn roll(&mut self, sides: usize) -> usize {
+        let mut bytes = [0; 2];
+        self.0.fill(&mut bytes);
+        usize::from(u16::from_le_bytes(bytes)) % sides
+    }
+
+    pub fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.roll(choices.len())].clone()
+    }
+}
+
 pub fn all_paths() -> impl Iterator<Item = String> {
     SOURCES.into_iter().chain([DEEP]).flat_map(|dir| NAMES.map(|name| format!("{dir}/{name}")))
 }
