@@ -38,7 +38,8 @@ pub struct RestoreArgs {
     /// A block device or an NBD address takes the image SNAPSHOT:PATH
     #[arg(short, long, value_name = "DIR")]
     pub target: PathBuf,
-    /// When to overwrite existing files [default: always; with --resume, if-changed]
+    /// When to overwrite existing files [default: always; with --resume, if-changed]. Unless this is given, --all
+    /// keeps newer files in .farshore-newer
     #[arg(long, value_enum, value_name = "WHEN")]
     pub overwrite: Option<OverwriteMode>,
     /// Delete entries in restored directories that are not in the snapshot

@@ -343,7 +343,7 @@ impl Root {
         io::Error::new(
             error.kind(),
             format!(
-                "a symbolic link is in the way of a directory: remove it, or restore through it with: {command}"
+                "a symbolic link is in the way of a directory: move it elsewhere, or restore through it with: {command}"
             ),
         )
     }

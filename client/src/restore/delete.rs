@@ -3,7 +3,7 @@
 
 use super::guard::Guard;
 use super::plan::{After, Before, Window};
-use super::write::Writer;
+use super::write::{NEWER_DIR, Writer};
 use crate::error::{Error, Result};
 use crate::files::{RelPath, Target};
 use crate::format::{ChunkSource, DirIter};
@@ -267,9 +267,11 @@ impl Deleter<'_> {
     }
 
     /// Patterns start at the restore root, but the backup's own exclude patterns start at `/`. Either spares a path.
+    /// So does having been set aside by an earlier restore.
     fn is_selected(&self, path: &RelPath) -> bool {
         let depth = names(self.root).count();
         self.select.admits(path)
+            && path.parts().all(|name| name != NEWER_DIR.as_bytes())
             && self.saved_at(path).is_some_and(|saved| !self.select.excludes_below(&saved, depth))
     }
 

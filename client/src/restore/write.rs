@@ -192,9 +192,10 @@ impl<'a> Writer<'a> {
     /// Creates symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
         for step in steps {
+            let link = if let Before::Symlink(_, target, _) = &step { Some(&target[..]) } else { None };
             if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = &step
                 && !self.keeps(overwrite, path, meta.mtime).await
-                && !self.make_way(path, None, meta).await
+                && !self.make_way(path, None, link, meta).await
             {
                 continue;
             }
@@ -284,10 +285,10 @@ impl<'a> Writer<'a> {
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::IsADirectory => {
-            "a directory is in the way: remove it, or use --delete with one snapshot, which keeps excluded contents".into()
+            "a directory is in the way: move it elsewhere, since no backup may have it. --delete with one snapshot deletes it, and all else that the snapshot lacks".into()
         }
         io::ErrorKind::NotADirectory if error.get_ref().is_none() => {
-            "a file or link is in the way of a directory: remove it. Within the saved paths, --delete with one snapshot does that"
+            "a file or link is in the way of a directory: move it elsewhere, since no backup may have it. Within the saved paths, --delete with one snapshot deletes it, and all else that the snapshot lacks"
                 .into()
         }
         _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file, and --sparse none for its zeros"),

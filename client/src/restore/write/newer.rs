@@ -39,7 +39,15 @@ impl Newer {
 }
 
 impl Writer<'_> {
-    /// Whether an existing entry is a file with data that may differ from its backup, and is newer than that.
+    /// The target of an existing symbolic link.
+    async fn link_at(&self, path: &RelPath) -> Option<Vec<u8>> {
+        let newer = self.newer.as_ref()?;
+        let path = newer.dir.join(os::from_bytes(path.as_bytes()));
+        let target = compute(&*newer.compute, move || path.read_link()).await.ok()?;
+        Some(target.into_os_string().into_encoded_bytes())
+    }
+
+    /// Whether an existing entry is a link or a file with data that may differ from its backup, and is newer.
     pub(super) async fn is_newer(
         &self,
         path: &RelPath,
@@ -48,14 +56,20 @@ impl Writer<'_> {
         saved: &Meta,
     ) -> bool {
         let Some(newer) = &self.newer else { return false };
-        existing.file.is_some_and(|size| size > 0)
-            && (existing.file, existing.mtime) != (size, saved.mtime)
+        (existing.file, existing.mtime) != (size, saved.mtime)
+            && (existing.file > Some(0) || self.link_at(path).await.is_some())
             && newer.includes(path, existing, saved).await
     }
 
     /// Keeps what a link or a special file would replace, if it is newer. Returns whether it may be replaced.
-    pub(super) async fn make_way(&mut self, path: &RelPath, size: Option<u64>, saved: &Meta) -> bool {
-        if self.newer.is_none() {
+    pub(super) async fn make_way(
+        &mut self,
+        path: &RelPath,
+        size: Option<u64>,
+        link: Option<&[u8]>,
+        saved: &Meta,
+    ) -> bool {
+        if self.newer.is_none() || link.is_some() && self.link_at(path).await.as_deref() == link {
             return true;
         }
         match self.look(path).await {
