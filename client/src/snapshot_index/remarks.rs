@@ -4,7 +4,8 @@ use super::holds::{Suspect, fork, suspect};
 use super::layer::{Cause, Layer, Role, View};
 use super::merge::node_at;
 use super::stack::{Choice, OpenGap, by_series, last_with_a_path};
-use super::{Saved, SnapshotIndex, machine_of, source_of};
+use super::{COMMIT_DELAY_MS_MAX, Saved, SnapshotIndex, machine_of, source_of};
+use crate::format::scope::SourceKind;
 use crate::format::{ChunkSource, Node};
 use crate::paths::{PathMap, overlap};
 use farshore_core::id::SnapshotId;
@@ -223,6 +224,23 @@ pub(super) fn of_later(then: &[&Saved], now: &[&Saved], before_ms: u64) -> Vec<R
         }
     }
     remarks
+}
+
+/// A snapshot from before a time by its date, although the machine's clock had passed that time by then. Either
+/// may have been wrong. A clock that later backups have never caught up with was ahead.
+pub(super) fn of_clock(id: SnapshotId, newest_first: &[&Saved], before_ms: u64) -> Vec<Remark> {
+    let dated = Vec::from_iter(newest_first.iter().filter(|one| one.scope.kind != SourceKind::Unknown));
+    let Some(at) = dated.iter().position(|one| one.snapshot.id == id) else { return Vec::new() };
+    let passed_ms = before_ms.max(dated[at].date_ms.saturating_add(COMMIT_DELAY_MS_MAX));
+    let reached_ms = dated.iter().take(2).map(|one| one.info().time_ms).max().unwrap_or(0);
+    if !dated[at..].iter().any(|one| (passed_ms..=reached_ms).contains(&one.info().time_ms)) {
+        return Vec::new();
+    }
+    let text = format!(
+        "may be from after that time, because a clock was wrong; for the state before it, use --before {}",
+        id.short()
+    );
+    about(RemarkKind::Suspect, dated[at], &text)
 }
 
 /// Two installations with one name have run the same job, or the same file of jobs on the same paths.

@@ -182,6 +182,9 @@ impl SnapshotIndex {
             index.to_mut().saved.retain(|one| one.began_ms() < before_ms);
         }
         let machine = match Vec::from_iter(index.machines(&wanted.filter))[..] {
+            [] if !self.machines(&wanted.filter).is_empty() => {
+                return Err(Error::Invalid("no snapshot matches: all are from after that time".into()));
+            }
             [] => {
                 let known = Vec::from_iter(self.machines(&Filter::default())).join(", ");
                 let hint = if known.is_empty() { "" } else { "; the machines are: " };
@@ -208,10 +211,6 @@ impl SnapshotIndex {
                 state.remarks.extend(index.of_absent(&all));
             }
         }
-        if let Some(before_ms) = wanted.before_ms {
-            let later = self.select(&wanted.filter).into_iter().filter(|one| one.machine == machine);
-            state.remarks.extend(remarks::of_later(&all, &Vec::from_iter(later), before_ms));
-        }
         state.remarks.extend(remarks::of_namesakes(&all));
         for stack in split(&all) {
             // Each failure hides a path that was read, so this ends.
@@ -220,6 +219,14 @@ impl SnapshotIndex {
             {
                 let Some((id, path)) = at else { return Err(error) };
                 wanted.lost.entry(id).or_default().push(path);
+            }
+        }
+        if let Some(before_ms) = wanted.before_ms {
+            let now =
+                Vec::from_iter(self.select(&wanted.filter).into_iter().filter(|one| one.machine == machine));
+            state.remarks.extend(remarks::of_later(&all, &now, before_ms));
+            for part in &state.parts {
+                state.remarks.extend(remarks::of_clock(part.snapshot.id, &now, before_ms));
             }
         }
         state.finish();
@@ -288,6 +295,10 @@ impl LastState {
         let left_out = Box::pin(account.run(&layers)).await?;
         let mut unused = remarks::of_unused(stack, &layers, &used);
         unused.retain(|unused| left_out.iter().all(|remark| remark.snapshot != unused.snapshot));
+        // An older snapshot has that path, so it is not missing.
+        let is_listed =
+            |gap: &Remark| !gap.is_unsettled && left_out.iter().any(|remark| remark.path == gap.path);
+        self.remarks.retain(|gap| gap.kind != RemarkKind::Missing || !is_listed(gap));
         self.remarks.extend(left_out.into_iter().chain(unused));
         self.jobs.extend(
             stack
