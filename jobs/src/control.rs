@@ -153,7 +153,15 @@ pub fn drop_left_out(config: &ConfigFile, job: &Job) -> Result<Vec<String>, Exit
     let name = &job.name;
     match last {
         _ if paths.is_empty() => {
-            Err(Exit::failure(format!("the last backup of job {name} has left out nothing that the job had")))
+            let has_accepted = !ACCEPT.values(&job.flags).is_empty();
+            let rest = if has_accepted {
+                ", except perhaps accepted paths; to give those up, exclude them"
+            } else {
+                ""
+            };
+            Err(Exit::failure(format!(
+                "the last backup of job {name} has left out nothing that the job had{rest}"
+            )))
         }
         // The paths are those of the last run that has succeeded.
         Some(Run { snapshot_id: Some(id), exit_code: Some(exit::OK), .. }) => {

@@ -168,3 +168,31 @@ fn a_list_reaches_every_depth_and_a_restore_lists_what_it_cannot_account_for() {
     home.ok(&Vec::from_iter(advice.split(' ').map(|word| word.trim_matches('\''))));
     assert_eq!(fs::read_to_string(home.path("DIRECTORY/file")).unwrap(), "first");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_put_only_job_accounts_for_its_files_without_the_cache() {
+    let home = Home::set_up(&STORES);
+    home.write("source/thesis/text", "text");
+    home.ok(&["key", "add", "--put-only", "--new-key-file=put.key"]);
+    home.ok(&["schedule", "source", "--no-timer", "--git-ignore", "--key-file=put.key"]);
+    home.ok(&["schedule", "run"]);
+    home.write("source/.gitignore", "thesis");
+    for _ in 0..2 {
+        let _ = fs::remove_dir_all(home.path(".cache"));
+        assert!(home.text(&["schedule", "run"]).contains("thesis is no longer saved"));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_newer_link_is_kept_too_and_delete_spares_what_was_kept() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    fs::remove_file(home.path("source/file")).unwrap();
+    std::os::unix::fs::symlink("elsewhere", home.path("source/file")).unwrap();
+    home.ok(&["restore", "--all", "--target=/"]);
+    home.ok(&["restore", "latest", "--target=/", "--delete"]);
+    assert_eq!(fs::read_link(home.path("source/.farshore-newer/file")).unwrap().as_os_str(), "elsewhere");
+    assert_eq!(fs::read_to_string(home.path("source/file")).unwrap(), "first");
+}

@@ -92,6 +92,8 @@ pub struct JobRun {
     pub own_excludes: Option<Vec<Exclude>>,
     /// The files from which its other patterns come. A change in one is no change of the job.
     pub exclude_files: Vec<Vec<u8>>,
+    /// Where a put-only key keeps its record of the job's last snapshot. A cache could be deleted.
+    pub state_dir: Option<std::path::PathBuf>,
 }
 
 impl JobRun {

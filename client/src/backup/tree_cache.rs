@@ -58,16 +58,16 @@ impl TreeCache {
         group: &[u8; 16],
         cache: Option<&Path>,
     ) -> (Self, Option<String>) {
-        Self::open_first(host, keys, repo, &[*group], cache).await
+        Self::open_first(host, keys, repo, cache.map(|dir| (dir, *group)).as_slice()).await
     }
 
-    /// Like [`Self::open`], with the first of these names that has a cache. The new one gets the first name.
+    /// Like [`Self::open`], with the first of these directories and names that has a cache. The new one gets the
+    /// first place.
     pub(crate) async fn open_first(
         host: Host,
         keys: &PutKeys,
         repo: RepoId,
-        names: &[[u8; 16]],
-        cache: Option<&Path>,
+        places: &[(&Path, [u8; 16])],
     ) -> (Self, Option<String>) {
         let mut list = TreeCache {
             host,
@@ -76,13 +76,19 @@ impl TreeCache {
             last: None,
             last_scope: Scope::default(),
         };
-        let Some(cache) = cache else {
+        if places.is_empty() {
             return (
                 list,
                 Some("there is no cache directory for the list of unchanged files; set --cache-dir and leave out --no-cache".into()),
             );
-        };
-        let why = match list.load(cache, repo, names).await {
+        }
+        let mut loaded = Ok(false);
+        for (dir, name) in places {
+            if matches!(loaded, Ok(false)) {
+                loaded = list.load(dir, repo, name).await;
+            }
+        }
+        let why = match loaded {
             Ok(true) => None,
             Ok(false) => Some("there is no list of an earlier run on this machine".into()),
             Err(error) => Some(format!("the list of the last run cannot be used: {error}")),
@@ -95,7 +101,7 @@ impl TreeCache {
         cache.join(PUT_ONLY_DIR)
     }
 
-    async fn load(&mut self, cache: &Path, repo: RepoId, names: &[[u8; 16]]) -> Result<bool> {
+    async fn load(&mut self, cache: &Path, repo: RepoId, name: &[u8; 16]) -> Result<bool> {
         let failed = |e| Error::local(format!("open directory {}", cache.display()), e);
         // Use the fixed temporary name, so that the next backup replaces the leftover of a killed
         // one. Concurrent backups invalidate each other's cache, which only costs extra reading.
@@ -106,17 +112,10 @@ impl TreeCache {
             path = path.join(part.as_bytes()).expect("it is a plain name");
             dir.make_dir(&path).await.map_err(failed)?;
         }
-        let paths = Vec::from_iter(
-            names.iter().map(|name| path.join(hex(name).as_bytes()).expect("it is a plain name")),
-        );
-        let mut last = Ok(None);
-        for path in &paths {
-            if matches!(last, Ok(None)) {
-                last = self.read(&dir, path).await;
-            }
-        }
+        let path = path.join(hex(name).as_bytes()).expect("it is a plain name");
+        let last = self.read(&dir, &path).await;
         // Set the location even if the old cache is damaged, so that it gets replaced.
-        self.location = paths.into_iter().next().map(|path| (dir, path));
+        self.location.get_or_insert((dir, path));
         self.last = last?;
         Ok(self.last.is_some())
     }

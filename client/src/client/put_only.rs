@@ -12,7 +12,6 @@ use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
-use crate::format::scope::Origin;
 use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
@@ -68,15 +67,17 @@ impl PutOnly {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
-        let context = self.backup_context(options, extras.origin, source, cache, progress).await?;
+        let context = self.backup_context(options, extras, source, cache, progress).await?;
         let options = backup::without_cache(options, cache.map(Cache::new).as_ref());
+        let state = extras.job_run.and_then(|run| run.state_dir.as_deref());
+        let options = backup::without_cache(&options, state.map(Cache::new).as_ref());
         backup::run_with(&context, &options, extras, started).await
     }
 
     pub(crate) async fn backup_context(
         &self,
         options: &backup::Options,
-        origin: Option<&Origin>,
+        extras: backup::Extras<'_>,
         source: Arc<dyn Source>,
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
@@ -100,10 +101,11 @@ impl PutOnly {
         let keys = keys.ok_or_else(|| Error::corrupt("the key slot", "its public key is invalid"))?;
         let group = keys.group(&options.host_name, &options.paths);
         // A job accounts for its own last snapshot, whatever paths that had. No path is relative, as its id is.
-        let job = origin.and_then(|origin| origin.job.as_ref());
-        let own = job.map(|(id, _)| keys.group(&options.host_name, &[id.as_bytes().into()]));
-        let names = Vec::from_iter(own.into_iter().chain([group]));
-        let (list, why) = TreeCache::open_first(parts.host.clone(), &put, repo.id, &names, cache).await;
+        let job = extras.origin.and_then(|origin| origin.job.as_ref());
+        let name = job.map(|(id, _)| keys.group(&options.host_name, &[id.as_bytes().into()]));
+        let dir = extras.job_run.and_then(|run| run.state_dir.as_deref()).or(cache);
+        let places = Vec::from_iter(dir.zip(name).into_iter().chain(cache.map(|dir| (dir, group))));
+        let (list, why) = TreeCache::open_first(parts.host.clone(), &put, repo.id, &places).await;
         if let (Some(why), false) = (why, options.kind == SnapshotKind::Full) {
             progress.event(Event::Notice { text: &format!("{why}: everything is read once") });
         }

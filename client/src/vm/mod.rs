@@ -204,7 +204,14 @@ impl Job<'_> {
         match self.to {
             Access::Whole(repository) => repository.backup_context(unused, self.progress.clone()).await,
             Access::PutOnly(put) => {
-                put.backup_context(&self.options, None, unused, self.cache, self.progress.clone()).await
+                put.backup_context(
+                    &self.options,
+                    Extras::default(),
+                    unused,
+                    self.cache,
+                    self.progress.clone(),
+                )
+                .await
             }
         }
     }

@@ -8,6 +8,7 @@ use farshore_core::__private::os;
 use farshore_core::id::SnapshotId;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 pub(super) const VARIABLE: &str = "FARSHORE_ORIGIN";
 pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
@@ -17,6 +18,7 @@ pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
 pub(super) struct RunFacts {
     pub will_report: bool,
     pub given_up: Option<SnapshotId>,
+    pub state_dir: Option<PathBuf>,
 }
 
 /// What the agent has told this process of its run.
@@ -27,6 +29,7 @@ pub fn inherited_run() -> JobRun {
     {
         run.will_report = facts.will_report;
         run.given_up = facts.given_up;
+        run.state_dir = facts.state_dir;
     }
     run
 }

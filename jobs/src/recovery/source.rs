@@ -132,9 +132,14 @@ async fn examine(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> Found {
             Ok(now) => {
                 let order = (now.mtime(), now.mtime_nsec())
                     .cmp(&(entry.meta.mtime.secs, entry.meta.mtime.nanos.into()));
-                same_inodes += u64::from(now.ino() == entry.meta.ino);
-                changes.newer += u64::from(order.is_gt());
-                is_other = order.is_lt() || order.is_eq() && now.len() != size;
+                let is_same_inode = now.ino() == entry.meta.ino;
+                let differs = order.is_ne() || now.len() != size;
+                // A copy or an archive can give a changed file an old mtime.
+                let has_changed =
+                    order.is_gt() || differs && is_same_inode && now.ctime() > entry.meta.ctime.secs;
+                same_inodes += u64::from(is_same_inode);
+                changes.newer += u64::from(has_changed);
+                is_other = differs && !has_changed;
             }
             Err(_) => changes.missing += 1,
         }

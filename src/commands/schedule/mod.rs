@@ -62,7 +62,7 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
             print_info(
                 global,
                 &format!(
-                    "From its next run on, job {} is good even if these are unreadable or changing:\n  {accepted}",
+                    "From its next run on, job {} is good even if these are unreadable, changing or left out:\n  {accepted}",
                     job.name
                 ),
             );

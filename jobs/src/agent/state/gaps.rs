@@ -97,7 +97,11 @@ impl Gaps {
             [false, true].into_iter().filter_map(move |is_left_out| {
                 let own =
                     Vec::from_iter(paths.keys().filter(|path| self.left_out.contains(*path) == is_left_out));
-                let error = &paths[*own.first()?];
+                let mut errors =
+                    Vec::from_iter(BTreeSet::from_iter(own.iter().map(|path| paths[*path].as_str())));
+                let first = paths[*own.first()?].as_str();
+                errors.retain(|error| is_left_out || *error == first);
+                let error = errors.join("; ");
                 let (name, what) = match is_left_out {
                     true if own.len() == 1 => (format!("{since} left out"), "is no longer saved"),
                     true => (format!("{since} left out"), "are no longer saved"),
