@@ -4,8 +4,16 @@ use crate::lint::tidy::{files, report, sources};
 use std::path::Path;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const GENERATED: [&str; 6] =
-    ["format/calls", "cli", "node-config", "agent-config", "health-codes", "metrics"];
+const GENERATED: [&str; 8] = [
+    "format/calls",
+    "format/types",
+    "format/vectors",
+    "cli",
+    "node-config",
+    "agent-config",
+    "health-codes",
+    "metrics",
+];
 
 fn pages() -> Vec<(String, String)> {
     files(&["README.md", "docs"], "md")
