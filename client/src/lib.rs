@@ -238,6 +238,8 @@ pub mod __private {
     pub use crate::sources::Sources;
     pub use crate::system::{can_snapshot, describe_mounts, unread_mounts};
     pub use crate::wording::shell_quoted;
+
+    pub const RESCUE_FILES: [&str; 2] = crate::files::own::RESCUE_FILES;
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -126,6 +126,17 @@ pub mod __private {
         crate::assessment::Assessment::of_report(report, client, profile, repository).await
     }
 
+    pub mod rescue {
+        pub use crate::up::rescue::{FILES, for_sheet};
+
+        /// Renews the files in a node's data directory. A failure is no reason to keep the node from starting.
+        pub fn renew_in(data_dir: &std::path::Path) {
+            if let Err(error) = crate::up::note::renew_in(data_dir) {
+                tracing::warn!(error = %error.message, "cannot renew the note and the reader");
+            }
+        }
+    }
+
     pub mod machines {
         pub use crate::stores::machines::{
             TOP, check_exists, check_is_store, describe, describe_folders, list, list_all, parse_name,

@@ -129,6 +129,7 @@ fn wait_until_garbage_is_gone(site: &Site) {
             let mut left = site.versions(at);
             // A rollback reads the earlier settings.
             left.remove("FARSHORE-README.txt");
+            left.retain(|name, _| !farshore_client::__private::RESCUE_FILES.contains(&name.as_str()));
             left.retain(|_, all| {
                 all.len() > 1 || all[0].size.is_none_or(|size| size >= DATA_SHARD_BYTES_MIN)
             });

@@ -20,6 +20,9 @@ const CLUSTER_MARKER: Marker = ("up.toml", b"# Written by `farshore up`.");
 /// The name of the plain-text note in a store, and its first line.
 pub const STORE_NOTE: (&str, &str) = ("FARSHORE-README.txt", "This is a Farshore backup store.\n");
 
+/// The names of the independent reader and of the specification, which lie beside the note.
+pub(crate) const RESCUE_FILES: [&str; 2] = ["farshore_reader.py", "FARSHORE-FORMAT.md"];
+
 /// A directory of the user's, below one of the XDG base directories.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
@@ -69,7 +72,7 @@ fn candidate(name: &[u8]) -> Option<Candidate> {
         | "recovery-sheet.txt" => Candidate::ClusterSetting,
         "secrets" => Candidate::User(SECRETS),
         "jobs" => Candidate::User(JOBS),
-        name if name == STORE_NOTE.0 => Candidate::StoreNote,
+        name if name == STORE_NOTE.0 || RESCUE_FILES.contains(&name) => Candidate::StoreNote,
         name if is_snapshot_name(name.as_bytes()) => Candidate::Snapshots,
         name if is_hex(name, 2) => Candidate::InShardDir,
         name if name.ends_with(".shard") => Candidate::Shard,

@@ -464,6 +464,10 @@ async fn serve(
     // `setup` writes the notes itself, at its end.
     if mode == Mode::Serve || (mode == Mode::OnDemand && dir.join(sheet::FILE).exists()) {
         note::write_missing(dir, &state).await;
+        // The sheet has the checksum of the reader that the stores were given.
+        if let Err(exit) = sheet::refresh(dir, &state) {
+            tracing::warn!(error = %exit.message, "cannot update the recovery sheet");
+        }
     }
     let given_up = &if args.accept_loss { args.removed_labels()? } else { Vec::new() };
     drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup, given_up).await?;

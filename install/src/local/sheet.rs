@@ -10,7 +10,7 @@ use crate::output::zone;
 use crate::ssh::NodeAddress;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::__private::{machines, store_options};
+use farshore_sdk::__private::{machines, rescue, store_options};
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::local_cluster;
 use farshore_sdk::on_demand::{self, Settings};
@@ -124,6 +124,7 @@ fn of_machines(roster: &Roster, inventory: &str) -> String {
         String::from_iter(roster.clients.iter().map(|(name, login)| format!("  client {name} at {login}\n")));
     let preparations = preparations(roster);
     let stores = store_flags(roster);
+    let reader = rescue::for_sheet();
     let repository = roster.repository.as_deref().unwrap_or("main");
     format!(
         "FARSHORE RECOVERY SHEET for a cluster of machines
@@ -154,7 +155,8 @@ write its name after -r.
 If most nodes are lost, this needs no cluster. Leave out what is gone.
 
 {preparations}  farshore -r {repository} restore --all --target ./restored{stores}
-"
+
+{reader}"
     )
 }
 
@@ -179,6 +181,7 @@ fn text(state: &State, roster: &Roster, repository: &str, inventory: &str) -> St
         |node: &RosterNode| format!(" \\\n    {}", shell_word(format!("{}={}", node.label, shards_of(node))));
     let recover = recover + &String::from_iter(roster.nodes.iter().map(copied));
     let spare = if state.stores.len() > 1 { " Leave out a store that is lost." } else { "" };
+    let reader = rescue::for_sheet();
     let host = host_name();
     let machine = state.machine.as_deref().unwrap_or(machines::TOP);
     format!(
@@ -206,7 +209,8 @@ To replace the machine instead, with its jobs, which locks out the old one:
   farshore -r {repository} setup --recover --machine {machine}{recover}
 
 Then put its files back in place with `farshore restore --all --target /`.
-"
+
+{reader}"
     )
 }
 

@@ -8,6 +8,7 @@ use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::Disk;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
 use farshore_node::disk::{RealDisk, SHARDS_DIR};
+use farshore_sdk::__private::rescue;
 use farshore_sdk::store::Store;
 use farshore_sdk::up::note;
 use std::path::Path;
@@ -25,6 +26,8 @@ const DATA: &[&str] = &[
     "notify.json",
     SHARDS_DIR,
     note::FILE,
+    rescue::FILES[0].0,
+    rescue::FILES[1].0,
 ];
 
 /// Deletes the node that is configured in `dir`, and returns true. One with a shard of a backup is only

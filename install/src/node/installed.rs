@@ -10,6 +10,7 @@ use farshore_node::config::Config;
 use farshore_node::identity::IDENTITY_FILE;
 use farshore_proto::tls::{Caller, identify_pem};
 use farshore_sdk::__private::NodeConfig;
+use farshore_sdk::__private::rescue;
 use farshore_sdk::files;
 use farshore_sdk::provision::local_node::{credentials, move_away};
 use farshore_sdk::provision::setup::BOOTSTRAP;
@@ -123,8 +124,8 @@ pub fn check_data_dir(dir: &Path) -> Result<u64, Exit> {
     if dir.to_str().is_none_or(|text| text.contains(char::is_control)) {
         return Err(bad(&"a unit cannot name this path"));
     }
-    let is_foreign =
-        |entry: std::fs::DirEntry| entry.file_name() != "lost+found" && entry.file_name() != note::FILE;
+    let harmless = ["lost+found", note::FILE, rescue::FILES[0].0, rescue::FILES[1].0];
+    let is_foreign = |entry: std::fs::DirEntry| harmless.iter().all(|name| entry.file_name() != *name);
     match dir.read_dir().map(|entries| entries.flatten().any(is_foreign)) {
         Ok(true) if dir.join(IDENTITY_FILE).exists() => {
             return Err(bad(

@@ -6,6 +6,7 @@ use crate::input::signals::{listen, stop_signal};
 use crate::monitor::notify::watch_node;
 use farshore_bucket::environment::Environment;
 use farshore_core::__private::os::SignalKind;
+use farshore_sdk::__private::rescue;
 use farshore_sdk::provision::local_node::end_with_parent;
 use farshore_sdk::provision::service::{Ended, Hosting, serve};
 use futures_util::FutureExt;
@@ -17,7 +18,10 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     let hosting = Hosting::Alone { hangup: listen(SignalKind::Hangup)? };
     // A retired node exits successfully, or a service manager would restart it forever.
     let mut services = crate::monitor::http::services();
-    services.watch = Some(|node, config, data_dir| Box::pin(watch_node(node, config, data_dir)));
+    services.watch = Some(|node, config, data_dir| {
+        rescue::renew_in(data_dir);
+        Box::pin(watch_node(node, config, data_dir))
+    });
     if let Ended::Retired(why) =
         serve(&args.config, &Environment::of_process(), hosting, services, stop_signal().boxed()).await?
     {

@@ -5,6 +5,7 @@ pub(crate) mod conformance;
 pub mod plan;
 
 pub mod note;
+pub(crate) mod rescue;
 pub mod supervisor;
 pub mod update;
 

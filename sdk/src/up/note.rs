@@ -2,6 +2,7 @@
 //! the description of the machine.
 
 use super::description::Description;
+use super::rescue;
 use super::state::{Member, State};
 use super::update::has_markers;
 use crate::error::Error;
@@ -9,6 +10,7 @@ use crate::files;
 use crate::on_demand::{self, Settings};
 use crate::provision::setup::node_dir;
 use crate::store::Store;
+use farshore_client::__private::RESCUE_FILES;
 use farshore_client::files::own::STORE_NOTE;
 use farshore_core::host::{WallClock, real::SystemClock};
 use futures_util::future::join_all;
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 /// The name of the note in a store.
 pub const FILE: &str = STORE_NOTE.0;
-/// In the directory of a store's first node, has the description that the store was given.
+/// In the directory of a store's first node, has the checksum of what the store was given.
 const WRITTEN_FILE: &str = "noted";
 const HEADING: &str = "\nA recovery reads the settings below. They hold no secret.\n\n";
 const BYTES_MAX: usize = 64 << 10;
@@ -25,6 +27,7 @@ const WRITE_WAIT: Duration = Duration::from_secs(20);
 
 /// The part of the note that is the same in every store.
 pub fn text() -> String {
+    let [reader, specification] = RESCUE_FILES;
     format!(
         "{}
 It holds one part of encrypted backups. Do not change or delete anything in it.
@@ -47,12 +50,33 @@ To replace a lost machine and continue its backups, which locks out the old one:
 
   farshore setup --recover STORE STORE
   farshore restore --all --target /
+
+Without Farshore, {reader} in this store restores the files. It
+needs Python 3.9 or later. Anybody who can write to a store can change that
+file, and it gets your passphrase. So first compare its checksum with the one on
+the recovery sheet:
+
+  sha256sum STORE/{reader}
+
+An upgrade changes the file too. If the sheet is older than that, do not run
+this copy: take one from a package of Farshore, or have it read by somebody whom
+you trust. Each STORE must be a directory, so fetch a bucket first, with
+`rclone copy REMOTE:BUCKET/PREFIX DIRECTORY`. Then run:
+
+  python3 -m venv ./reader
+  ./reader/bin/pip install argon2-cffi blake3 cryptography zstandard
+  ./reader/bin/python3 -I STORE/{reader} --store STORE --store STORE snapshots
+  ./reader/bin/python3 -I STORE/{reader} --store STORE --store STORE restore latest --target ./restored
+
+`latest` is one snapshot. If the list has several jobs, restore the newest of
+each by its id. {specification} describes the reader and the format.
 ",
         STORE_NOTE.1
     )
 }
 
-/// Writes the note into the stores that lack its present form. One that is away gets it the next time.
+/// Writes the note, the reader and the specification into the stores that lack their present form. One that is
+/// away gets them the next time.
 pub async fn write_missing(dir: &Path, state: &State) {
     let written = state.staying().map(async |member| {
         if let Ok(Err(error)) = tokio::time::timeout(WRITE_WAIT, write(dir, state, member)).await {
@@ -68,7 +92,8 @@ async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> 
     let on_demand = on_demand::is_enabled(dir).then(|| Settings::load(dir)).transpose()?;
     let description = Description::of(state, on_demand, member);
     let encode = |description: &Description| serde_json::to_string(description).map_err(Error::failure);
-    let current = encode(&description)?;
+    let texts = String::from_iter(rescue::FILES.map(|(_, text)| text)) + &text();
+    let current = rescue::sha256(&(texts + &encode(&description)?));
     // Without the markers, the place may be the mount point of a disk that is away.
     if files::read(&written).is_ok_and(|old| old == current)
         || has_markers(dir, member, &member.store).await? != Some(true)
@@ -77,14 +102,27 @@ async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> 
     }
     let dated = encode(&Description { written_ms: SystemClock.now_ms(), ..description })?;
     let disk = member.store.open().await?;
+    let note = format!("{}{HEADING}{dated}\n", text());
     let put = async {
-        let mut file = disk.create(FILE).await?;
-        file.append(format!("{}{HEADING}{dated}\n", text()).into()).await?;
-        file.sync().await?;
+        // The note comes first, because a recovery reads it, and it marks the others as ours.
+        for (name, text) in [(FILE, note.as_str())].into_iter().chain(rescue::FILES) {
+            let mut file = disk.create(name).await?;
+            file.append(text.to_owned().into()).await?;
+            file.sync().await?;
+        }
         disk.sync_dir("").await
     };
     put.await.map_err(Error::failure)?;
     files::write(&written, &current, false)
+}
+
+/// Renews the note, the reader and the specification in the data directory of a node that `setup` has installed.
+pub(crate) fn renew_in(data_dir: &Path) -> Result<(), Error> {
+    let Ok(old) = std::fs::read(data_dir.join(FILE)) else { return Ok(()) };
+    if decode(&old)?.is_none() {
+        files::update(&data_dir.join(FILE), &text(), false)?;
+    }
+    rescue::FILES.iter().try_for_each(|(name, text)| files::update(&data_dir.join(name), text, false))
 }
 
 /// The description in a store, if it has one. An intruder may have changed it since `at_ms`, so then only a
