@@ -1,0 +1,235 @@
+"""The reader alone restores what each release has stored, and a repository that has had an eventful life."""
+
+import hashlib
+import itertools
+import os
+import random
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from blake3 import blake3
+from home import PASSPHRASE, Home, assert_same, describe, run
+
+ROOT = Path(__file__).resolve().parents[2]
+READER = ROOT / "reader/farshore_reader.py"
+HEADER_BYTES = 176
+noise = random.Random(1).randbytes
+
+
+def read(stores, *args, code=0, passphrase=PASSPHRASE):
+    env = {"FARSHORE_PASSWORD": passphrase} if passphrase else {}
+    flags = [f"--store={store}" for store in stores]
+    return run([sys.executable, READER, *flags, *args], code, env=env)
+
+
+def assert_restores(stores, spec, wanted, *flags, **options):
+    with tempfile.TemporaryDirectory() as target:
+        done = read(stores, *flags, "restore", spec, "--target", target, **options)
+        assert_same(wanted, Path(target))
+    return done
+
+
+def shards(store):
+    return sorted(store.rglob("*.shard"))
+
+
+def check_release(archive, work):
+    work.mkdir()
+    subprocess.run(["tar", "-xpzf", archive, "--xattrs", "--warning=no-timestamp"], cwd=work, check=True)
+    stores = sorted(work.glob("stores/*")) or sorted(work.glob("dev/nodes/*/data"))
+    third = len(stores) // 3
+    for lost in range(0, len(stores), third):
+        left = stores[:lost] + stores[lost + third :]
+        listed = read(left, "-r", "dev", "snapshots").stdout.splitlines()
+        for tag in ["first", "locked", "put-only"]:
+            # The original of a rewritten snapshot is listed too.
+            [line] = [line for line in listed if re.search(rf"\b{tag}\b", line) and "forgotten" not in line]
+            name = "latest" if tag == "put-only" else line.split()[0]
+            wanted = describe(work / "trees" / tag)
+            assert_restores(left, f"{name}:/tmp/farshore-compat/source", wanted, "-r", "dev")
+
+
+class Life:
+    """A repository, and what each of its snapshots must give."""
+
+    def __init__(self, farshore, work):
+        self.work = work
+        self.source = work / "source"
+        self.home = Home(farshore, work / "home", work / "stores")
+        self.wanted = {}
+        self.home.set_up()
+        self.live()
+
+    def fill(self):
+        for number in range(300):
+            path = self.source / f"dir{number % 3}" / f"a long name, so that a directory needs links {number}"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(noise(number))
+        (self.source / os.fsdecode(b"not utf-8 \xff")).write_text("text " * 9_000)
+        with open(self.source / "sparse", "wb") as sparse:
+            sparse.write(b"start")
+            sparse.truncate(20 << 20)
+        os.link(self.source / "kept", self.source / "dir0/hard")
+        os.symlink("/etc", self.source / "link")
+        os.mkfifo(self.source / "pipe")
+        os.setxattr(self.source / "kept", "user.note", b"\0value")
+        os.utime(self.source / "kept", ns=(0, -1_500_000_000))
+        (self.source / "dir1").chmod(0o750)
+
+    def back_up(self, name, *flags, code=0, **variables):
+        (self.source / name).write_bytes(noise(200_000))
+        self.home.run("backup", self.source, *flags, code=code, **variables)
+        self.wanted[self.home.ids()[-1]] = describe(self.source)
+
+    def interrupt_a_backup(self):
+        env = self.home.env | {"FARSHORE_LOG": "farshore_client::backup=debug"}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+        with subprocess.Popen([self.home.farshore, "backup", "--stdin"], env=env, **pipes) as backup:
+            backup.stdin.write(noise(100 << 20))
+            backup.stdin.flush()
+            assert any(b"checkpoint made" in line for line in backup.stderr)
+            backup.kill()
+
+    def compact(self):
+        """Leaves a snapshot whose chunks have moved to another pack."""
+        self.source.mkdir()
+        (self.source / "garbage").write_bytes(noise(8 << 20))
+        (self.source / "kept").write_bytes(noise(300_000))
+        self.back_up("first")
+        first, _ = self.wanted.popitem()
+        (self.source / "garbage").unlink()
+        self.back_up("second")
+        self.home.wait_until_stopped()
+        large = [path for path in shards(self.home.stores[0]) if path.stat().st_size > 1 << 20]
+        self.home.run("forget", first, "--purge")
+        self.home.run("prune")
+        self.home.run("maintain")
+        assert large and not any(path.exists() for path in large)
+
+    def live(self):
+        home = self.home
+        self.compact()
+        self.fill()
+        home.run("key", "add", "--new-key-file", self.work / "full.key")
+        home.run("key", "add", "--put-only", "--new-key-file", self.work / "put.key")
+        (self.work / "recovery.txt").write_text(home.run("key", "add", "--recovery"))
+        home.run("key", "rotate")
+        self.back_up("rotated")
+        self.back_up("put-only", "--key-file", self.work / "put.key", FARSHORE_PASSWORD=None)
+
+        home.wait_until_stopped()
+        home.stores[2].rename(self.work / "away")
+        self.back_up("while a store was away", code=14)
+        home.wait_until_stopped()
+        (self.work / "away").rename(home.stores[2])
+        home.run("maintain")
+        home.wait_until_stopped()
+
+        shutil.rmtree(home.path)
+        home.path.mkdir()
+        home.set_up("--recover", "--yes")
+        self.interrupt_a_backup()
+        self.back_up("recovered")
+        home.run("schedule", self.source, "--no-timer")
+        home.run("schedule", "run")
+        self.wanted[home.ids()[-1]] = describe(self.source)
+        home.run("tag", "--add", "kept", list(self.wanted)[-2])
+        home.run("lock", "latest", "--for", "30d")
+        home.run("forget", "latest", code=16)
+        home.run("cluster", "export")
+        home.wait_until_stopped()
+
+
+def check_each_pair(life):
+    *_, latest = life.wanted.values()
+    for pair in itertools.combinations(life.home.stores, 2):
+        listed = [line for line in read(pair, "snapshots").stdout.splitlines() if "forgotten" not in line]
+        assert [line[:8] for line in listed] == [id[:8] for id in life.wanted], listed
+        assert all("  ok  " in line for line in listed), listed
+        for id, wanted in life.wanted.items():
+            assert_restores(pair, f"{id[:8]}:{life.source}", wanted)
+        assert_restores(pair, f"latest:{life.source}", latest)
+
+
+def check_secrets(life):
+    stores = life.home.stores
+    *_, latest = life.wanted.values()
+    (life.work / "password.txt").write_text(f"{PASSPHRASE}\r\n", encoding="utf-16")
+    for flag, name in [("key", "full.key"), ("recovery-key", "recovery.txt"), ("password", "password.txt")]:
+        assert_restores(stores, f"latest:{life.source}", latest, f"--{flag}-file={life.work / name}", passphrase=None)
+    read(stores, "snapshots", passphrase="wrong", code=12)
+    read(stores, "snapshots", f"--key-file={life.work / 'put.key'}", passphrase=None, code=12)
+    assert re.search("^main", read(stores, "repositories", passphrase=None).stdout, re.MULTILINE)
+    read(stores[:1], "restore", "latest", "--target", life.work / "too-few", code=1)
+    read(stores, "restore", "latest", "--target", life.source, code=1)
+    assert_same(latest, life.source)
+
+
+def check_rescue_files(life):
+    """The stores have the reader that the sheet vouches for, and get it again after an upgrade."""
+    home = life.home
+    for written in home.cluster.glob("nodes/*/noted"):
+        written.write_text("what an earlier release has written")
+    (home.stores[0] / READER.name).write_text("an earlier reader")
+    home.run("setup")
+    home.wait_until_stopped()
+    assert hashlib.sha256(READER.read_bytes()).hexdigest() in (home.cluster / "recovery-sheet.txt").read_text()
+    for store in home.stores:
+        assert (store / READER.name).read_bytes() == READER.read_bytes()
+        assert (ROOT / "docs/reference/format/reading.md").read_text() in (store / "FARSHORE-FORMAT.md").read_text()
+
+
+def flip(path, offset):
+    with open(path, "r+b") as file:
+        byte = os.pread(file.fileno(), 1, offset)
+        os.pwrite(file.fileno(), bytes([byte[0] ^ 1]), offset)
+
+
+def check_damage(life):
+    stores = life.home.stores
+    *_, latest = life.wanted.values()
+    for path in shards(stores[0]):
+        flip(path, HEADER_BYTES + 9)
+    assert_restores(stores, f"latest:{life.source}", latest)
+
+    # Beyond repair, a file is missing and named, and never wrong.
+    for path in shards(stores[1]):
+        if 40_000 < path.stat().st_size < 200_000:
+            flip(path, HEADER_BYTES + 9)
+    target = life.work / "partly"
+    done = read(stores, "restore", f"latest:{life.source}", "--target", target, code=3)
+    found = describe(target)
+    missing = latest.keys() - found.keys()
+    assert "recovered" in missing and "recovered" in done.stderr
+    assert all(latest[name][:5] == entry[:5] for name, entry in found.items())
+
+
+def check_a_later_format(life):
+    stores = life.home.stores
+    for path in itertools.chain(*map(shards, stores)):
+        with open(path, "r+b") as file:
+            header = bytearray(file.read(HEADER_BYTES - 16))
+            header[8] = 2
+            checksum = blake3(header, derive_key_context="farshore 2026 shard header").digest(16)
+            os.pwrite(file.fileno(), header + checksum, 0)
+    assert "version" in read(stores, "snapshots", code=1).stderr
+
+
+def main():
+    with tempfile.TemporaryDirectory() as name:
+        work = Path(name)
+        for archive in sorted(ROOT.glob("tests/compat/*/cluster.tar.gz")):
+            check_release(archive, work / archive.parent.name)
+            print("ok: the stores of", archive.parent.name, flush=True)
+        life = Life(sys.argv[1], work)
+        for check in [check_each_pair, check_secrets, check_rescue_files, check_damage, check_a_later_format]:
+            check(life)
+            print("ok:", check.__name__, flush=True)
+
+
+if __name__ == "__main__":
+    main()
