@@ -28,6 +28,8 @@ pub struct Oracle {
     published: BTreeMap<String, (u64, String)>,
     /// Copies that a fault has or may have corrupted.
     damaged: BTreeSet<Copy>,
+    /// The paths of damaged copies that were replaced. A power cut brings them back until that is durable.
+    replaced: BTreeMap<Copy, String>,
     /// Copies seen durable and intact since their machine's last power loss.
     known_durable: BTreeSet<Copy>,
     /// Machines that currently drop syncs of shards. Files published meanwhile count as damaged.
@@ -58,7 +60,21 @@ impl Oracle {
                 self.removed.push(copy);
             }
         }
+        self.follow_replaced(cluster);
         Ok(())
+    }
+
+    fn follow_replaced(&mut self, cluster: &Cluster) {
+        self.replaced.retain(|copy, path| {
+            let disk = &cluster.machines[copy.0].disk;
+            let first = self.published.get(&copy.1).map(|(hash, _)| *hash);
+            let Some(old) = disk.durable(path).filter(|bytes| first != Some(fold(0, bytes))) else {
+                return false;
+            };
+            let is_back = disk.visible(path) == Some(old);
+            self.damaged.extend(is_back.then(|| copy.clone()));
+            !is_back
+        });
     }
 
     fn publish(&mut self, cluster: &Cluster, at: usize, path: String) -> Result<(), Violation> {
@@ -72,8 +88,9 @@ impl Oracle {
         let Some(bytes) = machine.disk.visible(&path) else { return Ok(()) };
         if self.dropping_syncs.contains(&at) {
             self.damaged.insert(copy.clone());
-        } else {
-            self.damaged.remove(&copy);
+        } else if self.damaged.remove(&copy) {
+            self.replaced.insert(copy.clone(), path.clone());
+            self.follow_replaced(cluster);
         }
         // A power cut tore the file before this observation. The `whole` invariant checks that
         // case.
