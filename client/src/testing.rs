@@ -54,6 +54,8 @@ impl Progress for Notices {
 pub struct MemoryCluster {
     nodes: Vec<NodeRecord>,
     state: Mutex<State>,
+    /// The given dates of snapshots. Without them, the cluster is at the first feature level.
+    dates: Mutex<Option<BTreeMap<SnapshotId, u64>>>,
     /// Commits of snapshots wait while a test holds this.
     pub(crate) commit_gate: std::panic::AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
@@ -82,9 +84,6 @@ pub struct State {
     pub closing_hangs: bool,
     pub next_ordinal: u64,
     pub clock_ms: u64,
-    /// The feature level, if it is not the first. With one, snapshots can be dated and rewritten.
-    pub level: Option<u32>,
-    pub dates: BTreeMap<SnapshotId, u64>,
     /// Calls to `get` that a node answered, and to nodes that are down.
     pub gets: u64,
     pub dead_gets: u64,
@@ -110,7 +109,22 @@ impl MemoryCluster {
                 state: NodeState::Up,
             })
             .collect();
-        Arc::new(MemoryCluster { nodes, state: Mutex::default(), commit_gate: Default::default() })
+        Arc::new(MemoryCluster {
+            nodes,
+            state: Mutex::default(),
+            dates: Mutex::default(),
+            commit_gate: Default::default(),
+        })
+    }
+
+    /// Raises it to today's feature level, at which snapshots can be dated and rewritten.
+    pub fn upgrade(&self) {
+        self.dates.lock().unwrap().get_or_insert_default();
+    }
+
+    /// The given dates of snapshots, once it is upgraded.
+    pub fn given_dates(&self) -> Option<BTreeMap<SnapshotId, u64>> {
+        self.dates.lock().unwrap().clone()
     }
 
     /// Returns a compromised node: a copy of the current state that neither receives nor replicates
@@ -118,6 +132,7 @@ impl MemoryCluster {
     pub fn compromised(self: &Arc<Self>) -> Arc<Self> {
         let state = State { elsewhere: Some(self.clone()), ..self.state().clone() };
         Arc::new(MemoryCluster {
+            dates: Mutex::default(),
             nodes: self.nodes.clone(),
             state: Mutex::new(state),
             commit_gate: Default::default(),
@@ -311,18 +326,19 @@ impl CatalogueApi for MemoryCluster {
         replaces: Option<SnapshotId>,
         revision: Revision,
     ) -> Result<SnapshotCommitted> {
-        let (Some(_), Revision::Dated { date_ms, forget }) = (self.state().level, revision) else {
+        let (Some(_), Revision::Dated { date_ms, forget }) = (self.given_dates(), revision) else {
             return Err(Error::Invalid("this catalogue cannot date or rewrite snapshots".into()));
         };
-        self.state().dates.insert(snapshot.id, date_ms);
+        self.dates.lock().unwrap().get_or_insert_default().insert(snapshot.id, date_ms);
         self.commit_snapshot(session, snapshot, forget.or(replaces)).await
     }
     async fn dates(&self, _: RepoId) -> Result<Dates> {
-        let state = self.state();
-        Ok(Dates { given: state.dates.clone(), may_revise: state.level.is_some() })
+        let given = self.given_dates();
+        Ok(Dates { may_revise: given.is_some(), given: given.unwrap_or_default() })
     }
     fn feature_level(&self) -> u32 {
-        self.state().level.unwrap_or(farshore_core::level::LEVEL_FIRST)
+        use farshore_core::level::{FEATURE_LEVEL, LEVEL_FIRST};
+        if self.dates.lock().unwrap().is_some() { FEATURE_LEVEL } else { LEVEL_FIRST }
     }
     async fn list_snapshots(
         &self,

@@ -18,7 +18,6 @@ use farshore_client::{Backup, BackupReport, Client, KdfParams, Repository, Snaps
 use farshore_core::__private::{Planner, confirm, settle};
 use farshore_core::host::{Host, WallClock};
 use farshore_core::id::SnapshotId;
-use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::retention::{Candidate, TagHash};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +51,7 @@ fn exclude(name: Option<&str>) -> Vec<Exclude> {
 impl Machine {
     pub async fn new() -> Self {
         let cluster = Planter::new(1 << 20).await.cluster;
-        cluster.state().level = Some(FEATURE_LEVEL);
+        cluster.upgrade();
         let clock = Arc::new(Clock::default());
         let client =
             Client::from_parts(Host { clock: clock.clone(), ..host() }, cluster.clone(), cluster.clone());
@@ -170,11 +169,12 @@ impl Machine {
 
     /// What the leader does, which sees only labels.
     pub fn apply_policy(&self, policy: &str) {
+        let dates = self.cluster.given_dates().unwrap();
         let mut state = self.cluster.state();
         let candidates = state.snapshots.values().map(|row| Candidate {
             id: row.id,
             group: row.group,
-            committed_ms: state.dates.get(&row.id).copied().unwrap_or(row.committed_ms),
+            committed_ms: dates.get(&row.id).copied().unwrap_or(row.committed_ms),
             utc_offset_min: None,
             label_ms: row.label.time_ms,
             bytes: row.label.bytes,
