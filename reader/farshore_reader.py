@@ -1,11 +1,11 @@
 """Restore Farshore backups from their stores, without Farshore. Nothing is written to the stores.
 
-    python3 -m pip install argon2-cffi blake3 cryptography zstandard
-    python3 farshore_reader.py --store DIR --store DIR repositories | exports | snapshots | ls SNAPSHOT[:PATH]
-    python3 farshore_reader.py --store DIR --store DIR restore SNAPSHOT[:PATH] --target DIR
+    python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 cryptography zstandard
+    ./reader/bin/python3 -I farshore_reader.py --store DIR --store DIR COMMAND
+    COMMAND: repositories | exports | snapshots | ls SNAPSHOT[:PATH] | restore SNAPSHOT[:PATH] --target DIR
 
 SNAPSHOT is `latest` or the start of an id. The sections below are the steps of "From stores to files".
-Exit codes: 0 done, 1 failed, 2 wrong command line, 3 not all is restored, 12 wrong secret."""
+Exit codes: 0 done, 1 failed, 2 wrong command line, 3 not all is restored, 12 wrong or no secret."""
 import sys
 
 # This file may lie in a store, where others could put a module that takes the place of a real one.
@@ -25,6 +25,7 @@ import sqlite3
 import stat
 import struct
 import tempfile
+import termios
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -39,13 +40,13 @@ try:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
     from zstandard import ZstdDecompressor, ZstdError
 except ImportError as missing:
-    sys.exit(f"{missing}; run: {sys.executable} -m pip install argon2-cffi blake3 cryptography zstandard")
+    sys.exit(f"{missing}; run: python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 "
+             f"cryptography zstandard\nthen start again with: ./reader/bin/python3 -I {sys.argv[0]} ...")
 
 FORMAT = "42d5fc3f183bf281"  # checksum of the types and test vectors that this file follows
 LEVEL_MAX = 14
-BLOCK, PAGE, CHUNK_MAX, DATA, TREE = 65536, 4096, 8 << 20, 1, 2
+BLOCK, PAGE, CHUNK_MAX, DATA, TREE, INLINE, LIST, SLICE = 65536, 4096, 8 << 20, 1, 2, 0, 1, 2
 PASSPHRASE, KEY_FILE, RECOVERY_KEY, PUT_ONLY = 1, 2, 3, 16
-INLINE, LIST, SLICE = range(3)
 FILE, DIRECTORY, SYMLINK = stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK
 NODE_TYPES = (FILE, DIRECTORY, SYMLINK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
 RESULTS = {b"\0\0failed": "failed", b"\0\0unconf": "unconfirmed", b"\0\0incomp": "incomplete",
@@ -54,6 +55,7 @@ SLOT_KINDS = [bytes([2, kind]) for kind in (1, 2, 3, 17, 18, 19)]  # Version and
 CROCKFORD, LOOKALIKES = "0123456789ABCDEFGHJKMNPQRSTVWXYZ", str.maketrans("OIL", "011")
 NAME, ACLS = rb"[^/\0]{1,4096}", (b"system.posix_acl_access", b"system.posix_acl_default")
 Stripe = tuple["Shard", ...]  # The files that were found of one stripe, in any order.
+TOO_FEW = "the stores given are too few, out of date or damaged; give more with --store"
 OPEN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 # Errors and notation
@@ -112,8 +114,7 @@ class Cursor:
     def items(self) -> range:
         return range(self.varint())
     def time_ns(self) -> int:
-        zigzag = self.varint()
-        return ((zigzag >> 1) ^ -(zigzag & 1)) * 10**9 + self.varint()
+        return (((zigzag := self.varint()) >> 1) ^ -(zigzag & 1)) * 10**9 + self.varint()
 
 # 1. Find the shards
 class Shard:
@@ -136,15 +137,14 @@ def find_stripes(stores: list[str]) -> list[Stripe]:
     for store in stores:
         paths = [p for node in ("", "/*") for p in glob.glob(f"{glob.escape(store)}{node}/shards/??/*.shard")]
         if not paths:
-            warn(f"{store} " + ("has no readable shards" if os.path.exists(store) else "does not exist"))
+            warn(f"{store} has no shards; give the store's own directory, not its parent, with no LABEL= "
+                 "prefix; fetch a bucket with rclone first; check permissions, and that the disk is mounted")
         for path in sorted(filter(os.path.isfile, paths)):
             try:
-                shard = Shard(path)
-                stripes.setdefault(shard.stripe, []).append(shard)
+                stripes.setdefault((shard := Shard(path)).stripe, []).append(shard)
             except (Damage, OSError) as error:
                 warn(f"skipping the shard {path}: {error}")
-    clusters = {shard.cluster for shards in stripes.values() for shard in shards}
-    check(clusters, "no shards were found; check each --store, and that its disk is mounted")
+    check(clusters := {shard.cluster for each in stripes.values() for shard in each}, "no shards were found")
     check(len(clusters) == 1, "the stores belong to different clusters; give only those of one")
     return [tuple(shards) for shards in stripes.values()]
 
@@ -193,7 +193,7 @@ def read_block(stripe: Stripe, index: int, number: int) -> bytes:
         blocks[shard.index] = block
         if shard.index == index or len(blocks) == shard.k:
             return block if shard.index == index else decode(blocks, index)
-    raise Damage(f"stripe {shard.stripe.hex()} has {len(blocks)} good shards of the {shard.k} that it needs")
+    raise Damage(TOO_FEW)
 
 def read_range(stripe: Stripe, start: int, length: int) -> bytes:
     check(0 <= start <= stripe[0].pack_length - length, "a range is outside its pack")
@@ -258,7 +258,7 @@ def choose_chain(exports: list[Export], prefix: str) -> list[Export]:
                 return chain
             tried.add(chain[0])
             stack += [[export, *chain] for export in reversed(predecessors(chain[0], exports))]
-    raise Damage("these stores have no complete copy of the catalogue; give more of them with --store")
+    raise Damage(f"there is no complete copy of the catalogue: {TOO_FEW}")
 
 # 4. Read the base, and 5. Follow the log
 class Snapshot:
@@ -374,16 +374,15 @@ def nonblank_lines(data: bytes) -> list[str]:
     text = data.decode(encoding, "replace") if wide else data.decode(errors="surrogateescape")
     return [line for line in re.split("\r?\n", text.removeprefix("\ufeff")) if line.strip()]
 
-def parse_recovery_key(data: bytes) -> bytes:
+def key_words(data: bytes) -> list[str]:
     lines = [re.findall(r"[^\s-]+", line.upper()) for line in nonblank_lines(data) if line.strip()[0] != "#"]
     # The sentences that are printed around a key have several short words.
-    groups = [word for line in lines if sum(len(word) < 4 for word in line) < 2 for word in line]
-    if len(groups) != 13:
-        groups = re.findall(".{1,5}", "".join(groups))
-    value = 0
+    return [word for line in lines if sum(len(word) < 4 for word in line) < 2 for word in line]
+
+def parse_recovery_key(data: bytes) -> bytes:
+    value, groups = 0, words if len(words := key_words(data)) == 13 else re.findall(".{1,5}", "".join(words))
     for number, group in enumerate(groups[:13]):
-        symbols = [CROCKFORD.find(symbol) for symbol in group.translate(LOOKALIKES)]
-        checksum = number
+        symbols, checksum = [CROCKFORD.find(symbol) for symbol in group.translate(LOOKALIKES)], number
         for power, symbol in enumerate(symbols[:4], 1):
             checksum ^= gf_multiply(symbol % 32, 2**power, 0b100101)
             value = value * 32 + symbol
@@ -393,30 +392,37 @@ def parse_recovery_key(data: bytes) -> bytes:
         raise WrongSecret(f"this is no recovery key, which has 13 groups of 5 symbols; found {len(groups)}")
     return value.to_bytes(32, "big")
 
-def read_secret_file(path: str, prompt: str) -> bytes:
+def read_secret_file(path: str, prompt: str, symbols: int = 0) -> bytes:
     if path == "-" and sys.stdin.isatty():
-        return os.fsencode(getpass.getpass(prompt))
-    with sys.stdin.buffer if path == "-" else open(path, "rb") as file:
-        return file.read(BLOCK)
+        vars(termios)["TCSAFLUSH"] = termios.TCSANOW  # Or getpass discards the later lines of a pasted key.
+        data = line = os.fsencode(getpass.getpass(prompt))
+        while line.strip() and len("".join(key_words(data))) < symbols:
+            data += b"\n" + (line := os.fsencode(getpass.getpass("Next line (empty to end): ")))
+        termios.tcflush(0, termios.TCIFLUSH)  # Nothing that was pasted may reach the shell.
+    else:
+        with sys.stdin.buffer if path == "-" else open(path, "rb") as file:
+            data = file.read(BLOCK)
+    if not data.strip():
+        raise WrongSecret("no secret was given; set FARSHORE_PASSWORD, or use --password-file, --key-file "
+                          "or --recovery-key-file")
+    return data
 
 def read_secret(args: argparse.Namespace) -> tuple[int, list[bytes]]:
     if args.key_file:
         if len(key := read_secret_file(args.key_file, "Key: ")) < 32 or key[32:].strip():
             raise WrongSecret(f"{args.key_file} is no key file, which has 32 bytes; check the option")
         return KEY_FILE, [key[:32]]
-    if args.recovery_key_file:
-        return RECOVERY_KEY, [parse_recovery_key(read_secret_file(args.recovery_key_file, "Recovery key: "))]
+    if file := args.recovery_key_file:
+        return RECOVERY_KEY, [parse_recovery_key(read_secret_file(file, "Recovery key: ", 65))]
     if not args.password_file and (variable := os.environb.get(b"FARSHORE_PASSWORD")):
         return PASSPHRASE, [variable, variable.strip()]
     lines = nonblank_lines(read_secret_file(args.password_file or "-", "Passphrase: "))
-    spellings = [spelling for line in lines[:1] for spelling in (line.strip(), line)]
-    return PASSPHRASE, [spelling.encode(errors="surrogateescape") for spelling in spellings]
+    return PASSPHRASE, [s.encode(errors="surrogateescape") for one in lines[:1] for s in (one.strip(), one)]
 
-def unseal(key: bytes, seal: bytes, associated: bytes, chunk_id: bytes = b"") -> bytes:
+def unseal(key: bytes, seal: bytes, bound: bytes, chunk_id: bytes = b"") -> bytes:
     """Returns nothing if the seal does not open. No plaintext is empty."""
     with suppress(InvalidTag):
-        cipher = AESGCM(blake3(chunk_id + seal[:16], key=key).digest())
-        return cipher.decrypt(bytes(12), seal[16:], associated)
+        return AESGCM(blake3(chunk_id + seal[:16], key=key).digest()).decrypt(bytes(12), seal[16:], bound)
     return b""
 
 @lru_cache(maxsize=64)
@@ -503,8 +509,7 @@ class Description:
         known(info.number(1) == 1, "the version of a snapshot's description")
         _time, _utc_offset = info.varint(), info.varint() and info.varint()
         self.host, _user = os.fsdecode(info.blob()), info.blob()
-        self.paths = [os.fsdecode(info.blob()) for _ in info.items()]
-        self.tags = [os.fsdecode(info.blob()) for _ in info.items()]
+        self.paths, self.tags = ([os.fsdecode(info.blob()) for _ in info.items()] for _list in range(2))
         self.root, _kind = info.take(32), info.variant(3, "SnapshotKind")
         _parent, _base, _program = info.optional(32), info.optional(32), info.blob()
         _scan_times_and_stats = [info.varint() for _ in range(2 + 18)]
@@ -531,25 +536,23 @@ def decompress(plaintext: bytes) -> bytes:
 class Chunks:
     def __init__(self, stripes: list[Stripe], keys: Keys) -> None:
         self.keys, self.packs = keys, [stripe for stripe in stripes if stripe[0].repo == keys.repo.id]
-        self.get = lru_cache(maxsize=12)(self.read)
-        self.index = sqlite3.connect("")  # An empty name gives a temporary file that deletes itself.
+        self.get, self.index = lru_cache(maxsize=12)(self.read), sqlite3.connect("")  # "": a temporary file.
         self.index.execute("CREATE TABLE chunks (id, start, length, pack, UNIQUE (id, pack, start))")
         for pack, stripe in enumerate(self.packs):
             with suppress(Damage):
                 self.index.executemany(f"REPLACE INTO chunks VALUES (?, ?, ?, {pack})", pack_table(stripe))
     def read(self, chunk_id: bytes, kind: int) -> bytes:
-        problem = "a chunk is in no pack that has enough good shards"
+        problem = TOO_FEW
         for _, start, length, pack in self.index.execute("SELECT * FROM chunks WHERE id = ?", [chunk_id]):
             try:
                 seal = read_range(self.packs[pack], start, length)
                 plaintext = self.keys.open("chunk seal key", seal, chunk_id + bytes([kind]), chunk_id)
                 check(plaintext, "a chunk does not open with this secret")
-                data = decompress(plaintext)
-                check(self.keys.is_id(chunk_id, kind, data), "a chunk has the wrong id")
+                check(self.keys.is_id(chunk_id, kind, data := decompress(plaintext)), "a chunk's id is bad")
                 return data
             except (Damage, ZstdError) as error:
                 problem = str(error)
-        raise Damage(f"{problem}; give more stores with --store, or try another snapshot")
+        raise Damage(problem if problem == TOO_FEW else f"{problem}; try more stores or another snapshot")
 
 # 9. Write the files
 class Entry:
@@ -576,8 +579,7 @@ def leaf_items(chunks: Chunks, node_id: bytes, form: int, lost: Callable[[Damage
                expected_level: int = -1) -> Iterator[Cursor]:
     """Yields a cursor at each item, which the caller must read. A tree has at most 256 levels."""
     try:
-        node = Cursor(chunks.get(node_id, TREE))
-        version, found_form, level = node.take(3)
+        version, found_form, level = (node := Cursor(chunks.get(node_id, TREE))).take(3)
         known(version == 1 and found_form in (1, 2), "the version or form of a tree")
         check(found_form == form and expected_level in (-1, level), "a tree has the wrong form or level")
         while node.more():
@@ -626,17 +628,19 @@ def create(name: str, chunks: Chunks, entry: Entry) -> None:
 class Walk:
     """Visits entries depth first, without recursion. By itself, it prints their paths."""
     def __init__(self, chunks: Chunks, path: list[bytes]) -> None:
-        self.chunks, self.path, self.failures = chunks, path, 0
+        self.chunks, self.path, self.failures, self.restored = chunks, path, 0, 0
     def report(self, problem: object, failure: bool = True) -> None:
         self.failures += failure
         warn(f"/{os.fsdecode(b'/'.join(self.path))}: {problem}")
+    def lost(self, error: Exception) -> None:
+        self.report(f"not {'restored' if isinstance(self, Restore) else 'listed'}: {error}")
     def run(self, top: Iterator[Entry]) -> None:
         stack: list[tuple[Entry, Iterator[Entry]]] = []
         while (entry := next(stack[-1][1] if stack else top, None)) or stack:
             if entry:
                 self.path.append(entry.name)
                 if self.visit(entry) and entry.type == DIRECTORY:
-                    stack.append((entry, entries(self.chunks, entry.root, self.report)))
+                    stack.append((entry, entries(self.chunks, entry.root, self.lost)))
                     continue
             else:
                 self.leave(stack.pop()[0])
@@ -663,11 +667,12 @@ class Restore(Walk):
         try:
             check(not os.access(entry.name, os.F_OK, dir_fd=self.fd, follow_symlinks=False), "it exists")
             (self.enter if entry.type == DIRECTORY else self.place)(entry)
+            self.restored += 1
             return True
         except (Damage, OSError, OverflowError, ValueError) as error:
             if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise
-            self.report(f"not restored: {error}")
+            self.lost(error)
             return False
     def enter(self, entry: Entry) -> None:
         os.mkdir(entry.name, 0o700, dir_fd=self.fd)
@@ -746,8 +751,7 @@ def summary(snapshot: Snapshot, keys: Keys) -> str:
 
 def has_other_source(snapshot: Snapshot, info: Description, keys: Keys) -> bool:
     with suppress(Damage, SystemExit):  # One that cannot be read must not stop the restore of another.
-        other = Description(snapshot, keys)
-        return (other.host, set(other.paths)) != (info.host, set(info.paths))
+        return ((other := Description(snapshot, keys)).host, {*other.paths}) != (info.host, {*info.paths})
     return False
 
 def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: Chunks) -> int:
@@ -768,19 +772,20 @@ def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: C
     chunks.get(root, TREE)  # Without the top node the command fails, and leaves no target.
     for wanted in names:
         chosen = [entry for entry in entries(chunks, root, give_up) if entry.name == wanted] if root else []
-        check(chosen, f"the snapshot has no {path}; see the command `ls`")
+        check(chosen, f"the snapshot has no {path}; PATH is a full path, as the command `ls` prints it")
         root = chosen[0].root if chosen[0].type == DIRECTORY else b""
     walk = (Restore if args.target else Walk)(chunks, names if root else names[:-1])
-    top = entries(chunks, root, walk.report) if root else iter(chosen)
+    top = entries(chunks, root, walk.lost) if root else iter(chosen)
     if isinstance(walk, Restore):
         walk.into(args.target, top, chosen if root else [])
+        failures = f", failures: {walk.failures}" if walk.failures else ""
+        print(f"entries restored: {walk.restored}{failures}, target: {printable(args.target)}")
     else:
         walk.run(top)
     return 3 if walk.failures else 0
 
 def run(args: argparse.Namespace) -> int:
-    stripes = find_stripes(sorted(set(map(os.path.realpath, args.store))))
-    exports = find_exports(stripes)
+    exports = find_exports(stripes := find_stripes(sorted(set(map(os.path.realpath, args.store)))))
     if args.command == "exports":
         for e in reversed(exports):
             kind = ("" if e.complete() else "incomplete ") + ("base" if e.base else "increment")
@@ -795,6 +800,8 @@ def run(args: argparse.Namespace) -> int:
         return 0
     name = args.repository or (next(iter(repos)) if len(repos) == 1 else "main")
     check(name in repos, f"there is no repository {name}; choose with -r among: {', '.join(sorted(repos))}")
+    if not args.repository and (others := sorted(repos.keys() - {name})):
+        warn(f"using the repository {name}; choose another with -r: {', '.join(others)}")
     if args.target:
         roots = {*args.store, *(os.path.dirname(os.path.dirname(s.path)) for each in stripes for s in each)}
         inside = any(f"{args.target}/".startswith(os.path.realpath(root) + "/") for root in roots)
@@ -803,23 +810,29 @@ def run(args: argparse.Namespace) -> int:
     keys = Keys(repos[name], *read_secret(args))
     snapshots = sorted((s for s in repos[name].snapshots.values() if not s.partial), key=Snapshot.order)
     if args.command == "snapshots":
+        packs = (stripe for stripe in stripes if stripe[0].repo == repos[name].id)
+        if snapshots and not any(len({shard.index for shard in pack}) >= pack[0].k for pack in packs):
+            warn(f"these snapshots cannot be restored: {TOO_FEW}")
         sys.stdout.writelines(printable(summary(snapshot, keys)) + "\n" for snapshot in snapshots)
         return 0
     return read_snapshot(args, snapshots, Chunks(stripes, keys))
 
 def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    args = parse_arguments()
     try:
-        code = run(parse_arguments())
+        code = run(args)
         sys.stdout.flush()
         return code
     except (Damage, WrongSecret) as error:
         code, message = 12 if isinstance(error, WrongSecret) else 1, str(error)
+    except BrokenPipeError:
+        os._exit(1)  # Silently, and without Python's last flush.
     except (OSError, sqlite3.Error, MemoryError, UnicodeError) as error:
         code, message = 1, f"{error}; check the paths, permissions and free space (also in TMPDIR), and retry"
     except (KeyboardInterrupt, EOFError):
-        code, message = 1, "interrupted; to restore, start again with an empty target"
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python's last flush would fail on a closed pipe.
+        code, message = 1, "interrupted" + ("; start again with an empty target" if args.target else "")
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python's last flush would fail on a full disk.
     print("error:", printable(message), file=sys.stderr)
     return code
 
