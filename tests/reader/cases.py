@@ -170,11 +170,16 @@ def check_secrets(life):
 
 
 def check_rescue_files(life):
-    """The stores have the reader that the sheet vouches for, and get it again after an upgrade."""
+    """The stores have the reader that the sheet vouches for, and get it again after an upgrade or a change."""
     home = life.home
     for written in home.cluster.glob("nodes/*/noted"):
         written.write_text("what an earlier release has written")
     (home.stores[0] / READER.name).write_text("an earlier reader")
+    home.run("maintain")
+    home.wait_until_stopped()
+    assert (home.stores[0] / READER.name).read_bytes() == READER.read_bytes()
+    (home.stores[1] / READER.name).write_text("an intruder's reader")
+    (home.stores[2] / "FARSHORE-FORMAT.md").unlink()
     home.run("setup")
     home.wait_until_stopped()
     assert hashlib.sha256(READER.read_bytes()).hexdigest() in (home.cluster / "recovery-sheet.txt").read_text()

@@ -58,9 +58,9 @@ the recovery sheet:
 
   sha256sum STORE/{reader}
 
-An upgrade changes the file too. If the sheet is older than that, do not run
-this copy: take one from a package of Farshore, or have it read by somebody whom
-you trust. Each STORE must be a directory, so fetch a bucket first, with
+If it differs, try the copy in another store. An upgrade changes the file too;
+if the sheet is older than that, take the file from a package of Farshore.
+Each STORE must be a directory, so fetch a bucket first, with
 `rclone copy REMOTE:BUCKET/PREFIX DIRECTORY`. Then run:
 
   python3 -m venv ./reader
@@ -68,8 +68,11 @@ you trust. Each STORE must be a directory, so fetch a bucket first, with
   ./reader/bin/python3 -I STORE/{reader} --store STORE --store STORE snapshots
   ./reader/bin/python3 -I STORE/{reader} --store STORE --store STORE restore latest --target ./restored
 
-`latest` is one snapshot. If the list has several jobs, restore the newest of
-each by its id. {specification} describes the reader and the format.
+`latest` is one snapshot. If the list has several jobs, restore the newest good
+one of each by its id, each into a target of its own. The command `repositories`
+lists the repositories, and -r chooses one. In place of the passphrase, give
+--key-file or --recovery-key-file. {specification} describes the reader and
+the format.
 ",
         STORE_NOTE.1
     )
@@ -84,6 +87,29 @@ pub async fn write_missing(dir: &Path, state: &State) {
         }
     });
     join_all(written).await;
+}
+
+/// Has [`write_missing`] write again to the stores whose files are gone or altered, and returns their labels.
+pub(crate) async fn find_altered(dir: &Path, state: &State) -> Vec<String> {
+    let examined = state.staying().map(async |member| {
+        let written = node_dir(dir, &member.nodes.first()?.name).join(WRITTEN_FILE);
+        let is_intact = tokio::time::timeout(WRITE_WAIT, is_intact(dir, member)).await.ok()??;
+        (!is_intact && std::fs::remove_file(written).is_ok()).then(|| member.label.to_string())
+    });
+    join_all(examined).await.into_iter().flatten().collect()
+}
+
+/// `None` if the store is away.
+async fn is_intact(dir: &Path, member: &Member) -> Option<bool> {
+    has_markers(dir, member, &member.store).await.ok()??.then_some(())?;
+    let disk = member.store.open().await.ok()?;
+    let note = disk.open(FILE, BYTES_MAX).await.ok()?;
+    let mut is_intact = note.is_some_and(|(_, bytes)| bytes.starts_with(text().as_bytes()));
+    for (name, text) in rescue::FILES {
+        let found = disk.open(name, text.len() + 1).await.ok()?;
+        is_intact &= found.is_some_and(|(_, bytes)| bytes == text);
+    }
+    Some(is_intact)
 }
 
 async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> {

@@ -21,7 +21,7 @@ use crate::output::terminal::{print_info, warn};
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::Name;
-use farshore_sdk::__private::still_refusing;
+use farshore_sdk::__private::{rescue, still_refusing};
 use farshore_sdk::home::{self, Defaults};
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
@@ -118,6 +118,16 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let mut own = Global { repo: Some(repository.clone()), is_default_profile: true, ..own };
     let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
     sheet::write(&dir)?;
+    if let Some(state) = State::load(&dir)? {
+        for store in Box::pin(rescue::find_altered(&dir, &state)).await {
+            warn(
+                global,
+                &format!(
+                    "the note, reader or specification in store {store} was missing or different, and is written again"
+                ),
+            );
+        }
+    }
     sheet::update(&own).await;
     make_default(&dir, &repository, global)?;
     let state = State::load(&dir)?;
