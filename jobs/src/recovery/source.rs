@@ -132,7 +132,8 @@ async fn examine(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> Found {
             Ok(now) => {
                 let order = (now.mtime(), now.mtime_nsec())
                     .cmp(&(entry.meta.mtime.secs, entry.meta.mtime.nanos.into()));
-                let is_same_inode = now.ino() == entry.meta.ino;
+                // Windows does not tell the number here.
+                let is_same_inode = now.ino() == 0 || now.ino() == entry.meta.ino;
                 let differs = order.is_ne() || now.len() != size;
                 // A copy or an archive can give a changed file an old mtime.
                 let has_changed =

@@ -54,6 +54,9 @@ fn repeat(len: usize, stuck: ErrorKind, mut step: impl FnMut(usize) -> io::Resul
 
 /// Every file counts as this user's own, and as on one device. [`file_id`] tells devices apart.
 pub trait MetadataExt {
+    fn ino(&self) -> u64 {
+        0
+    }
     fn dev(&self) -> u64 {
         0
     }
