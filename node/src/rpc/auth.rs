@@ -8,7 +8,7 @@
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
-use crate::maintain::export::awaited::is_awaited;
+use crate::maintain::export::awaited::{is_awaited, reported_snapshot};
 use crate::raft::Consensus;
 use crate::rpc::export_wait::wait_after;
 use crate::rpc::internal;
@@ -227,6 +227,7 @@ impl Gate {
             return Ok(Err(refusal));
         }
         let waits = ctx.waits_for_export && is_awaited(&command);
+        let reported = reported_snapshot(&command);
         match ctx.consensus.propose_as(actor, command).await? {
             Reply::Refused(refusal) => {
                 if let Refusal::NotGranted { client, .. } = &refusal {
@@ -234,7 +235,7 @@ impl Gate {
                 }
                 Ok(Err(refusal))
             }
-            reply if waits => wait_after(ctx, &reply).await.map(|()| Ok(reply)),
+            reply if waits => wait_after(ctx, reported, &reply).await.map(|()| Ok(reply)),
             reply => Ok(Ok(reply)),
         }
     }

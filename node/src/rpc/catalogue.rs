@@ -3,7 +3,7 @@
 //! validates the input, and the catalogue's state machine makes all decisions.
 
 use super::auth::Gate;
-use super::export_wait::wait_for_export;
+use super::export_wait::{Change, wait_for_export};
 use super::{answer, internal, jobs};
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::{NodeContext, PeerHealth};
@@ -64,7 +64,7 @@ impl CatalogueService {
         let waits = self.ctx.waits_for_export && operation.is_awaited();
         let reply = self.gate.operate(&self.ctx, caller, operation).await?;
         if waits && !reply.is_refusal() {
-            wait_for_export(&self.ctx, None).await?;
+            wait_for_export(&self.ctx, Change::Audited).await?;
         }
         Ok(reply)
     }

@@ -3,6 +3,7 @@
 use super::*;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::{Secret, SlotNote};
+use farshore_core::catalogue::JobReport;
 use farshore_core::topology::NodeState;
 
 const GRACE: Duration = Duration::from_secs(10);
@@ -64,6 +65,21 @@ async fn a_key_change_fails_with_the_cause_if_no_store_takes_its_export() {
     let error = added.await.unwrap_err();
     let Error::BelowFloor(why) = &error else { panic!("{error:?}") };
     assert!(why.contains("export is not in the stores") && why.contains("vanished"), "{why}");
+}
+
+/// A recovery would otherwise take the snapshot for that of a failed run.
+#[tokio::test(start_paused = true)]
+async fn a_job_has_not_succeeded_until_its_report_is_in_the_stores() {
+    let (home, saved) = with_data(Home::with_directories(3).await).await;
+    let reported = home.command(async |agent| {
+        let repository = agent.repository(0);
+        let report = JobReport::Saved { run: [1; 16], snapshot: saved.snapshot.id.parse().unwrap() };
+        let operator = repository.client().operator().unwrap();
+        (0..3).for_each(|store| home.unplug(store));
+        operator.report_job(repository.id(), &"home".parse().unwrap(), report).await
+    });
+    let error = reported.await.unwrap_err();
+    assert!(matches!(&error, Error::BelowFloor(why) if why.contains("is not in the stores")), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,8 @@ use crate::maintain::context::NodeContext;
 use crate::raft::types::{Entry, EntryPayload};
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, JobReport, RepoChange};
+use farshore_core::id::SnapshotId;
+use std::ops::RangeInclusive;
 
 /// Whether the command's reply promises something that must outlast the replicas. The steps of a
 /// running backup do not, nor do reports, except the one that confirms a snapshot.
@@ -29,23 +31,57 @@ pub(crate) fn last_awaited(ctx: &NodeContext, after: u64, to: u64) -> Result<Opt
     last_entry_where(ctx, after, to, holds_awaited)
 }
 
+/// The index of the first entry after `after` and up to `to` that reports this snapshot as saved.
+pub(crate) fn first_report(
+    ctx: &NodeContext,
+    after: u64,
+    to: u64,
+    id: SnapshotId,
+) -> Result<Option<u64>, WorkFailed> {
+    let is_report = |entry: &Entry| {
+        let EntryPayload::Normal(payload) = &entry.payload else { return false };
+        payload.open().is_ok_and(|proposed| reported_snapshot(&proposed.command) == Some(id))
+    };
+    Ok(entries_where(ctx, after, to, is_report)?.map(|found| *found.start()))
+}
+
+/// The snapshot that a command confirms.
+pub(crate) fn reported_snapshot(command: &Command) -> Option<SnapshotId> {
+    match command {
+        Command::ReportJob { report: JobReport::Saved { snapshot, .. }, .. } => Some(*snapshot),
+        _ => None,
+    }
+}
+
 /// The index of the last entry after `after` and up to `to` that `matches`.
 pub(super) fn last_entry_where(
     ctx: &NodeContext,
-    mut after: u64,
+    after: u64,
     to: u64,
     matches: fn(&Entry) -> bool,
 ) -> Result<Option<u64>, WorkFailed> {
-    let mut last = None;
+    Ok(entries_where(ctx, after, to, matches)?.map(|found| *found.end()))
+}
+
+/// The indexes of the first and the last entry after `after` and up to `to` that `matches`.
+fn entries_where(
+    ctx: &NodeContext,
+    mut after: u64,
+    to: u64,
+    matches: impl Fn(&Entry) -> bool,
+) -> Result<Option<RangeInclusive<u64>>, WorkFailed> {
+    let mut found = None::<RangeInclusive<u64>>;
     while after < to {
         // Purged entries cannot be inspected, so assume that they match.
         let entries = ctx.consensus.entries(after + 1)?.unwrap_or_default();
-        let Some(end) = entries.last() else { return Ok(Some(to)) };
+        let Some(end) = entries.last() else { return Ok(Some(to..=to)) };
         after = end.log_id.index;
-        let found = entries.iter().rfind(|entry| entry.log_id.index <= to && matches(entry));
-        last = found.map(|entry| entry.log_id.index).or(last);
+        let mut matching = entries.iter().filter(|entry| entry.log_id.index <= to && matches(entry));
+        let Some(first) = matching.next() else { continue };
+        let last = matching.next_back().unwrap_or(first);
+        found = Some(found.map_or(first.log_id.index, |found| *found.start())..=last.log_id.index);
     }
-    Ok(last)
+    Ok(found)
 }
 
 fn holds_awaited(entry: &Entry) -> bool {

@@ -4,7 +4,7 @@ mod remnants;
 
 use super::admin::garbage_report;
 use super::auth::Gate;
-use super::export_wait::wait_for_export;
+use super::export_wait::{Change, wait_for_export};
 use super::{answer, internal, leader_channel};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::collect::request_collection;
@@ -67,7 +67,8 @@ impl RewriteService {
         match self.gate.operate(&self.ctx, caller, operation).await? {
             OperationReply::SnapshotCommitted { committed_ms, under_target } => {
                 if self.ctx.waits_for_export {
-                    wait_for_export(&self.ctx, is_new.then_some(committed_ms)).await?;
+                    let change = if is_new { Change::Snapshot(committed_ms) } else { Change::Audited };
+                    wait_for_export(&self.ctx, change).await?;
                 }
                 Ok(wire::CommitSnapshotReply { committed_ms, under_target, missing_parts: Vec::new() })
             }
