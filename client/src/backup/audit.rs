@@ -70,6 +70,8 @@ pub(super) struct Audit<'a> {
     pub sources: PathMap,
     /// The paths that could not be read. They have fillers in any case.
     pub gaps: PathMap,
+    /// The ids that stand for several file systems, so that one entry cannot vouch for all.
+    pub merged_volumes: &'a BTreeSet<u64>,
     /// The patterns that the job itself has, and all with those of its exclude files.
     pub own_excludes: PatternList,
     pub excludes: PatternList,
@@ -132,7 +134,7 @@ impl Audit<'_> {
             }
             let change = self.volume_change(old, &path).await;
             if now.as_ref().is_some_and(|now| is_same_inode(&was, now)) && !self.is_top(old, &path) {
-                findings.continued.extend(change);
+                findings.continued.extend(change.filter(|(_, id)| !self.merged_volumes.contains(id)));
             }
             let rule = match self.fate(claim, old, &path, &was, now.as_ref()).await {
                 Fate::Saved => continue,

@@ -3,6 +3,7 @@
 use super::audit::{Audit, Claim, Earlier};
 use super::collapse::is_collapsed;
 use super::parent::{self, ParentSnapshot};
+use super::volumes::{SOURCES_MAX, Volumes};
 use super::{Extras, JobRun, Options, Rules, Run};
 use crate::error::Result;
 use crate::files::source::join;
@@ -19,8 +20,6 @@ use farshore_core::retention::BackupResult;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// More sources are not examined one by one.
-const SOURCES_MAX: usize = 64;
 const MOUNTS_MAX: usize = 256;
 /// With more gaps, a filler is recorded for the whole snapshot.
 const FILLED_PATHS_MAX: usize = 200;
@@ -43,6 +42,7 @@ pub(super) struct Coverage {
     /// The snapshots that its size is compared with, newest first.
     earlier: Vec<SnapshotInfo>,
     mounted: BTreeSet<Vec<u8>>,
+    merged_volumes: BTreeSet<u64>,
     is_copy: bool,
 }
 
@@ -87,7 +87,7 @@ impl Coverage {
         if coverage.scope.kind == SourceKind::Files {
             coverage.find_mounts(run, known).await;
         }
-        let sources = run.targets.iter().filter(|_| run.targets.len() <= SOURCES_MAX);
+        let sources = if run.targets.len() <= SOURCES_MAX { run.targets } else { &[] };
         run.report.watch(coverage.scope.mounts.iter().map(|mount| &mount.path).chain(sources));
         Ok(coverage)
     }
@@ -101,7 +101,7 @@ impl Coverage {
         let mounts = own.map(|one| one.scope.mounts.clone());
         self.earlier.extend(previous.map(|one| one.info.clone()));
         if ctx.own_list.is_some() {
-            self.last_run = own.filter(|_| origin.job.is_some()).cloned();
+            self.last_run = if origin.job.is_some() { own.cloned() } else { None };
             return Ok(mounts.unwrap_or_default());
         }
         let is_whole = own
@@ -168,16 +168,12 @@ impl Coverage {
         if !self.mounted.is_empty() {
             self.mounted = &mounted(run).await & &self.mounted;
         }
-        let mut volumes = BTreeMap::new();
-        let root = [b"/".to_vec()];
-        let tops = if targets.len() <= SOURCES_MAX { targets } else { &root[..] };
-        for path in tops
-            .iter()
-            .chain(self.mounted.iter().take(MOUNTS_MAX))
-            .filter(|_| self.scope.kind == SourceKind::Files)
-        {
-            volumes.extend(ctx.source.volume_id(path).await.map(|id| (path.clone(), id)));
-        }
+        let Volumes { ids: mut volumes, merged } = if self.scope.kind == SourceKind::Files {
+            Volumes::of(&*ctx.source, targets, &self.mounted).await
+        } else {
+            Volumes::default()
+        };
+        self.merged_volumes = merged;
         // A put-only key cannot read what a mount had, so only the same file system brings it back.
         let awaited = match (&self.last_run, &self.fillers) {
             (Some(last), None) => last.scope.evidence.volumes.clone(),
@@ -266,6 +262,7 @@ impl Coverage {
             trees,
             sources: PathMap::of(run.targets),
             gaps: run.report.gaps(),
+            merged_volumes: &self.merged_volumes,
             own_excludes: own.as_ref().unwrap_or(rules).excludes(),
             excludes: rules.excludes(),
         };

@@ -76,6 +76,7 @@ pub mod unchanged;
 pub mod upload;
 mod upload_progress;
 mod verify;
+mod volumes;
 
 #[cfg(test)]
 mod tests;

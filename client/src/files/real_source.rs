@@ -283,7 +283,11 @@ impl Source for RealSource {
     }
 
     async fn volume_id(&self, path: &[u8]) -> Option<u64> {
-        self.at(path, |path| volume::id(as_path(path))).await.ok()
+        Some(
+            self.at(path, |path| volume::id(as_path(path)))
+                .await
+                .unwrap_or_else(|_| super::source::unknown_volume()),
+        )
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {

@@ -90,7 +90,8 @@ pub trait Source: Send + Sync {
         Vec::new()
     }
     /// Tells the file system at a path, which need not exist, from any other that may be there another day. It
-    /// should survive a reboot. `None` if it is unknown.
+    /// should survive a reboot. One that cannot be identified gets a new id at each call, so that it passes for
+    /// no other. `None` if this source has no file systems.
     #[doc(hidden)]
     async fn volume_id(&self, _path: &[u8]) -> Option<u64> {
         None
@@ -136,4 +137,9 @@ pub fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     }
     path.extend_from_slice(name);
     path
+}
+
+/// The id of a real file system that cannot be identified.
+pub(crate) fn unknown_volume() -> u64 {
+    u64::from_le_bytes(farshore_core::host::random(&farshore_core::host::real::OsEntropy))
 }

@@ -188,7 +188,8 @@ impl Saved {
         self.info().has_same_origin(other.info())
     }
 
-    /// An unknown file system counts as the same, and so does the one that a recovery has put in its place.
+    /// The one that a recovery has put in its place counts as the same. So does any, for a snapshot that records
+    /// no file systems: one of an earlier release, an import, or one of a `Source` that has none.
     fn is_on_same_volume(&self, other: &Saved, path: &[u8]) -> bool {
         let ids = self.scope.evidence.volume_at(path).zip(other.scope.evidence.volume_at(path));
         ids.is_none_or(|(own, its)| own == its)

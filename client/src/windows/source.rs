@@ -161,7 +161,7 @@ impl Source for RealSource {
                 return Some(stat.meta.dev);
             }
         }
-        None
+        Some(crate::files::source::unknown_volume())
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {
