@@ -129,9 +129,9 @@ pub mod __private {
     pub mod rescue {
         pub use crate::up::rescue::{FILES, for_sheet};
 
-        /// The labels of the stores whose files are gone or altered. They are written again with the next note.
-        pub async fn find_altered(dir: &std::path::Path, state: &crate::up::state::State) -> Vec<String> {
-            crate::up::note::find_altered(dir, state).await
+        /// Writes the files again where they are gone or altered. Returns a warning for each such store.
+        pub async fn repair(dir: &std::path::Path, state: &crate::up::state::State) -> Vec<String> {
+            crate::up::note::repair(dir, state).await
         }
 
         /// Renews the files in a node's data directory. A failure is no reason to keep the node from starting.

@@ -180,6 +180,15 @@ def check_rescue_files(life):
     assert (home.stores[0] / READER.name).read_bytes() == READER.read_bytes()
     (home.stores[1] / READER.name).write_text("an intruder's reader")
     (home.stores[2] / "FARSHORE-FORMAT.md").unlink()
+    (home.stores[0] / READER.name).unlink()
+    (home.stores[0] / READER.name).mkdir()
+    said = run([home.farshore, "setup"], 0, env=home.env, cwd=home.path).stderr
+    assert re.findall(r"store (\w)/x .*?(cannot|was written again)", said) == [
+        ("a", "cannot"),
+        ("b", "was written again"),
+        ("c", "was written again"),
+    ], said
+    (home.stores[0] / READER.name).rmdir()
     home.run("setup")
     home.wait_until_stopped()
     assert hashlib.sha256(READER.read_bytes()).hexdigest() in (home.cluster / "recovery-sheet.txt").read_text()

@@ -82,34 +82,59 @@ the format.
 /// away gets them the next time.
 pub async fn write_missing(dir: &Path, state: &State) {
     let written = state.staying().map(async |member| {
-        if let Ok(Err(error)) = tokio::time::timeout(WRITE_WAIT, write(dir, state, member)).await {
+        if let Err(error) = within_wait(write(dir, state, member)).await {
             tracing::debug!(store = %member.label, error = %error.message, "cannot write the note");
         }
     });
     join_all(written).await;
 }
 
-/// Has [`write_missing`] write again to the stores whose files are gone or altered, and returns their labels.
-pub(crate) async fn find_altered(dir: &Path, state: &State) -> Vec<String> {
-    let examined = state.staying().map(async |member| {
-        let written = node_dir(dir, &member.nodes.first()?.name).join(WRITTEN_FILE);
-        let is_intact = tokio::time::timeout(WRITE_WAIT, is_intact(dir, member)).await.ok()??;
-        (!is_intact && std::fs::remove_file(written).is_ok()).then(|| member.label.to_string())
+/// Compares those files in each store that is not away, and writes them again where they differ. Returns a
+/// warning for each such store, and for each that cannot be compared.
+pub(crate) async fn repair(dir: &Path, state: &State) -> Vec<String> {
+    let repaired = state.staying().map(async |member| {
+        let files = format!("the note, reader or specification in store {}", member.label);
+        match within_wait(is_altered(dir, member)).await {
+            Ok(false) => None,
+            Ok(true) => Some(match within_wait(write_again(dir, state, member)).await {
+                Ok(()) => format!("{files} was missing or different, and was written again"),
+                Err(why) => {
+                    format!("{files} is missing or different, and cannot be written: {}", why.message)
+                }
+            }),
+            Err(why) => Some(format!("{files} cannot be compared: {}", why.message)),
+        }
     });
-    join_all(examined).await.into_iter().flatten().collect()
+    join_all(repaired).await.into_iter().flatten().collect()
 }
 
-/// `None` if the store is away.
-async fn is_intact(dir: &Path, member: &Member) -> Option<bool> {
-    has_markers(dir, member, &member.store).await.ok()??.then_some(())?;
-    let disk = member.store.open().await.ok()?;
-    let note = disk.open(FILE, BYTES_MAX).await.ok()?;
+async fn within_wait<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::time::timeout(WRITE_WAIT, work).await.map_err(|_| Error::failure("the store does not answer"))?
+}
+
+/// A store that is away, or that has not been given the files yet, is not altered.
+async fn is_altered(dir: &Path, member: &Member) -> Result<bool, Error> {
+    let was_written =
+        member.nodes.first().is_some_and(|node| node_dir(dir, &node.name).join(WRITTEN_FILE).exists());
+    if !was_written || has_markers(dir, member, &member.store).await? != Some(true) {
+        return Ok(false);
+    }
+    let disk = member.store.open().await?;
+    let note = disk.open(FILE, BYTES_MAX).await.map_err(Error::failure)?;
     let mut is_intact = note.is_some_and(|(_, bytes)| bytes.starts_with(text().as_bytes()));
     for (name, text) in rescue::FILES {
-        let found = disk.open(name, text.len() + 1).await.ok()?;
+        let found = disk.open(name, text.len() + 1).await.map_err(Error::failure)?;
         is_intact &= found.is_some_and(|(_, bytes)| bytes == text);
     }
-    Some(is_intact)
+    Ok(!is_intact)
+}
+
+async fn write_again(dir: &Path, state: &State, member: &Member) -> Result<(), Error> {
+    let Some(node) = member.nodes.first() else { return Ok(()) };
+    let written = node_dir(dir, &node.name).join(WRITTEN_FILE);
+    files::write(&written, "", false)?;
+    write(dir, state, member).await?;
+    if is_altered(dir, member).await? { Err(Error::failure("it differs again")) } else { Ok(()) }
 }
 
 async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> {

@@ -119,14 +119,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
     sheet::write(&dir)?;
     if let Some(state) = State::load(&dir)? {
-        for store in Box::pin(rescue::find_altered(&dir, &state)).await {
-            warn(
-                global,
-                &format!(
-                    "the note, reader or specification in store {store} was missing or different, and is written again"
-                ),
-            );
-        }
+        Box::pin(rescue::repair(&dir, &state)).await.iter().for_each(|warning| warn(global, warning));
     }
     sheet::update(&own).await;
     make_default(&dir, &repository, global)?;
