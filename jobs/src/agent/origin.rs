@@ -8,7 +8,7 @@ use farshore_core::__private::os;
 use farshore_core::id::SnapshotId;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::ffi::OsString;
 
 pub(super) const VARIABLE: &str = "FARSHORE_ORIGIN";
 pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
@@ -18,7 +18,8 @@ pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
 pub(super) struct RunFacts {
     pub will_report: bool,
     pub given_up: Option<SnapshotId>,
-    pub state_dir: Option<PathBuf>,
+    /// Not a `PathBuf`, which JSON holds only if it is UTF-8.
+    pub state_dir: OsString,
 }
 
 /// What the agent has told this process of its run.
@@ -29,7 +30,7 @@ pub fn inherited_run() -> JobRun {
     {
         run.will_report = facts.will_report;
         run.given_up = facts.given_up;
-        run.state_dir = facts.state_dir;
+        run.state_dir = Some(facts.state_dir.into());
     }
     run
 }

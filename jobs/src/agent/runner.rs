@@ -114,8 +114,7 @@ impl<'a> Runner<'a> {
             let own = origin::RunFacts {
                 will_report: run.will_report.get(),
                 given_up: self.config.state_of(self.job).given_up(),
-                // JSON cannot hold every path.
-                state_dir: std::path::absolute(&self.config.state).ok().filter(|dir| dir.to_str().is_some()),
+                state_dir: std::path::absolute(&self.config.state).map_err(Exit::failure)?.into(),
             };
             command.env(origin::RUN_VARIABLE, serde_json::to_string(&own).map_err(Exit::failure)?);
         }
