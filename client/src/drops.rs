@@ -5,6 +5,7 @@ use crate::client::Repository;
 use crate::error::Result;
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
+use crate::format::scope::Rule;
 use crate::format::{ChunkSource, DirIter, Entry, Node};
 use crate::list::Snapshot;
 use crate::paths::PathMap;
@@ -22,6 +23,19 @@ pub struct Dropped {
     pub files: u64,
     /// Their size in bytes.
     pub bytes: u64,
+}
+
+/// The `new` rules that are stricter than before. What the others leave out is not given up by this change.
+pub fn stricter_rules(old: &Rules, new: Rules) -> Rules {
+    let [was, now] = [old, &new].map(|rules| rules.fingerprints(&[]));
+    let is_stricter = |rule: Rule| rule.is_stricter(&now, &was);
+    Rules {
+        exclude: new.exclude.into_iter().filter(|pattern| !old.exclude.contains(pattern)).collect(),
+        larger_than: if is_stricter(Rule::Size) { new.larger_than } else { None },
+        markers: if is_stricter(Rule::Marker) { new.markers } else { Vec::new() },
+        ignore_files: if is_stricter(Rule::IgnoreFile) { new.ignore_files } else { Vec::new() },
+        one_file_system: is_stricter(Rule::Boundary),
+    }
 }
 
 /// What a backup of `paths` with these rules would leave out of a snapshot. Markers and ignore files are read

@@ -224,7 +224,7 @@ pub mod __private {
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::client::last_good::GoodBackups;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
-    pub use crate::drops::{Dropped, dropped_by};
+    pub use crate::drops::{Dropped, dropped_by, stricter_rules};
     pub use crate::files::accounts::{AccountKind, renumber_acl};
     pub use crate::files::mounts::MountTable;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};

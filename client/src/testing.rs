@@ -326,9 +326,9 @@ impl CatalogueApi for MemoryCluster {
         replaces: Option<SnapshotId>,
         revision: Revision,
     ) -> Result<SnapshotCommitted> {
-        let (Some(_), Revision::Dated { date_ms, forget }) = (self.given_dates(), revision) else {
-            return Err(Error::Invalid("this catalogue cannot date or rewrite snapshots".into()));
-        };
+        let refusal = || Error::Invalid("this catalogue cannot date or rewrite snapshots".into());
+        self.given_dates().ok_or_else(refusal)?;
+        let Revision::Dated { date_ms, forget } = revision else { return Err(refusal()) };
         self.dates.lock().unwrap().get_or_insert_default().insert(snapshot.id, date_ms);
         self.commit_snapshot(session, snapshot, forget.or(replaces)).await
     }

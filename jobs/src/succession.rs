@@ -9,7 +9,7 @@ use crate::exit::Exit;
 use crate::input::{backup_options, profile};
 use crate::output::terminal::display_path;
 use crate::output::text::count;
-use farshore_client::__private::{Dropped, Saved, SnapshotIndex, dropped_by, machine_of};
+use farshore_client::__private::{Dropped, Saved, SnapshotIndex, dropped_by, machine_of, stricter_rules};
 use farshore_client::backup::Rules;
 use farshore_client::files::RealSource;
 use farshore_core::__private::os;
@@ -47,7 +47,7 @@ pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Globa
         )
     }));
     let rules_of = |job: &Job| Some(backup_options::options(&job.backup()?, true, global).ok()?.rules);
-    let added = |rules| added_to(old.and_then(rules_of).unwrap_or_default(), rules);
+    let added = |rules| stricter_rules(&old.and_then(rules_of).unwrap_or_default(), rules);
     if old.is_none_or(|old| old.flags != job.flags)
         && job.dump_command().is_empty()
         && let Some(rules) = rules_of(job).map(added).filter(|rules| *rules != Rules::default())
@@ -62,20 +62,6 @@ pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Globa
         }
     }
     notes
-}
-
-/// The rules that are stricter than before. What the others leave out is not given up by this change.
-fn added_to(old: Rules, mut new: Rules) -> Rules {
-    new.exclude.retain(|pattern| !old.exclude.contains(pattern));
-    new.larger_than.take_if(|limit| old.larger_than.is_some_and(|old| old <= *limit));
-    new.one_file_system &= !old.one_file_system;
-    if new.markers.iter().all(|marker| old.markers.contains(marker)) {
-        new.markers.clear();
-    }
-    if new.ignore_files.iter().all(|name| old.ignore_files.contains(name)) {
-        new.ignore_files.clear();
-    }
-    new
 }
 
 fn last_snapshot<'a>(index: &'a SnapshotIndex, job: &Job) -> Option<&'a Saved> {

@@ -99,7 +99,7 @@ impl Rules {
     }
 
     /// The rules other than patterns, as a job's snapshot records them.
-    pub(super) fn fingerprints(&self, exclude_files: &[Vec<u8>]) -> BTreeSet<(u8, u64)> {
+    pub(crate) fn fingerprints(&self, exclude_files: &[Vec<u8>]) -> BTreeSet<(u8, u64)> {
         let named = |rule, parts: &[&[u8]]| (rule, u64::from_le_bytes(sum_parts(parts)));
         let all = (self.larger_than.map(|limit| (Rule::Size, limit)).into_iter())
             .chain(self.one_file_system.then_some((Rule::Boundary, 0)))

@@ -70,6 +70,21 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
+    /// Whether the `new` rules of this kind leave out anything that the `old` ones did not.
+    pub fn is_stricter(self, new: &BTreeSet<(u8, u64)>, old: &BTreeSet<(u8, u64)>) -> bool {
+        let new = self.values(new);
+        let old = self.values(old);
+        if self == Rule::Size {
+            old.first().is_none_or(|limit| new.first() < Some(limit))
+        } else {
+            !new.is_subset(&old)
+        }
+    }
+
+    fn values(self, rules: &BTreeSet<(u8, u64)>) -> BTreeSet<u64> {
+        rules.iter().filter(|(kind, _)| *kind == self as u8).map(|(_, value)| *value).collect()
+    }
+
     /// Why a path that was saved before is a gap now.
     pub fn describe(self) -> &'static str {
         match self {
@@ -99,18 +114,11 @@ impl Evidence {
 
     /// Whether the user has made a kind of rule stricter since an `older` snapshot, which gives up what it drops.
     pub fn has_tightened(&self, rule: Rule, older: &Evidence) -> bool {
-        let values = |of: &Evidence| {
-            BTreeSet::from_iter(
-                of.rules.iter().filter(|(kind, _)| *kind == rule as u8).map(|(_, value)| *value),
-            )
-        };
         match rule {
             Rule::Kernel => true,
             // Without a file, only the local cache is excluded in this way.
-            Rule::ExcludeFile if values(self).is_empty() => true,
-            _ if older.audited_since_ms.is_none() => false,
-            Rule::Size => values(older).first().is_none_or(|limit| values(self).first() < Some(limit)),
-            _ => !values(self).is_subset(&values(older)),
+            Rule::ExcludeFile if rule.values(&self.rules).is_empty() => true,
+            _ => older.audited_since_ms.is_some() && rule.is_stricter(&self.rules, &older.rules),
         }
     }
 }

@@ -110,7 +110,8 @@ impl<'a> Writer<'a> {
             }
             // If `stat` failed, try to write the file anyway. A real problem is reported then.
             let existing = existing.ok().flatten();
-            if let Some(existing) = existing.as_ref().filter(|_| !file.continues)
+            if !file.continues
+                && let Some(existing) = &existing
                 && !reuse.overwrite.keeps(existing, file.meta.mtime)
                 && self.is_newer(&file.path, existing, Some(file.size), &file.meta).await
                 && !reuse.has_contents(&file, existing).await

@@ -73,7 +73,9 @@ pub fn plan_selection(
     for (member, one) in members.iter_mut().zip(&index.saved) {
         let mut key = GroupKey::of(&one.snapshot, keep.group_by);
         // A series counts as having the paths of its newest snapshot, and that of a job its host too.
-        if let Some(newest) = newest.as_ref().filter(|_| in_series.contains(&one.snapshot.id)) {
+        if let Some(newest) = &newest
+            && in_series.contains(&one.snapshot.id)
+        {
             key.paths.clone_from(&newest.paths);
             key.host = if selection.series_of.is_some() { newest.host.clone() } else { key.host };
         }

@@ -321,7 +321,10 @@ impl Backup<'_> {
         let reports = saved.map(|own| (JobReport::Saved { run, snapshot: own.id }, own.summary.unconfirmed));
         let failed = problem.map(|exit| (JobReport::Failed { run, code: exit.code }, false));
         let mut confirmed = Ok(());
-        for (report, is_needed) in reports.into_iter().chain(failed).filter(|_| self.may_connect()) {
+        for (report, is_needed) in reports.into_iter().chain(failed) {
+            if !self.may_connect() {
+                break;
+            }
             match lease.report(report).await {
                 Err(exit) if is_needed => {
                     confirmed = Err(Exit::code(exit.code, format!("the cluster was not told: {exit}")))

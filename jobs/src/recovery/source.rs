@@ -111,9 +111,10 @@ pub(super) async fn release_present(
 
 /// Compares the sizes and times of a job's files with the last state.
 async fn examine(plan: &MachinePlan, job: &Job, settings: &[PathBuf]) -> Found {
-    let Some(files) = plan.state.files.as_ref().filter(|_| is_settled(&plan.state, job)) else {
+    let Some(files) = &plan.state.files else { return Found::Other };
+    if !is_settled(&plan.state, job) {
         return Found::Other;
-    };
+    }
     let repository = plan.repository();
     let stop = Notify::new();
     let mut changes = Survivors::default();

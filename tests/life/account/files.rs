@@ -110,12 +110,14 @@ impl Source for Disks {
     }
 
     async fn mounts_below(&self, path: &[u8]) -> Vec<Vec<u8>> {
-        let rest = MOUNT.strip_prefix(text(path)).filter(|_| self.mounted > 0);
+        let rest = if self.mounted > 0 { MOUNT.strip_prefix(text(path)) } else { None };
         rest.map(|rest| rest.trim_start_matches('/').into()).into_iter().collect()
     }
 
     async fn volume_id(&self, path: &[u8]) -> Option<u64> {
-        if let Some(pause) = self.pause.as_ref().filter(|_| text(path) == DIRS[0]) {
+        if let Some(pause) = &self.pause
+            && text(path) == DIRS[0]
+        {
             pause.wait().await;
             pause.wait().await;
         }

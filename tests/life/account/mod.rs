@@ -131,7 +131,10 @@ impl Life {
         let is_free = |name: &String| self.jobs.iter().all(|job| job.job.as_ref() != Some(name));
         let removed = self.last.keys().find(|name| is_free(name)).cloned();
         self.serial += 1;
-        let name = removed.filter(|_| self.dice.roll(2) == 0).unwrap_or(format!("j{}x", self.serial));
+        let name = match removed {
+            Some(name) if self.dice.roll(2) == 0 => name,
+            _ => format!("j{}x", self.serial),
+        };
         let is_put_only = name.len() > 2 && name.ends_with("0x") || name.ends_with("5x");
         let task = Task { job: Some(name.clone()), is_put_only, ..self.task() };
         SWITCHES
