@@ -3,6 +3,7 @@
 
 use crate::error::{Error, Result};
 use crate::files::RelPath;
+use crate::format::tree::is_same_node;
 use crate::format::{ChunkSource, DirIter, Entry, Node};
 use crate::list::{Snapshot, Spot, absolute, find};
 use farshore_core::id::ChunkId;
@@ -223,20 +224,28 @@ impl Comparison<'_> {
         };
         let Some(name) = old.as_ref().or(new.as_ref()).map(|entry| &entry.name) else { return true };
         match dir.join(name) {
-            Ok(path) => self.compare(path, old, new),
+            Ok(path) => self.compare(path, old, new).await,
             Err(error) => self.note(Error::corrupt("directory", error)),
         }
         true
     }
 
-    fn compare(&mut self, path: RelPath, old: Option<Entry>, new: Option<Entry>) {
+    async fn compare(&mut self, path: RelPath, old: Option<Entry>, new: Option<Entry>) {
+        let mut is_same = false;
+        if let Some((old, new)) = old.as_ref().zip(new.as_ref()) {
+            let compared = is_same_node((&*self.source, &old.node), (&*self.source, &new.node)).await;
+            match compared {
+                Ok(verdict) => is_same = verdict,
+                Err(error) => return self.note(error),
+            }
+        }
         let root = |entry: &Option<Entry>| match entry.as_ref().map(|entry| &entry.node) {
             Some(Node::Dir { root }) => Some(*root),
             _ => None,
         };
         let old_root = root(&old);
         let new_root = root(&new);
-        if let Some(change) = self.change(&old, &new) {
+        if let Some(change) = self.change(&old, &new, is_same) {
             let mut shown = absolute(&RelPath::root(), &path);
             if old_root.or(new_root).is_some() {
                 shown.push(b'/');
@@ -249,7 +258,7 @@ impl Comparison<'_> {
     }
 
     /// Classifies the difference between two entries and updates the totals.
-    fn change(&mut self, old: &Option<Entry>, new: &Option<Entry>) -> Option<Change> {
+    fn change(&mut self, old: &Option<Entry>, new: &Option<Entry>, is_same: bool) -> Option<Change> {
         let (old, new) = match (old, new) {
             (Some(old), Some(new)) => (old, new),
             (Some(old), None) => {
@@ -271,14 +280,12 @@ impl Comparison<'_> {
         match (&old.node, &new.node) {
             // The children are compared separately.
             (Node::Dir { .. }, Node::Dir { .. }) => {}
-            (Node::File { size: before, .. }, Node::File { size: after, .. })
-                if old.node.unbundled() != new.node.unbundled() =>
-            {
+            (Node::File { size: before, .. }, Node::File { size: after, .. }) if !is_same => {
                 self.totals.changed_files += 1;
                 let rotten = same_meta && before == after;
                 return Some(if rotten { Change::Rotten } else { Change::Modified });
             }
-            (a, b) if a.unbundled() != b.unbundled() => return Some(Change::Modified),
+            _ if !is_same => return Some(Change::Modified),
             _ => {}
         }
         (self.attributes && !same_meta).then_some(Change::Attributes)

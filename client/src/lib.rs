@@ -87,6 +87,8 @@ pub mod client;
 
 pub mod check;
 
+mod patched;
+
 #[doc(hidden)]
 pub mod vfs;
 
@@ -222,11 +224,14 @@ pub mod __private {
     pub use crate::backup::options::JobRun;
     pub use crate::builders::saved_layout;
     pub use crate::builders::{MachinePlan, RestoreStep};
+    pub use crate::cache::blocks::{IndexName, IndexStore};
     pub use crate::client::last_good::GoodBackups;
+    pub use crate::client::patches::with_indexes;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
     pub use crate::drops::{Dropped, dropped_by, stricter_rules};
     pub use crate::files::accounts::{AccountKind, renumber_acl};
     pub use crate::files::mounts::MountTable;
+    pub use crate::format::patch::try_patch;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;
     pub use crate::paths::{is_within, overlap};

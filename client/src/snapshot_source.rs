@@ -2,7 +2,7 @@
 
 use crate::client::Repository;
 use crate::error::{Error, Result};
-use crate::fetch::ChunkReader;
+use crate::fetch::{ChunkReader, Patches};
 use crate::files::source::{Listed, Listing, Opened, Source, SourceFile, join};
 use crate::files::{FileKind, FileTime, Fingerprint, Meta, RelPath, Stat, is_zero};
 use crate::format::tree::lookup;
@@ -99,10 +99,8 @@ impl SnapshotSource {
         let mut chunks = ContentIter::new(self.trees.clone(), content);
         loop {
             let mut ids = Vec::new();
-            while ids.len() < LOOKUP_CHUNKS_MAX
-                && let Some(placed) = chunks.next().await?
-            {
-                ids.push(placed.stored().id);
+            while ids.len() < LOOKUP_CHUNKS_MAX && chunks.next().await?.is_some() {
+                ids.extend(chunks.stored().iter().map(|stored| stored.id));
             }
             if ids.is_empty() {
                 return Ok(());
@@ -153,6 +151,7 @@ impl SnapshotSource {
             pending: BytesMut::new(),
             zero_chunk: None,
             held: None,
+            patches: Patches::default(),
             seen: Fingerprint::of(*size, &entry.meta),
             abort: self.abort.clone(),
         };
@@ -212,9 +211,11 @@ impl Source for SnapshotSource {
         for path in paths {
             begun.push(self.begin(path, want).await);
         }
+        let mut patches = Patches::default();
+        begun.iter_mut().flatten().for_each(|(file, _)| patches.append(&mut file.patches));
         let places = begun.iter().flatten().flat_map(|(_, places)| places);
         let ids: Vec<ChunkId> = places.map(|place| place.stored().id).collect();
-        let read = match self.abort.check(self.reader.read(PackKind::Data, &ids).await).await {
+        let read = match self.abort.check(self.reader.read_data(&ids, &patches).await).await {
             Ok(read) => read,
             Err(error) => {
                 let why = error.to_string();
@@ -266,6 +267,8 @@ struct SnapshotFile {
     zero_chunk: Option<ChunkId>,
     /// The chunk after a hole, taken from `chunks` but not read yet.
     held: Option<Placed>,
+    /// The patched ones among the chunks that are read next.
+    patches: Patches,
     seen: Fingerprint,
     abort: Abort,
 }
@@ -285,6 +288,7 @@ impl SnapshotFile {
         while sum < bytes {
             let Some(placed) = self.next_place().await? else { break };
             sum += u64::from(placed.len);
+            self.patches.note(&self.chunks);
             places.push(placed);
         }
         Ok(places)
@@ -324,7 +328,8 @@ impl SourceFile for SnapshotFile {
                 break;
             }
             let ids: Vec<ChunkId> = places.iter().map(|place| place.stored().id).collect();
-            let read = self.abort.check(self.reader.read(PackKind::Data, &ids).await).await?;
+            let patches = std::mem::take(&mut self.patches);
+            let read = self.abort.check(self.reader.read_data(&ids, &patches).await).await?;
             self.take(&places, &read.into_iter().collect()).await?;
         }
         Ok(self.pending.split_to(want.min(self.pending.len())).freeze())

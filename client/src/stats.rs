@@ -97,8 +97,8 @@ impl Repository {
                     }
                     Step::Entry(_, Entry { node: Node::File { content, .. }, .. }) => {
                         let mut chunks = ContentIter::new(trees.clone(), &content);
-                        while let Some(placed) = chunks.next().await? {
-                            trees.record(placed.stored().id);
+                        while chunks.next().await?.is_some() {
+                            chunks.stored().iter().for_each(|stored| trees.record(stored.id));
                         }
                     }
                     Step::Entry(..) | Step::Leave(_) => {}

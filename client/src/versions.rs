@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::format::nodes::encode;
-use crate::format::tree::lookup;
+use crate::format::tree::{is_same_node, lookup};
 use crate::format::{ChunkSource, Entry, Node};
 use crate::list::{ListedEntry, Snapshot, absolute};
 use farshore_core::id::{ChunkId, SnapshotId};
@@ -62,8 +62,17 @@ pub async fn versions(source: &dyn ChunkSource, snapshots: &[Snapshot], path: &[
     }
     let found = look_up_all(source, &dirs, name).await?;
     let mut by_content = BTreeMap::<Vec<u8>, usize>::new();
+    let mut newer = None;
     for (snapshot, entry) in entries(&dirs, &found, &mut result) {
-        let at = *by_content.entry(encode(&entry.node.unbundled())).or_insert(result.versions.len());
+        // Two long lists may differ in their patches alone. If they cannot be read, both are listed.
+        let mut at = result.versions.len();
+        if let Some((its, node)) = newer
+            && is_same_node((source, node), (source, &entry.node)).await.unwrap_or(false)
+        {
+            at = its;
+        }
+        let at = *by_content.entry(encode(&entry.node.unbundled())).or_insert(at);
+        newer = Some((at, &entry.node));
         if let Some(version) = result.versions.get_mut(at) {
             version.oldest.clone_from(snapshot);
             version.snapshots.push(snapshot.id);

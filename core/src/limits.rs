@@ -187,6 +187,8 @@ pub const WARM_CONNECTIONS_MAX: usize = 32;
 pub const WINDOW_USES_MAX: usize = 32_768;
 /// Most bytes of files a restore plans at a time.
 pub const WINDOW_BYTES_MAX: u64 = 256 << 20;
+/// Most bytes of patches in a window. They are held until the chunks that they change arrive.
+pub const WINDOW_PATCH_BYTES_MAX: u64 = 128 << 20;
 /// A chunk that repeats its predecessor counts towards [`WINDOW_BYTES_MAX`] at its size divided by
 /// this.
 pub const WINDOW_REPEAT_DISCOUNT: u64 = 16;

@@ -236,6 +236,8 @@ defects! {
         "A node does not record what its store has refused.";
     RetryAtOnce, "retry-at-once", "paid-once",
         "A write that a store has refused is tried again without a pause.";
+    BaseNotLive, "base-not-live", "durable",
+        "The chunk that a patch changes is left out of the snapshot's live set.";
 }
 
 impl Defect {

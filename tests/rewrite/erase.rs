@@ -102,3 +102,39 @@ fn object_lock_is_named_with_its_end() {
             if only["until"].is_string() && only["store"].as_str().unwrap().starts_with("store c/x"))
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn overwritten_bytes_leave_the_chunks_that_patches_change() {
+    let site = Site::start();
+    let secrets = ["in a base", "in a patch"].map(|name| noise(name, 100));
+    // The second has a long list of chunks.
+    let mut files = [("short", noise("short", 2 << 20)), ("long", vec![0; 280 << 20])];
+    files[1].1[..2 << 20].copy_from_slice(&noise("long", 2 << 20));
+    let mut night = |edits: &[(usize, &[u8])]| {
+        for (name, bytes) in &mut files {
+            edits.iter().for_each(|(at, new)| bytes[*at..][..new.len()].copy_from_slice(new));
+            let file = fs::File::create(site.path(&format!("source/{name}"))).unwrap();
+            std::io::Write::write_all(&mut &file, &bytes[..2 << 20]).unwrap();
+            file.set_len(bytes.len() as u64).unwrap();
+        }
+        site.back_up(&[])
+    };
+    site.write("small", "");
+    let old =
+        [night(&[]), night(&[(1_000, &secrets[0])]), night(&[(9_000, &secrets[1]), (20_000, b"stays")])];
+    let kept = [night(&[(1_000, &[1; 100]), (9_000, &[2; 100])]), night(&[(30_000, b"later")])];
+    old.iter().for_each(|id| _ = site.ok(&["forget", "--purge", id]));
+    wait_for("the garbage is deleted", || site.ok(&["--json", "prune"]).contains(r#""unswept":0"#));
+    assert!(secrets.iter().all(|secret| site.stores_contain(secret)));
+
+    assert!(site.ok(&["prune", "--erase", "--dry-run"]).contains("2 snapshots would be moved"));
+    erase(&site);
+    assert!(!secrets.iter().any(|secret| site.stores_contain(secret)));
+    assert!(!site.ok(&["prune", "--erase", "--dry-run"]).contains("would be moved"));
+    assert_eq!(site.column("id", &[]), kept);
+    site.ok(&["check", "--read-data"]);
+    let back = site.path("back").display().to_string();
+    site.ok(&["restore", &format!("latest:{}", site.path("source").display()), "--target", &back]);
+    assert_eq!(crate::harness::tree_differences(&site.path("source"), &site.path("back")), "");
+}

@@ -97,7 +97,7 @@ pub struct Global {
     pub cache_dir: Option<PathBuf>,
     /// Size limit of a repository's cache
     ///
-    /// The default is 2G.
+    /// The default is 2G. It applies once to directories, and once to the block hashes of large files.
     #[arg(long, global = true, env = "FARSHORE_CACHE_SIZE", value_name = "SIZE")]
     pub cache_size: Option<Bytes>,
     /// Do not use the local cache

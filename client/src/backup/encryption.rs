@@ -11,10 +11,10 @@
 use super::parent::{self, ParentSnapshot};
 use super::{Context, Options, Run};
 use crate::diff::compare_trees;
-use crate::fetch::ChunkReader;
+use crate::fetch::{ChunkReader, Patches};
 use crate::format::{Content, ContentIter, Node, SnapshotStats};
 use crate::progress::Change;
-use farshore_core::catalogue::{PackKind, SnapshotKind};
+use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::{ChunkId, sum_parts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -185,8 +185,11 @@ async fn scrambled_share(ctx: &Context, sample: &Sample) -> Option<f64> {
     let mut all = 0.0;
     for (weight, content) in sample.values() {
         all += weight;
-        let Some(first) = ContentIter::new(ctx.chunks.clone(), content).next().await.ok()? else { continue };
-        let (_, stored) = reader.read(PackKind::Data, &[first.stored().id]).await.ok()?.pop()?;
+        let mut chunks = ContentIter::new(ctx.chunks.clone(), content);
+        let Some(first) = chunks.next().await.ok()? else { continue };
+        let mut patches = Patches::default();
+        patches.note(&chunks);
+        let (_, stored) = reader.read_data(&[first.stored().id], &patches).await.ok()?.pop()?;
         scrambled += if is_scrambled(&first.extract(&stored.ok()?).ok()?) { *weight } else { 0.0 };
     }
     Some(scrambled / f64::max(all, 1.0))

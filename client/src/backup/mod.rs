@@ -1,7 +1,7 @@
 //! The options and the results of a [`Backup`](crate::Backup).
 
-// The backup pipeline: listing → scan → reuse → unchanged → read → bundle → tree → dedup → seal →
-// pack → upload → commit → confirm. Start reading at `Run::flow`.
+// The backup pipeline: listing → scan → reuse → unchanged → read → patch → bundle → tree → dedup →
+// seal → pack → upload → commit → confirm. Start reading at `Run::flow`.
 //
 // Each stage is one file and one future. Bounded channels connect the stages and provide
 // backpressure, and the first error cancels them all. A stage waits only for a later stage or for
@@ -12,6 +12,7 @@
 // two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more, and
 // so do more processors (`Budget`).
 
+mod announcer;
 mod audit;
 mod blocks;
 mod bundle;
@@ -49,6 +50,7 @@ pub mod pack;
 #[doc(hidden)]
 pub mod parent;
 mod parity;
+mod patch;
 #[doc(hidden)]
 pub mod prefetch;
 #[doc(hidden)]
@@ -85,13 +87,13 @@ mod tests;
 pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::budget::Budget;
-use crate::cache::Cache;
+use crate::cache::{Cache, IndexStore};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::scope::{Origin, Scope};
 use crate::format::snapshot::ACCEPTED_TAG;
-use crate::format::tree::are_equal;
+use crate::format::tree::{are_equal, is_same_node};
 use crate::format::{ChunkSource, SnapshotInfo, UnreadablePath};
 #[doc(inline)]
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
@@ -101,6 +103,7 @@ use crate::system::System;
 use crate::walk::entry_at;
 #[doc(inline)]
 pub use crate::{BackupReport, IncompletePath, SnapshotKind};
+use announcer::Announcer;
 use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
@@ -129,6 +132,7 @@ pub use options::{Options, Parent, Summary};
 #[doc(inline)]
 pub use parent::Trust;
 use parent::{ParentChoice, ParentSnapshot};
+use patch::{IndexCache, Patch};
 use prefetch::Opener;
 use read::{Piece, Read};
 #[doc(inline)]
@@ -209,6 +213,8 @@ pub(crate) struct Extras<'a> {
     pub system: Option<&'a System>,
     /// The scope of the snapshot that is being copied.
     pub copied: Option<&'a Scope>,
+    /// The block hashes of files that change, if the repository has patches.
+    pub indexes: Option<&'a Arc<dyn IndexStore>>,
     /// Nothing is sealed before this is set, because the keys may still change.
     pub keys_confirmed: Option<&'a SetOnce<()>>,
 }
@@ -319,6 +325,9 @@ async fn attempt(
     let choose = parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX));
     let ((mut run, lease), parent) = tokio::try_join!(open, choose.map(Ok))?;
     run.keys_confirmed = extras.keys_confirmed;
+    if extras.disks.is_some() || parent.as_ref().is_ok_and(|(choice, _)| choice.base.is_some()) {
+        run.indexes = IndexCache::new(ctx, options, extras);
+    }
     let report = Arc::get_mut(&mut run.report).expect("no stage has started");
     extras.incomplete.into_iter().for_each(|paths| report.collect_into(paths));
     let done = async { run.snapshot(group, parent?, extras, started.pages).await }.await;
@@ -349,6 +358,8 @@ struct Run<'a> {
     report: Arc<Report>,
     /// See [`Extras::keys_confirmed`].
     keys_confirmed: Option<&'a SetOnce<()>>,
+    /// `None` if every chunk is stored whole.
+    indexes: Option<IndexCache<'a>>,
 }
 
 impl<'a> Run<'a> {
@@ -380,6 +391,7 @@ impl<'a> Run<'a> {
             coding: Arc::new(Mutex::new(coding)),
             session,
             keys_confirmed: None,
+            indexes: None,
             report: Arc::new(report),
         };
         Ok((run, lease))
@@ -473,6 +485,9 @@ impl<'a> Run<'a> {
         let record = record(self.ctx, id, &labelled, extras.attachment, &scope)?;
         let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
+        if let Some(indexes) = &self.indexes {
+            indexes.publish().await;
+        }
         if let Some(list) = list {
             self.report_cache_error(list.finish_with(&id, &info, &scope).await);
         }
@@ -576,11 +591,13 @@ impl<'a> Run<'a> {
         let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
         let keep =
             KeepUnchanged { catalogue, session: *session, repo, chunks: ctx.chunks.clone(), ledger: tracker };
-        let read = self.read(kept, room.clone(), pieces_in);
+        let (pieces_in, announcer, patch) = Patch::before(pieces_in, self, tracker, &chunks_in);
+        let read = self.read(kept, room.clone(), pieces_in, announcer);
         let tree = Tree { keys: keys.clone(), room: tree_budget, report, list, out: chunks_in };
-        let (_, _, root, _) = tokio::try_join!(
+        let (_, _, _, root, _) = tokio::try_join!(
             keep.run(steps, kept_in),
             read,
+            patch,
             self.build_tree(tree, pieces, parent, tracker),
             self.store(chunks, tracker, room, room_bytes),
         )?;
@@ -596,6 +613,7 @@ impl<'a> Run<'a> {
         steps: mpsc::Receiver<Step>,
         room: Arc<Semaphore>,
         out: mpsc::Sender<Piece>,
+        announcer: Option<Announcer>,
     ) -> Result<()> {
         let Context { host, source, keys, config, .. } = self.ctx;
         let report = self.report.clone();
@@ -609,7 +627,9 @@ impl<'a> Run<'a> {
         // The tree stage must not see its input end before this stage's error is known.
         let _open = out.clone();
         spawned(async move {
-            Read { opener, chunker, room, report: &report, out, twins, chunks: None }.run(steps).await
+            Read { opener, chunker, room, report: &report, out, twins, chunks: None }
+                .run_announcing(steps, announcer)
+                .await
         })
         .await
     }
@@ -656,7 +676,8 @@ impl<'a> Run<'a> {
             let now = entry_at(&*trees, root, path).await;
             let (Ok(Some(was)), Ok(Some(now))) = (was, now) else { return false };
             // Only the contents of an image count: a device's mtime is the time of the backup.
-            let is_same_image = self.options.image && was.node.unbundled() == now.node.unbundled();
+            let is_same_image = self.options.image
+                && is_same_node((&*self.ctx.chunks, &was.node), (&*trees, &now.node)).await.unwrap_or(false);
             if !is_same_image && !are_equal((&self.ctx.chunks, was), (&trees, now)).await.unwrap_or(false) {
                 return false;
             }

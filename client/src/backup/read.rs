@@ -1,6 +1,7 @@
 //! Reads files in tree order, splits them into chunks and hashes those. Upcoming files are cut in
 //! parallel, and so are the blocks of a large one. Detects files that change while they are read.
 
+use super::announcer::Announcer;
 use super::blocks::Blocks;
 use super::chunker::Chunker;
 use super::cutter::Cut;
@@ -72,7 +73,8 @@ pub enum Piece {
     Begin,
     /// The next chunk of the file.
     Chunk(BudgetedChunk),
-    /// Chunks that were already sent: those of another hard link, or the repeated zeros of a hole.
+    /// Chunks that were already sent: those of another hard link, the repeated zeros of a hole, or a patched
+    /// chunk after its sources.
     Known(Vec<ContentChunk>),
     /// The file is complete.
     End {
@@ -108,7 +110,17 @@ pub struct Read<'a> {
 
 impl Read<'_> {
     /// Runs until the scan ends.
-    pub async fn run(mut self, mut steps: Receiver<Step>) -> Result<()> {
+    pub async fn run(self, steps: Receiver<Step>) -> Result<()> {
+        self.run_announcing(steps, None).await
+    }
+
+    /// Like [`Self::run`], before a patch stage.
+    pub(super) async fn run_announcing(
+        mut self,
+        mut steps: Receiver<Step>,
+        to: Option<Announcer>,
+    ) -> Result<()> {
+        let to = to.as_ref();
         let mut queue = PrefetchQueue::new(self.opener.clone()).cutting_with(self.chunker.clone());
         loop {
             if queue.is_low() {
@@ -119,9 +131,9 @@ impl Read<'_> {
                 Some((Queued::File(path, file, first), cuts)) => {
                     let first = first.value().await.and_then(|first| first);
                     let cuts = cuts.and_then(|mut cuts| cuts.try_recv().ok());
-                    self.file(path, file, first, cuts).await?;
+                    self.file(path, file, first, cuts, to).await?;
                 }
-                Some((Queued::Twin(path, file), _)) => self.hard_link(path, file).await?,
+                Some((Queued::Twin(path, file), _)) => self.hard_link(path, file, to).await?,
                 None => return Ok(()),
             }
         }
@@ -156,6 +168,11 @@ impl Read<'_> {
         let _ = self.out.send(piece).await;
     }
 
+    async fn begin(&self, path: &[u8], file: &Reread, to: Option<&Announcer>) {
+        to.inspect(|announcer| announcer.file(path, file));
+        self.send(Piece::Begin).await;
+    }
+
     async fn pass(&self, step: Step) {
         let piece = match step {
             Step::Enter { name, meta, was } => Piece::Enter { name, meta, was },
@@ -169,14 +186,14 @@ impl Read<'_> {
 
     /// Handles a hard link to an earlier file. Reuses that file's chunks if its metadata is
     /// unchanged.
-    async fn hard_link(&mut self, path: Vec<u8>, file: Box<Reread>) -> Result<()> {
+    async fn hard_link(&mut self, path: Vec<u8>, file: Box<Reread>, to: Option<&Announcer>) -> Result<()> {
         let Some(chunks) = self.twins.chunks_of(&file.stat) else {
             let first = self.opener.start(path.clone()).value().await.and_then(|first| first);
-            return self.file(path, file, first, None).await;
+            return self.file(path, file, first, None, to).await;
         };
         self.report.event(Event::Reading { path: &path });
         self.report.event(Event::Bytes { bytes: chunks.iter().map(|chunk| u64::from(chunk.len)).sum() });
-        self.send(Piece::Begin).await;
+        self.begin(&path, &file, to).await;
         self.send(Piece::Known(chunks)).await;
         self.send(Piece::End { path, file, inconsistent: false }).await;
         Ok(())
@@ -190,6 +207,7 @@ impl Read<'_> {
         mut file: Box<Reread>,
         first: io::Result<FileHead>,
         mut cuts: Option<Vec<Cut>>,
+        to: Option<&Announcer>,
     ) -> Result<()> {
         self.report.event(Event::Reading { path: &path });
         let mut first = Some(first);
@@ -219,6 +237,7 @@ impl Read<'_> {
             let after = match first {
                 Ok(first) => {
                     self.report.encryption.file_opened(&path, &first.opened.head);
+                    self.begin(&path, &file, to).await;
                     self.contents(first, cuts.take(), &mut growth).await
                 }
                 Err(error) => Err(error),
@@ -302,7 +321,6 @@ impl Read<'_> {
         cuts: Option<Vec<Cut>>,
         growth: &mut Growth,
     ) -> io::Result<Fingerprint> {
-        self.send(Piece::Begin).await;
         let Opened { head, seen, rest } = first.opened;
         if let Some(rest) = rest {
             return self.stream(head, rest, seen.size, growth).await;

@@ -12,6 +12,7 @@ use super::scan::{GROUP_STEPS, Item, Proof, Step};
 use super::tracker::{ChunkTracker, find};
 use crate::error::Result;
 use crate::files::Meta;
+use crate::format::content::stored_ids;
 use crate::format::{Content, Entry, Node};
 use crate::progress::{Change, Event};
 use farshore_core::id::{ChunkId, Ordinal, SessionId};
@@ -96,9 +97,7 @@ impl Reuse<'_> {
             Item::Identical(entries, _) => {
                 for (_, entry) in entries {
                     match &entry.node {
-                        Node::File { content: Content::Inline(chunks), .. } => {
-                            ids.extend(chunks.iter().map(|chunk| chunk.id))
-                        }
+                        Node::File { content: Content::Inline(chunks), .. } => ids.extend(stored_ids(chunks)),
                         Node::File { content: Content::Slice(slice), .. } => ids.push(slice.bundle.id),
                         Node::File { content: Content::List { .. }, .. } => {
                             unreachable!("such a file is a step")

@@ -6,6 +6,7 @@ use super::scan::Step;
 use super::tracker::{ChunkTracker, lookup};
 use crate::api::CatalogueApi;
 use crate::error::Result;
+use crate::format::content::stored_ids;
 use crate::format::{ChunkSource, Content, ContentIter, Entry, Node};
 use farshore_core::id::{ChunkId, RepoId, SessionId};
 use farshore_core::limits::LOOKUP_CHUNKS_MAX;
@@ -46,7 +47,7 @@ impl KeepUnchanged<'_> {
         let (chunks, lists) = tokio::try_join!(self.missing_chunks(asked), self.broken_lists(asked))?;
         let is_present = |entry: &Entry| match &entry.node {
             Node::File { content: Content::Inline(own), .. } => {
-                !own.iter().any(|chunk| chunks.contains(&chunk.id))
+                !stored_ids(own).any(|id| chunks.contains(&id))
             }
             Node::File { content: Content::Slice(slice), .. } => !chunks.contains(&slice.bundle.id),
             Node::File { content: Content::List { root }, .. } => !lists.contains(root),
@@ -65,7 +66,7 @@ impl KeepUnchanged<'_> {
         let mut ids = Vec::new();
         for content in batch.iter().filter_map(unchanged_content) {
             match content {
-                Content::Inline(chunks) => ids.extend(chunks.iter().map(|chunk| chunk.id)),
+                Content::Inline(chunks) => ids.extend(stored_ids(chunks)),
                 Content::Slice(slice) => ids.push(slice.bundle.id),
                 Content::List { .. } => {}
             }
@@ -106,7 +107,9 @@ impl KeepUnchanged<'_> {
         loop {
             let next = chunks.next().await?;
             let visited = chunks.take_visited();
-            page.extend(next.iter().map(|c| c.id).chain(visited).filter(|id| !self.ledger.is_covered(id)));
+            page.extend(
+                chunks.stored().iter().map(|c| c.id).chain(visited).filter(|id| !self.ledger.is_covered(id)),
+            );
             if next.is_none() || page.len() + 1 >= LOOKUP_CHUNKS_MAX {
                 for ids in page.chunks(LOOKUP_CHUNKS_MAX) {
                     let found = lookup(self.catalogue, self.session, self.repo, self.ledger, ids).await?;

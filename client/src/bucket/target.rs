@@ -21,7 +21,6 @@ use crate::walk::{Step, Walk};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::{Bucket, unsaved};
 use farshore_bucket::provider::Provider;
-use farshore_core::catalogue::PackKind;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use roaring::RoaringTreemap;
 use std::collections::BTreeSet;
@@ -276,14 +275,14 @@ impl<'a> Run<'a> {
         let mut next = planner.next().await?;
         while let Some(window) = next {
             let chunks = window.chunks();
-            let fetch = reader.plan(&chunks).await?;
-            crate::restore::count(&mut self.state().summary, &mut packs, &fetch);
+            let data = reader.plan_data(&chunks, &window.patches).await?;
+            crate::restore::count(&mut self.state().summary, &mut packs, &data.fetch);
             next = if self.options.dry_run {
-                unreadable.extend(reader.estimate(&fetch, &mut self.state().summary.by_node));
+                unreadable.extend(reader.estimate(&data.fetch, &mut self.state().summary.by_node));
                 self.count(window);
                 planner.next().await?
             } else {
-                let ordered = ReorderBuffer::new(&chunks, reader.start(PackKind::Data, fetch));
+                let ordered = ReorderBuffer::new(&chunks, reader.start_data(data, None));
                 tokio::join!(self.upload(window, ordered, &mut uploader), planner.next()).1?
             };
         }

@@ -132,7 +132,7 @@ impl LocalChunks {
 }
 
 /// Opens a file for writing, and creates it and its directories if necessary. `flag` is a further option.
-fn create(path: &Path, flag: fn(&mut OpenOptions, bool) -> &mut OpenOptions) -> io::Result<File> {
+pub(super) fn create(path: &Path, flag: fn(&mut OpenOptions, bool) -> &mut OpenOptions) -> io::Result<File> {
     let open = || flag(os::unfollowed().write(true).create(true), true).open(path);
     if let Some(file) = if_found(open())? {
         return Ok(file);

@@ -1,12 +1,15 @@
-//! The local cache of tree chunks, which saves downloading a snapshot's directories again.
+//! The local cache of tree chunks, which saves downloading a snapshot's directories again. It also has
+//! the block hashes of large files that change, which save storing their unchanged parts again.
 //!
 //! Chunks are stored sealed and are verified against their ids when they are read. A missing, stale
 //! or corrupt cache therefore costs only time, and processes share one without locking.
 #![expect(clippy::disallowed_methods, reason = "this module wraps the cache directory")]
 
+pub(crate) mod blocks;
 mod chunks;
 mod evict;
 
+pub(crate) use blocks::{IndexName, IndexStore};
 pub(crate) use chunks::LocalChunks;
 
 use crate::progress::Progress;
@@ -39,7 +42,7 @@ impl Cache {
     }
 
     /// Sets the disk space that one repository's chunks may take. The least recently used ones are
-    /// evicted first.
+    /// evicted first. Its block hashes may take as much again.
     #[must_use]
     pub fn with_max_bytes(self, max_bytes: u64) -> Self {
         Cache { max_bytes, ..self }
@@ -98,6 +101,12 @@ impl Cache {
     ) -> LocalChunks {
         let [dir, _] = self.dirs_of(repo);
         LocalChunks::new(dir, self.max_bytes, clock, notices)
+    }
+
+    /// They lie too deep for the eviction of chunks.
+    pub(crate) fn indexes(&self, repo: RepoId, clock: Arc<dyn WallClock>) -> Arc<dyn IndexStore> {
+        let [dir, _] = self.dirs_of(repo);
+        Arc::new(blocks::LocalIndexes { dir: dir.join("blocks"), max_bytes: self.max_bytes, clock })
     }
 
     fn dirs_of(&self, repo: RepoId) -> [PathBuf; 2] {

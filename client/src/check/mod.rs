@@ -4,11 +4,12 @@
 //! catalogue. On request it also verifies every shard and decrypts every chunk.
 //! It is read-only; the cluster does the repairs.
 
-// `stores` has every store listed, then `packs` and `snapshots` run.
+// `stores` has every store listed, then `packs`, `patches` and `snapshots` run.
 
 mod context;
 mod lengths;
 mod packs;
+mod patches;
 mod report;
 mod snapshots;
 mod stores;
@@ -35,7 +36,10 @@ pub struct Options {
 pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -> Result<Report> {
     let mut report = Report::default();
     // Packs come first, so that the walk can name every file that has a chunk in a lost pack.
-    let facts = packs::check(context, options, &mut report, progress).await?;
+    let mut facts = packs::check(context, options, &mut report, progress).await?;
+    if options.read == Subset::All {
+        facts.failed_patches = Box::pin(patches::check(context)).await?;
+    }
     if facts.lost.is_empty() {
         snapshots::check(context, &facts, &mut report, progress).await?;
     } else {

@@ -9,8 +9,9 @@ use crate::api::{ChunkPlace, Topology};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::fetch::unknown;
+use crate::format::content::Patched;
 use crate::format::content::check_chunk_len;
-use crate::format::{Opener, Placed};
+use crate::format::{ContentChunk, Opener};
 use crate::progress::{Event, Progress};
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkSpan, PackRecord};
@@ -34,13 +35,14 @@ const READ_AGAIN_MAX: usize = 3;
 pub(super) struct PackFacts {
     /// Packs that cannot be read.
     pub lost: BTreeMap<PackNo, PackId>,
+    /// Patched chunks that cannot be put together, each with the cause.
+    pub failed_patches: BTreeMap<Patched, String>,
     lengths: Lengths,
 }
 
 impl PackFacts {
     /// Returns why a restore could not use this chunk, if a reason is known.
-    pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Result<Option<String>> {
-        let used = used.stored();
+    pub(super) fn problem(&self, used: &ContentChunk, place: Option<ChunkPlace>) -> Result<Option<String>> {
         let Some(place) = place else { return Ok(Some(unknown(&used.id).to_string())) };
         if let Some(pack) = self.lost.get(&place.pack) {
             return Ok(Some(format!("its stored data {} cannot be read", pack.short())));

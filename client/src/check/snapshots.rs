@@ -5,7 +5,7 @@ use super::packs::PackFacts;
 use super::report::{BrokenSnapshot, Report};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
-use crate::format::{ContentIter, Node, Placed};
+use crate::format::{ContentChunk, ContentIter, Node};
 use crate::list::{Filter, Snapshot, Unreadable, absolute, records, snapshots};
 use crate::progress::{Event, Progress};
 use crate::walk::{Step, Walk};
@@ -75,7 +75,7 @@ struct SnapshotWalk<'a> {
     intact: &'a BTreeSet<ChunkId>,
     visited: BTreeSet<ChunkId>,
     /// Chunks pending lookup, each with the file that needs it.
-    pending: Vec<(Placed, Arc<RelPath>)>,
+    pending: Vec<(ContentChunk, Arc<RelPath>)>,
     found: Vec<(Vec<u8>, String)>,
     count: u64,
     /// The last path with a problem.
@@ -133,16 +133,20 @@ impl<'a> SnapshotWalk<'a> {
     async fn file(&mut self, path: Arc<RelPath>, size: u64, mut chunks: ContentIter) -> Result<()> {
         loop {
             match chunks.next_within(size).await {
-                Ok(Some(placed)) => self.pending.push((placed, path.clone())),
+                Ok(Some(_)) => {
+                    self.pending.extend(chunks.stored().into_iter().map(|used| (used, path.clone())))
+                }
                 Ok(None) => break,
                 Err(error) => {
                     self.record_or_abort(error, &path).await?;
                     break;
                 }
             }
-            if self.pending.len() >= LOOKUP_CHUNKS_MAX {
+            let failure = chunks.patched().and_then(|patched| self.facts.failed_patches.get(patched));
+            if self.pending.len() >= LOOKUP_CHUNKS_MAX || failure.is_some() {
                 self.look_up().await?;
             }
+            failure.into_iter().for_each(|why| self.problem(&path, why.clone()));
         }
         Ok(())
     }
@@ -150,7 +154,7 @@ impl<'a> SnapshotWalk<'a> {
     async fn look_up(&mut self) -> Result<()> {
         let pending = std::mem::take(&mut self.pending);
         for batch in pending.chunks(LOOKUP_CHUNKS_MAX) {
-            let ids: Vec<_> = batch.iter().map(|(used, _)| used.stored().id).collect();
+            let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
             let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
             for ((used, path), place) in batch.iter().zip(&located.places) {
                 if let Some(why) = self.facts.problem(used, *place)? {

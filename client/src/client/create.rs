@@ -4,11 +4,14 @@ use super::{Client, NewKey, Repository, parse_name};
 use crate::crypto::{KdfParams, MasterKey, Secret, SlotKind, SlotNote};
 use crate::error::{Error, Result};
 use crate::format::RepoConfig;
+use crate::format::config::Settings;
 use crate::local;
 use farshore_core::catalogue::RepoRecord;
 use farshore_core::host::random;
 use farshore_core::id::RepoId;
-use farshore_core::level::{FEATURE_LEVEL, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_OPERATIONS};
+use farshore_core::level::{
+    FEATURE_LEVEL, LEVEL_CONFIRMED_RUNS, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_OPERATIONS,
+};
 use farshore_core::policy::{Policy, widest_default};
 
 /// The settings of a new repository. The default is that of `farshore init`.
@@ -82,7 +85,8 @@ impl Client {
             config.bundle_bytes = 0;
         }
         let policy = requested.unwrap_or(widest_default(&self.topology().await?.nodes));
-        let repository = self.create_repository_with(name, policy, &key, config, level < LEVEL_KEYS).await?;
+        let settings = Settings { config, has_patches: level >= LEVEL_CONFIRMED_RUNS };
+        let repository = self.create_with_settings(name, policy, &key, settings, level < LEVEL_KEYS).await?;
         // Ask for the level again, since a new cluster may have raised it meanwhile.
         if let (None, Some(direct)) = (requested, &self.0.direct)
             && (level >= LEVEL_OPERATIONS || self.status().await?.feature_level >= LEVEL_OPERATIONS)
@@ -127,7 +131,7 @@ impl Client {
     }
 
     /// Creates a repository with any kind of key. With `for_old`, it uses only formats that clients
-    /// before feature level 5 can read: their slot for a passphrase, no padding and no bundles.
+    /// before feature level 5 can read: their slot for a passphrase, no padding, bundles or patches.
     #[doc(hidden)]
     pub async fn create_repository_with(
         &self,
@@ -135,6 +139,18 @@ impl Client {
         policy: Policy,
         key: &NewKey,
         config: RepoConfig,
+        for_old: bool,
+    ) -> Result<Repository> {
+        self.create_with_settings(name, policy, key, Settings { config, has_patches: !for_old }, for_old)
+            .await
+    }
+
+    async fn create_with_settings(
+        &self,
+        name: &str,
+        policy: Policy,
+        key: &NewKey,
+        Settings { config, has_patches }: Settings,
         for_old: bool,
     ) -> Result<Repository> {
         let name = parse_name(name)?;
@@ -156,7 +172,7 @@ impl Client {
             _ => self.new_slot(id, &master, &master, key).await?,
         };
         let config = if for_old { RepoConfig { padded: false, bundle_bytes: 0, ..config } } else { config };
-        let sealed_config = config.seal(&keys, entropy.as_ref());
+        let sealed_config = Settings { config, has_patches }.seal(&keys, entropy.as_ref());
         let record = RepoRecord { id, name, policy, sealed_config, key_slots: vec![slot] };
         let record = self.0.api.create_repository(record).await?;
         Ok(Repository::new(self, record, unlocked, keys, config))

@@ -215,7 +215,7 @@ impl Repository {
     /// Adds a put-only key, which can add snapshots but cannot read or change anything.
     pub async fn add_put_only_key(&self, new: &NewKey) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.reload().await?;
-        let put = PutKeys::of(self.keys_of(), self.config_in(&record)?.plain());
+        let put = PutKeys::of(self.keys_of(), self.settings_in(&record)?.plain());
         self.add(&record, &unlocked.root, &put, new).await
     }
 
@@ -296,7 +296,7 @@ impl Repository {
         if old.len() >= KEY_SLOTS_MAX {
             return Err(Error::Invalid(format!("the repository has {KEY_SLOTS_MAX} keys; remove one first")));
         }
-        let put = PutKeys::of(&RepoKeys::of(repo, &epochs), self.config_in(&record)?.plain());
+        let put = PutKeys::of(&RepoKeys::of(repo, &epochs), self.settings_in(&record)?.plain());
         let slots = rewrap(repo, &old, &unlocked, (&root, &put), note, entropy);
         let mut slots = slots.map_err(|why| Error::Invalid(why.to_string()))?;
         slots.push(epochs.seal(repo, &root, entropy));

@@ -9,6 +9,7 @@ mod history;
 mod keyless;
 mod keys;
 pub(crate) mod last_good;
+pub(crate) mod patches;
 pub(crate) mod purge;
 mod put_only;
 mod repository;
@@ -24,7 +25,7 @@ pub use put_only::PutOnly;
 pub use repository::Repository;
 
 use crate::api::{CatalogueApi, ClusterStatus, StatusDetails, Topology};
-use crate::cache::Cache;
+use crate::cache::{Cache, IndexStore};
 use crate::crypto::Secret;
 use crate::error::{Error, Result};
 use crate::fetch::rate_limit::{Limits, RateLimitedUploads};
@@ -80,6 +81,8 @@ struct Parts {
     notices: Arc<dyn Progress>,
     /// The local cache of tree chunks.
     cache: Option<Cache>,
+    /// Takes the place of that cache for block hashes.
+    indexes: Option<Arc<dyn IndexStore>>,
     /// `None` when the cluster is not reached over gRPC.
     direct: Option<Direct>,
     /// Keeps a cluster running that was started for this client.
@@ -258,6 +261,7 @@ impl Client {
             down: None,
             notices,
             cache: None,
+            indexes: None,
             direct,
             _hold: None,
         }))

@@ -7,11 +7,12 @@
 use super::Client;
 use crate::backup::tree_cache::TreeCache;
 use crate::backup::{self, Parent};
-use crate::cache::Cache;
+use crate::cache::{Cache, IndexStore};
 use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
+use crate::format::config::Settings;
 use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
@@ -71,7 +72,14 @@ impl PutOnly {
         let options = backup::without_cache(options, cache.map(Cache::new).as_ref());
         let state = extras.job_run.and_then(|run| run.state_dir.as_deref());
         let options = backup::without_cache(&options, state.map(Cache::new).as_ref());
-        backup::run_with(&context, &options, extras, started).await
+        let indexes = self.indexes(cache)?;
+        backup::run_with(&context, &options, backup::Extras { indexes: indexes.as_ref(), ..extras }, started)
+            .await
+    }
+
+    /// Where backups keep block hashes, if anywhere.
+    pub(crate) fn indexes(&self, cache: Option<&Path>) -> Result<Option<Arc<dyn IndexStore>>> {
+        Ok(self.client.indexes(self.record.id, Settings::read(self.unlocked.root.settings())?, cache))
     }
 
     pub(crate) async fn backup_context(

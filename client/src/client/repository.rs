@@ -3,6 +3,7 @@
 use super::Client;
 use crate::api::{CatalogueApi, Dates, GarbageReport};
 use crate::bucket::BucketTarget;
+use crate::cache::IndexStore;
 use crate::crypto::{RepoKeys, Unlocked};
 use crate::dump::{self, Dump};
 use crate::error::{Error, Result};
@@ -11,6 +12,7 @@ use crate::files::{Source, Target};
 use crate::format::ChunkSource;
 use crate::format::RepoConfig;
 use crate::format::SnapshotInfo;
+use crate::format::config::Settings;
 use crate::format::scope::Scope;
 use crate::keyring::KeyRing;
 use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
@@ -139,8 +141,12 @@ impl Repository {
         &self.0.config
     }
     /// Opens the settings in a reloaded record, which may be newer than [`Self::config`].
-    pub(super) fn config_in(&self, record: &RepoRecord) -> Result<RepoConfig> {
-        RepoConfig::open(self.keys_of(), &record.sealed_config)
+    pub(super) fn settings_in(&self, record: &RepoRecord) -> Result<Settings> {
+        Settings::open(self.keys_of(), &record.sealed_config)
+    }
+    /// Where a backup with this context keeps block hashes, if anywhere.
+    pub(crate) fn indexes(&self, ctx: &backup::Context) -> Result<Option<Arc<dyn IndexStore>>> {
+        Ok(self.0.client.indexes(self.id(), self.settings_in(&ctx.repo)?, None))
     }
     pub(crate) fn trees(&self) -> Arc<TreeReader> {
         self.0.trees.clone()
@@ -399,13 +405,12 @@ impl Repository {
     /// idempotent and cannot be undone: programs without bundles no longer open the repository.
     /// Put-only keys carry their own copy of the settings, which [`Self::rotate_keys`] renews.
     pub async fn enable_bundles(&self) -> Result<RepoConfig> {
-        let mut config = self.config_in(&self.0.ring.reload().await?.0)?;
-        if config.bundle_bytes == 0 {
-            config.bundle_bytes = RepoConfig::default().bundle_bytes;
-            let sealed_config = config.seal(self.keys_of(), self.host().entropy.as_ref());
-            self.change(RepoChange::SetConfig { sealed_config }).await?;
-        }
-        Ok(config)
+        let enable = |Settings { config, .. }: &mut Settings| {
+            if config.bundle_bytes == 0 {
+                config.bundle_bytes = RepoConfig::default().bundle_bytes;
+            }
+        };
+        Ok(self.change_settings(enable).await?.config)
     }
 
     /// Records that all data of a snapshot has just been read and verified.
@@ -468,7 +473,8 @@ impl Repository {
             let measure = backup::timed_topology(&*parts.api, &parts.health);
             tokio::join!(self.0.ring.reload(), measure).0.map(|_| confirmed.set(()))
         };
-        let extras = backup::Extras { keys_confirmed: Some(&confirmed), ..extras };
+        let indexes = self.indexes(&context)?;
+        let extras = backup::Extras { keys_confirmed: Some(&confirmed), indexes: indexes.as_ref(), ..extras };
         Ok(tokio::try_join!(biased; confirm, backup::run_with(&context, &options, extras, started))?.1)
     }
 
@@ -496,14 +502,16 @@ impl Repository {
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
+        let context = self.backup_context(source, progress).await?;
+        let indexes = self.indexes(&context)?;
         let extras = backup::Extras {
+            indexes: indexes.as_ref(),
             date_ms,
             copied: Some(scope),
             attachment: attachment.as_deref(),
             ..Default::default()
         };
-        backup::run_with(&self.backup_context(source, progress).await?, options, extras, Default::default())
-            .await
+        backup::run_with(&context, options, extras, Default::default()).await
     }
 
     pub(crate) async fn backup_context(
@@ -532,7 +540,7 @@ impl Repository {
             catalogue: parts.api.clone(),
             shards: self.0.watch.clone(),
             health: parts.health.clone(),
-            config: self.config_in(&repo)?,
+            config: self.settings_in(&repo)?.config,
             repo,
             keys: self.keys_of().clone(),
             chunks: self.0.trees.clone(),

@@ -11,6 +11,8 @@ pub mod recovery;
 
 pub mod put;
 
+mod blocks;
+
 pub mod chunk;
 
 pub mod keys;
@@ -24,6 +26,7 @@ mod master;
 mod aead;
 
 pub use aead::BrokenSeal;
+pub(crate) use blocks::BlockKeys;
 pub use chunk::{SEAL_BYTES, open_blob, open_chunk, open_owners_blob, seal_blob, seal_chunk};
 pub use keys::{GearTable, MasterKey, RepoKeys};
 pub use put::PutKeys;

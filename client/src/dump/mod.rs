@@ -22,7 +22,6 @@ use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
 use crate::walk::Walk;
 use bytes::Bytes;
-use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Compute, compute};
 use farshore_core::id::ChunkId;
 use plan::{Head, Piece, Planner, Window};
@@ -140,8 +139,8 @@ impl Dump {
         let mut next = planner.next().await?;
         while let Some(window) = next {
             let chunks = window.chunks();
-            let fetch = context.reader.plan(&chunks).await?;
-            let mut ordered = ReorderBuffer::new(&chunks, context.reader.start(PackKind::Data, fetch));
+            let fetch = context.reader.plan_data(&chunks, &window.patches).await?;
+            let mut ordered = ReorderBuffer::new(&chunks, context.reader.start_data(fetch, None));
             // Plan the next window while this one is written.
             let (written, planned) =
                 tokio::join!(writer.window(window, &mut ordered, &mut summary), planner.next());

@@ -3,6 +3,7 @@
 
 use super::Capabilities;
 use crate::error::{Error, Result};
+use crate::fetch::Patches;
 use crate::files::RelPath;
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Entry, Node, Placed};
@@ -67,6 +68,8 @@ pub struct Window {
     pub continues: RelPath,
     /// The steps, in output order.
     pub pieces: Vec<Piece>,
+    /// The patched ones among its chunks.
+    pub(crate) patches: Patches,
     bytes: u64,
     bundles: BTreeSet<ChunkId>,
 }
@@ -193,7 +196,10 @@ impl<'a> Planner<'a> {
                 return Ok(());
             }
             match file.chunks.next_within(file.size).await.map_err(|e| Error::at(&file.path, e.into()))? {
-                Some(placed) => window.add(placed),
+                Some(placed) => {
+                    window.patches.note(&file.chunks);
+                    window.add(placed);
+                }
                 None => {
                     window.pieces.push(Piece::End);
                     return Ok(());

@@ -1,6 +1,6 @@
 //! Finds what still holds removed data after an erasure.
 
-use super::bundles::DirtyBundles;
+use super::dirty::DirtyChunks;
 use crate::api::GarbageReport;
 use crate::client::Repository;
 use crate::error::Result;
@@ -68,7 +68,7 @@ pub(super) async fn inspect(
     repository: &Repository,
     known: &[Snapshot],
     known_trash: u64,
-    dirty: &mut DirtyBundles,
+    dirty: &mut DirtyChunks,
 ) -> Result<Vec<Holder>> {
     let mut left = repository.prune(true).await?;
     left.trash = left.trash.saturating_sub(known_trash);
@@ -76,7 +76,7 @@ pub(super) async fn inspect(
     for snapshot in repository.list(&Filter::default()).await?.snapshots {
         if known.iter().all(|known| known.id != snapshot.id) && dirty.is_used_by(&snapshot).await? {
             let what = format!(
-                "a bundle of small files in snapshot {}, which was saved meanwhile",
+                "a chunk with parts of removed files or versions in snapshot {}, which was saved meanwhile",
                 snapshot.id.short()
             );
             holders.push(Holder::new(what, None));

@@ -1,11 +1,13 @@
 //! Erases everything that no snapshot contains: rebundle → purge → compact → inspect.
 //!
 //! Ordinary garbage collection leaves such bytes in the trash, in checkpoints, in bundles beside files
-//! that stay, and in packs that are not worth compacting. Each step can be interrupted and repeated.
+//! that stay, in the sources of patched chunks, and in packs that are not worth compacting. Each step can be interrupted and repeated.
 
-mod bundles;
+mod dirty;
 mod holders;
 mod rebundle;
+mod sources;
+mod used;
 
 pub use holders::Holder;
 
@@ -14,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::list::{Filter, Snapshot, records};
 use crate::progress::Progress;
 use crate::retention::locked_until_ms;
-use bundles::DirtyBundles;
+use dirty::DirtyChunks;
 use farshore_core::id::SnapshotId;
 use std::sync::Arc;
 
@@ -29,7 +31,7 @@ pub struct Erasure {
     pub purged: Vec<SnapshotId>,
     /// Checkpoints of unfinished backups that were removed.
     pub checkpoints: u64,
-    /// Snapshots whose small files moved to new bundles. Their ids and contents stay.
+    /// Snapshots whose files moved to new bundles or sources. Their ids and contents stay.
     pub rebundled: u64,
     /// Packs that were deleted, after their live chunks were copied.
     pub packs_deleted: u64,
@@ -51,7 +53,7 @@ impl Repository {
         done.purged.retain(|id| !stronger.contains_key(id));
         done.holders.extend(stronger.iter().map(|(id, domain)| holders::stronger(*id, domain)));
         let snapshots = self.all_snapshots().await?;
-        let mut dirty = DirtyBundles::find(self.trees(), &snapshots).await?;
+        let mut dirty = DirtyChunks::find(self, &snapshots).await?;
         let users = self.unlocked_users(&snapshots, &mut dirty, &mut done).await?;
         let checkpoints = self.unlocked_checkpoints(&mut done).await?;
         done.holders.extend(holders::kept_originals(&snapshots));
@@ -62,7 +64,7 @@ impl Repository {
         done.rebundled = rebundle::run(self, &dirty, &users, progress).await?;
         if done.rebundled < users.len() as u64 {
             done.holders.push(Holder::new(
-                "bundles of small files, which are rewritten only while all stores work",
+                "chunks with parts of removed files or versions, which are rewritten only while all stores work",
                 None,
             ));
         }
@@ -83,11 +85,11 @@ impl Repository {
         }
     }
 
-    /// The snapshots that use a dirty bundle and can be changed. Locked ones become holders.
+    /// The snapshots that use a dirty chunk and can be changed. Locked ones become holders.
     async fn unlocked_users(
         &self,
         snapshots: &[Snapshot],
-        dirty: &mut DirtyBundles,
+        dirty: &mut DirtyChunks,
         done: &mut Erasure,
     ) -> Result<Vec<Snapshot>> {
         let (settings, now_ms) = self.expiry_settings().await?;
@@ -99,8 +101,10 @@ impl Repository {
                 (false, _) => {}
                 (true, None) => users.push(snapshot.clone()),
                 (true, until_ms) => {
-                    let what =
-                        format!("a bundle of small files in the locked snapshot {}", snapshot.id.short());
+                    let what = format!(
+                        "a chunk with parts of removed files or versions in the locked snapshot {}",
+                        snapshot.id.short()
+                    );
                     done.holders.push(Holder::new(what, until_ms));
                 }
             }

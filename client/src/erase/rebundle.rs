@@ -1,20 +1,28 @@
-//! Stores each dirty bundle without its unused bytes, and points the snapshots at the new bundles.
+//! Stores each dirty chunk without its unused bytes, and points the snapshots at the new chunks. A bundle
+//! shrinks. A source of patched chunks gets zeros in their place, so no patch has to change.
 //!
-//! A snapshot changes in place, with no copy in the trash. So the new bundles and the new tree are
+//! A snapshot changes in place, with no copy in the trash. So the new chunks and the new tree are
 //! read back from the stores first, and the tree is compared with the old one.
 
-use super::bundles::DirtyBundles;
+use super::dirty::{DirtyChunks, next_file};
+use super::sources::read;
+use super::used::Used;
 use crate::backup::replay::Replay;
 use crate::backup::{Context, Options};
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::fetch::unknown;
 use crate::files::Meta;
+use crate::format::content::SourceChunk;
 use crate::format::tree::are_equal;
-use crate::format::{ChunkSource, Content, Entry, InBundle, NewChunk, Node, Slice, SnapshotInfo};
+use crate::format::{
+    ChunkSource, Content, ContentBuilder, ContentChunk, ContentIter, Entry, InBundle, NewChunk, Node, Slice,
+    SnapshotInfo,
+};
 use crate::list::{Snapshot, records};
 use crate::progress::Progress;
 use crate::snapshot_source::SnapshotSource;
+use crate::walk::Walk;
 use bytes::Bytes;
 use farshore_core::catalogue::{PackKind, Revision, SnapshotRecord};
 use farshore_core::id::ChunkId;
@@ -22,44 +30,69 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bundles per read. Each has at most about half a MiB.
-const BUNDLES_PER_READ: usize = 64;
-
 /// Returns how many of the snapshots were changed. It stops once a new pack is degraded, which must not
 /// replace a fully redundant one.
 pub(super) async fn run(
     repository: &Repository,
-    dirty: &DirtyBundles,
+    dirty: &DirtyChunks,
     snapshots: &[Snapshot],
     progress: Arc<dyn Progress>,
 ) -> Result<u64> {
     let Some(first) = snapshots.first() else { return Ok(0) };
     let ctx = repository.backup_context(Arc::new(SnapshotSource::new(repository, first).0), progress).await?;
     let options = Options::default();
-    // This session protects the new bundles until the snapshots do.
+    // This session protects the new chunks until the snapshots do.
     let session = Replay::open(&ctx, &options).await?;
     let done = Rebundle { repository, ctx: &ctx, dirty }.run(&session, snapshots).await;
     session.close().await;
     done
 }
 
-/// The id of each new bundle, by that of the old one.
-type Moved = BTreeMap<ChunkId, ChunkId>;
+/// The id of each new chunk, by that of the old one.
+type Ids = BTreeMap<ChunkId, ChunkId>;
+
+struct Moved {
+    bundles: Ids,
+    sources: Ids,
+    /// The top nodes of long lists.
+    lists: Ids,
+}
+
+impl Moved {
+    /// The items of a list, with the new sources. A chunk's own patch needs its table.
+    fn items(&self, mut items: Vec<ContentChunk>) -> Vec<ContentChunk> {
+        for at in 1..items.len() {
+            if SourceChunk::of(&items[at - 1]).and(SourceChunk::of(&items[at])).is_some() {
+                items[at].id = *self.sources.get(&items[at].id).unwrap_or(&items[at].id);
+            }
+        }
+        items
+    }
+}
 
 struct Rebundle<'a> {
     repository: &'a Repository,
     ctx: &'a Context,
-    dirty: &'a DirtyBundles,
+    dirty: &'a DirtyChunks,
 }
 
 impl Rebundle<'_> {
     async fn run(&self, session: &Replay<'_>, snapshots: &[Snapshot]) -> Result<u64> {
-        let Some(moved) = self.store_bundles(session).await? else { return Ok(0) };
+        let Some(bundles) = self.store(session, &self.dirty.bundles, Used::extract).await? else {
+            return Ok(0);
+        };
+        let Some(sources) = self.store(session, &self.dirty.sources, Used::blank).await? else {
+            return Ok(0);
+        };
+        let mut moved = Moved { bundles, sources, lists: Ids::new() };
         let listed = records(&*self.ctx.catalogue, self.ctx.repo.id, false).await?;
         let mut changed = 0;
         for snapshot in snapshots {
             let at = listed.binary_search_by_key(&snapshot.id, |(record, _)| record.id);
             let (record, _) = &listed[at.map_err(|_| Error::SnapshotMissing(snapshot.id.to_string()))?];
+            if !self.store_lists(session, snapshot, &mut moved).await? {
+                break;
+            }
             let (source, failures) = SnapshotSource::new(self.repository, snapshot);
             let ctx = Context { source: Arc::new(source), ..self.ctx.clone() };
             let options = Options::default();
@@ -75,13 +108,18 @@ impl Rebundle<'_> {
     }
 
     /// Returns `None` if a new pack is degraded.
-    async fn store_bundles(&self, session: &Replay<'_>) -> Result<Option<Moved>> {
-        let mut moved = Moved::new();
-        let chunks = self.read(self.dirty.used.keys().copied().collect()).map(|read| {
+    async fn store(
+        &self,
+        session: &Replay<'_>,
+        dirty: &BTreeMap<ChunkId, Used>,
+        clean: fn(&Used, &[u8]) -> Option<Vec<u8>>,
+    ) -> Result<Option<Ids>> {
+        let mut moved = Ids::new();
+        let chunks = read(self.repository, dirty.keys().copied().collect()).map(|read| {
             let (old, bytes) = read?;
-            let plain = self.dirty.used.get(&old).ok_or_else(|| unknown(&old))?.extract(&bytes);
+            let plain = clean(dirty.get(&old).ok_or_else(|| unknown(&old))?, &bytes);
             let plain =
-                Bytes::from(plain.ok_or_else(|| Error::corrupt("bundle", "a file reaches beyond its end"))?);
+                Bytes::from(plain.ok_or_else(|| Error::corrupt("chunk", "a file reaches beyond its end"))?);
             let id = self.ctx.keys.chunk_id(PackKind::Data, &plain);
             moved.insert(old, id);
             Ok(NewChunk { id, kind: PackKind::Data, plain })
@@ -89,21 +127,38 @@ impl Rebundle<'_> {
         if session.store(chunks.boxed()).await? {
             return Ok(None);
         }
-        let mut read_back = self.read(moved.values().copied().collect());
+        let mut read_back = read(self.repository, moved.values().copied().collect());
         while read_back.try_next().await?.is_some() {}
         Ok(Some(moved))
     }
 
-    /// Reads and verifies bundles.
-    fn read(&self, ids: Vec<ChunkId>) -> stream::BoxStream<'_, Result<(ChunkId, Bytes)>> {
-        let page = move |ids: Vec<ChunkId>| async move {
-            let read = self.repository.reader().read(PackKind::Data, &ids).await?.into_iter();
-            let read = read.map(|(id, bytes)| {
-                Ok((id, bytes.map_err(|why| Error::at(&"a bundle of small files", why))?))
-            });
-            Ok::<_, Error>(stream::iter(read.collect::<Vec<Result<_>>>()))
-        };
-        stream::iter(ids).chunks(BUNDLES_PER_READ).then(page).try_flatten().boxed()
+    /// Stores a snapshot's long lists with the new sources. Returns false if a new pack is degraded.
+    async fn store_lists(
+        &self,
+        session: &Replay<'_>,
+        snapshot: &Snapshot,
+        moved: &mut Moved,
+    ) -> Result<bool> {
+        let mut walk = Walk::new(self.ctx.chunks.clone(), snapshot.info.root);
+        let mut nodes = Vec::new();
+        while !moved.sources.is_empty()
+            && let Some(content) = next_file(&mut walk, snapshot, |_| true).await?
+        {
+            let Content::List { root } = content else { continue };
+            if moved.lists.contains_key(&root) || !self.dirty.is_in(&content).await? {
+                continue;
+            }
+            let mut list = ContentBuilder::new(self.ctx.keys.clone());
+            let mut chunks = ContentIter::new(self.ctx.chunks.clone(), &content);
+            while chunks.next().await?.is_some() {
+                moved.items(chunks.items()).into_iter().for_each(|item| list.push(item, &mut nodes));
+            }
+            let Content::List { root: new } = list.finish(&mut nodes) else {
+                return Err(Error::corrupt("file", "its long list has few chunks"));
+            };
+            moved.lists.insert(root, new);
+        }
+        Ok(nodes.is_empty() || !session.store(stream::iter(nodes).map(Ok).boxed()).await?)
     }
 
     /// Returns false if a new pack is degraded.
@@ -138,12 +193,19 @@ impl Rebundle<'_> {
     }
 
     fn relocate(&self, mut entry: Entry, moved: &Moved) -> Entry {
-        if let Node::File { content, .. } = &mut entry.node
-            && let Content::Slice(slice) = *content
-            && let Some((used, &id)) = self.dirty.used.get(&slice.bundle.id).zip(moved.get(&slice.bundle.id))
-            && let Some(offset) = used.offset_of(&slice)
-        {
-            *content = Slice { bundle: InBundle { id, len: used.len(), offset }, ..slice }.into_content();
+        let Node::File { content, .. } = &mut entry.node else { return entry };
+        match content {
+            Content::Inline(items) => *items = moved.items(std::mem::take(items)),
+            Content::List { root } => *root = *moved.lists.get(root).unwrap_or(root),
+            &mut Content::Slice(slice) => {
+                let old = &slice.bundle.id;
+                if let Some((used, &id)) = self.dirty.bundles.get(old).zip(moved.bundles.get(old))
+                    && let Some(offset) = used.offset_of(&slice)
+                {
+                    *content =
+                        Slice { bundle: InBundle { id, len: used.len(), offset }, ..slice }.into_content();
+                }
+            }
         }
         entry
     }

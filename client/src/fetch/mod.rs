@@ -11,6 +11,7 @@
 //! Decoding a part of a pack downloads the same range of k shards. While a store is absent or avoided, a
 //! single file can thus cost k times its size. A restore reuses those ranges for the files that follow.
 
+mod assemble;
 pub mod avoid;
 pub mod cost;
 pub mod estimate;
@@ -25,6 +26,7 @@ pub mod watch;
 
 #[doc(hidden)]
 pub use crate::aliases::pipeline::fetch::*;
+pub(crate) use assemble::{DataPlan, Patches};
 pub use avoid::Avoid;
 pub use cost::Costs;
 pub use plan::{FetchPlan, PackFetch};

@@ -1,5 +1,6 @@
 //! Runs the batches of a fetch plan concurrently, as many as the link needs and memory allows.
 
+use super::assemble::Assembler;
 use super::{ChunkReader, FetchPlan, Fetched, Sink};
 use crate::budget::Budget;
 use farshore_core::catalogue::PackKind;
@@ -20,13 +21,17 @@ const OPENED_WAITING: usize = 2;
 pub struct Reading {
     receive: mpsc::Receiver<Vec<Fetched>>,
     turn: Turn,
+    pub(super) assembler: Option<Assembler>,
     _task: Owned,
 }
 
 impl Reading {
     /// Waits for the next chunks. Returns `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Vec<Fetched>> {
-        self.receive.recv().await
+        match &mut self.assembler {
+            Some(assembler) => assembler.next(&mut self.receive).await,
+            None => self.receive.recv().await,
+        }
     }
 
     /// Lets another fetch take over the budget that this one frees; see
@@ -62,7 +67,7 @@ impl ChunkReader {
         let reader = self.clone();
         let turn = Turn(turn, earlier.1.clone());
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
-        Reading { receive, turn, _task: task }
+        Reading { receive, turn, assembler: None, _task: task }
     }
 
     async fn fetch_all(

@@ -1,6 +1,6 @@
 //! A repository's sealed settings for chunking, packing and compression. They are stored rather than
-//! compiled in because different chunk boundaries would defeat deduplication. Only bundling can be
-//! turned on after creation.
+//! compiled in because different chunk boundaries would defeat deduplication. Only bundles and patches
+//! can be turned on after creation.
 
 use super::nodes::encode;
 use super::sealed::Compression;
@@ -16,6 +16,8 @@ const UNPADDED_VERSION: u8 = 1;
 const PADDED_VERSION: u8 = 2;
 /// Appends `padded` and `bundle_bytes`. Programs that cannot read bundles refuse this version.
 const BUNDLED_VERSION: u8 = 3;
+/// Same fields as version 3, and files may have patched chunks.
+const PATCHED_VERSION: u8 = 4;
 const PURPOSE: &[u8] = b"config";
 
 /// Chunk sizes in bytes.
@@ -114,7 +116,7 @@ impl RepoConfig {
             Some((&version @ (UNPADDED_VERSION | PADDED_VERSION), rest)) => {
                 postcard::from_bytes(rest).map(|config| (config, version == PADDED_VERSION, 0))
             }
-            Some((&BUNDLED_VERSION, rest)) => postcard::from_bytes(rest),
+            Some((&(BUNDLED_VERSION | PATCHED_VERSION), rest)) => postcard::from_bytes(rest),
             _ => return Err(corrupt("its version is unknown; a newer program wrote it")),
         };
         let (config, padded, bundle_bytes): (Self, _, _) =
@@ -129,6 +131,39 @@ impl RepoConfig {
     }
     /// Opens the repository's settings.
     #[doc(hidden)]
+    pub fn open(keys: &RepoKeys, sealed: &[u8]) -> Result<Self> {
+        Ok(Settings::open(keys, sealed)?.config)
+    }
+}
+
+/// All stored settings. [`RepoConfig`] is exhaustive, so it cannot take the later ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Settings {
+    pub config: RepoConfig,
+    pub has_patches: bool,
+}
+
+impl Settings {
+    pub fn plain(&self) -> Vec<u8> {
+        let config = &self.config;
+        if self.has_patches {
+            encode(&(PATCHED_VERSION, config, config.padded, config.bundle_bytes))
+        } else {
+            config.plain()
+        }
+    }
+
+    pub fn read(plain: &[u8]) -> Result<Self> {
+        Ok(Settings {
+            config: RepoConfig::read(plain)?,
+            has_patches: plain.first() == Some(&PATCHED_VERSION),
+        })
+    }
+
+    pub fn seal(&self, keys: &RepoKeys, entropy: &dyn Entropy) -> Vec<u8> {
+        seal_blob(keys, entropy, PURPOSE, &self.plain())
+    }
+
     pub fn open(keys: &RepoKeys, sealed: &[u8]) -> Result<Self> {
         let plain = open_owners_blob(keys, PURPOSE, sealed);
         Self::read(&plain.map_err(|e| Error::corrupt("configuration of the repository", e))?)
@@ -158,13 +193,16 @@ mod tests {
     }
 
     #[test]
-    fn only_bundles_need_version_3() {
+    fn only_bundles_need_version_3_and_only_patches_version_4() {
         for (padded, bundle_bytes, version) in [(false, 0, 1), (true, 0, 2), (false, 1, 3), (true, 9_000, 3)]
         {
             let config = RepoConfig { padded, bundle_bytes, ..RepoConfig::large() };
             assert_eq!((config.plain()[0], RepoConfig::read(&config.plain()).unwrap()), (version, config));
         }
-        assert!(RepoConfig::read(&[4]).unwrap_err().to_string().contains("newer program"));
+        let patched =
+            Settings { config: RepoConfig { bundle_bytes: 0, ..RepoConfig::large() }, has_patches: true };
+        assert_eq!((patched.plain()[0], Settings::read(&patched.plain()).unwrap()), (4, patched));
+        assert!(RepoConfig::read(&[5]).unwrap_err().to_string().contains("newer program"));
         let huge = RepoConfig { bundle_bytes: RepoConfig::BUNDLE_BYTES_MAX + 1, ..RepoConfig::default() };
         assert!(RepoConfig::read(&huge.plain()).is_err());
         assert_eq!(ChunkSizes::around(1 << 20), RepoConfig::default().chunks);

@@ -1,6 +1,7 @@
 //! A file's content: its chunks in order, with plaintext lengths, so that offsets are known without
 //! opening a chunk. Short lists are stored inline in the entry and long ones as chunked trees. A
-//! small file may be a slice of a bundle: a data chunk that holds several files.
+//! small file may be a slice of a bundle: a data chunk that holds several files. A list also has the sources
+//! of each patched chunk, right before it; see `patch`.
 
 use super::nodes::{ChunkSource, Form, Link, NewChunk, NodeBuilder, Nodes, decode, encode, next_node};
 use crate::crypto::RepoKeys;
@@ -39,10 +40,14 @@ pub enum Content {
 }
 
 impl Content {
-    /// Returns the content as it would be without bundles. Equal files have equal results.
+    /// Returns the content as it would be without bundles and patches. Equal files have equal results, except
+    /// that two long lists may differ in their patches alone.
     pub fn unbundled(&self) -> Cow<'_, Content> {
         match self {
             Content::Slice(slice) => Cow::Owned(Content::Inline(vec![slice.chunk])),
+            Content::Inline(items) if items.iter().any(is_source) => {
+                Cow::Owned(Content::Inline(items.iter().copied().filter(|item| !is_source(item)).collect()))
+            }
             other => Cow::Borrowed(other),
         }
     }
@@ -92,10 +97,79 @@ impl Slice {
     }
 }
 
+/// Most sources of one chunk, with its patch.
+pub(crate) const SOURCES_MAX: usize = 16;
+/// Added to the length of a list's item that is a source.
+const IS_SOURCE: u32 = 1 << 31;
+/// Added too if that source is a patch, of this chunk or of an earlier one.
+const IS_PATCH: u32 = 1 << 30;
+
+/// A stored chunk that a patched one has bytes of.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct SourceChunk {
+    pub id: ChunkId,
+    pub len: u32,
+    pub is_patch: bool,
+}
+
+impl SourceChunk {
+    /// `None` if this item of a list is a chunk of the file.
+    pub fn of(item: &ContentChunk) -> Option<Self> {
+        let len = item.len & !(IS_SOURCE | IS_PATCH);
+        (item.len & IS_SOURCE != 0).then_some(SourceChunk {
+            id: item.id,
+            len,
+            is_patch: item.len & IS_PATCH != 0,
+        })
+    }
+
+    pub fn item(&self) -> ContentChunk {
+        ContentChunk { id: self.id, len: self.len | IS_SOURCE | if self.is_patch { IS_PATCH } else { 0 } }
+    }
+}
+
+pub(crate) fn is_source(item: &ContentChunk) -> bool {
+    item.len & IS_SOURCE != 0
+}
+
+/// The ids of the stored chunks that these items of a list need.
+pub(crate) fn stored_ids(items: &[ContentChunk]) -> impl Iterator<Item = ChunkId> {
+    let is_patched = |at: usize| at > 0 && is_source(&items[at - 1]) && !is_source(&items[at]);
+    (0..items.len()).filter(move |at| !is_patched(*at)).map(|at| items[at].id)
+}
+
+/// A patched chunk, as its file lists it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Patched {
+    pub id: ChunkId,
+    pub len: u32,
+    /// Not empty. The first is the patch.
+    pub sources: Vec<SourceChunk>,
+}
+
+impl Patched {
+    /// The bytes of its patches, which a reader holds until the larger sources arrive.
+    pub fn patch_bytes(&self) -> u64 {
+        self.sources.iter().filter(|source| source.is_patch).map(|source| u64::from(source.len)).sum()
+    }
+
+    /// Its items in a list.
+    pub fn items(&self) -> Vec<ContentChunk> {
+        self.sources
+            .iter()
+            .map(SourceChunk::item)
+            .chain([ContentChunk { id: self.id, len: self.len }])
+            .collect()
+    }
+}
+
 /// Collects the chunks of one file.
 pub struct ContentBuilder {
     keys: RepoKeys,
-    inline: Vec<ContentChunk>,
+    /// The items of each chunk.
+    inline: Vec<Vec<ContentChunk>>,
+    /// Those of the next chunk.
+    sources: Vec<ContentChunk>,
     list: Option<NodeBuilder>,
     size: u64,
 }
@@ -103,22 +177,27 @@ pub struct ContentBuilder {
 impl ContentBuilder {
     /// Starts an empty file.
     pub fn new(keys: RepoKeys) -> Self {
-        ContentBuilder { keys, inline: Vec::new(), list: None, size: 0 }
+        ContentBuilder { keys, inline: Vec::new(), sources: Vec::new(), list: None, size: 0 }
     }
     /// Returns the number of bytes added so far.
     pub fn size(&self) -> u64 {
         self.size
     }
-    /// Adds the next chunk. Finished list nodes are appended to `out`.
+    /// Adds the next chunk, or a source of it. Finished list nodes are appended to `out`.
     pub fn push(&mut self, chunk: ContentChunk, out: &mut Vec<NewChunk>) {
+        self.sources.push(chunk);
+        if is_source(&chunk) {
+            return;
+        }
+        let items = std::mem::take(&mut self.sources);
         self.size += u64::from(chunk.len);
         if let Some(list) = &mut self.list {
-            return push_list(list, &chunk, out);
+            return push_list(list, &items, out);
         }
-        self.inline.push(chunk);
+        self.inline.push(items);
         if self.inline.len() > CONTENT_INLINE_MAX {
             let mut list = NodeBuilder::new(self.keys.clone(), Form::Content);
-            self.inline.drain(..).for_each(|chunk| push_list(&mut list, &chunk, out));
+            self.inline.drain(..).for_each(|items| push_list(&mut list, &items, out));
             self.list = Some(list);
         }
     }
@@ -126,13 +205,46 @@ impl ContentBuilder {
     pub fn finish(self, out: &mut Vec<NewChunk>) -> Content {
         match self.list {
             Some(list) => Content::List { root: list.finish(out).id },
-            None => Content::Inline(self.inline),
+            None => Content::Inline(self.inline.concat()),
         }
     }
 }
 
-fn push_list(list: &mut NodeBuilder, chunk: &ContentChunk, out: &mut Vec<NewChunk>) {
-    list.push(&encode(chunk), &[], chunk.id.as_bytes(), u64::from(chunk.len), out);
+/// A chunk and its sources stay in one node.
+fn push_list(list: &mut NodeBuilder, items: &[ContentChunk], out: &mut Vec<NewChunk>) {
+    let chunk = items.last().expect("a chunk follows its sources");
+    let bytes = Vec::from_iter(items.iter().flat_map(encode));
+    list.push(&bytes, &[], chunk.id.as_bytes(), u64::from(chunk.len), out);
+}
+
+/// Whether two long lists have the same chunks, however those are stored. It reads up to the first difference.
+pub(super) async fn have_same_chunks(lists: [(&dyn ChunkSource, ChunkId); 2], size: u64) -> Result<bool> {
+    let mut walks = lists.map(|(source, root)| (source, Some(root), Vec::new(), Vec::new().into_iter()));
+    let mut offset = 0u64;
+    while offset < size {
+        let mut pair = Vec::new();
+        for (source, root, links, leaf) in &mut walks {
+            let chunk = loop {
+                if let Some(chunk) = leaf.find(|item| !is_source(item)) {
+                    break chunk;
+                }
+                let Some((id, level)) = next_node(root, links) else { return Ok(false) };
+                match decode(&source.chunk(&id).await?, Form::Content, level)? {
+                    (_, Nodes::Leaf(items)) if items.last().is_none_or(is_source) => {
+                        return Err(without_chunk());
+                    }
+                    (_, Nodes::Leaf(items)) => *leaf = items.into_iter(),
+                    (level, Nodes::Links(below)) => links.push((level, below.into_iter())),
+                }
+            };
+            pair.push(chunk);
+        }
+        if pair[0] != pair[1] || pair[0].len == 0 {
+            return Ok(false);
+        }
+        offset = offset.saturating_add(pair[0].len.into());
+    }
+    Ok(true)
 }
 
 /// A chunk with its offset in the file.
@@ -149,7 +261,7 @@ pub struct Placed {
 }
 
 impl Placed {
-    /// Returns the chunk in the repository that holds these bytes.
+    /// Returns the chunk that a read of data must ask for. A patched one is not in the catalogue.
     pub fn stored(&self) -> ContentChunk {
         let (id, len) = self.bundle.map_or((self.id, self.len), |bundle| (bundle.id, bundle.len));
         ContentChunk { id, len }
@@ -184,6 +296,9 @@ pub struct ContentIter {
     bundle: Option<InBundle>,
     offset: u64,
     visited: Vec<ChunkId>,
+    /// The last chunk, if it is patched.
+    patched: Option<Patched>,
+    last: Option<Placed>,
 }
 
 impl ContentIter {
@@ -196,7 +311,17 @@ impl ContentIter {
         };
         let leaf = leaf.into_iter();
         let visited = Vec::new();
-        ContentIter { source, root, links: Vec::new(), leaf, bundle, offset: 0, visited }
+        ContentIter {
+            source,
+            root,
+            links: Vec::new(),
+            leaf,
+            bundle,
+            offset: 0,
+            visited,
+            patched: None,
+            last: None,
+        }
     }
     /// Starts at the chunk that contains `offset`, reading one list node per level. At the end of
     /// the file the iterator is empty.
@@ -224,14 +349,26 @@ impl ContentIter {
 
     /// The next chunk, `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<Placed>> {
+        (self.patched, self.last) = (None, None);
         loop {
+            let sources = Vec::from_iter(self.leaf.as_slice().iter().map_while(SourceChunk::of));
+            if let Some(first) = sources.first() {
+                let chunk = self.leaf.as_slice().get(sources.len()).copied();
+                let is_sound = first.is_patch && sources.len() <= SOURCES_MAX && self.bundle.is_none();
+                self.leaf.nth(sources.len() - 1);
+                let (Some(ContentChunk { id, len }), true) = (chunk, is_sound) else {
+                    return Err(without_chunk());
+                };
+                self.patched = Some(Patched { id, len, sources });
+            }
             if let Some(chunk @ ContentChunk { id, len }) = self.leaf.next() {
                 if self.bundle.is_some_and(|bundle| !Slice { chunk, bundle }.is_sound()) {
                     return Err(outside_bundle());
                 }
                 let placed = Placed { offset: self.offset, id, len, bundle: self.bundle };
                 self.offset = self.offset.checked_add(u64::from(len)).ok_or_else(too_long)?;
-                return Ok(Some(placed));
+                self.last = Some(placed);
+                return Ok(self.last);
             }
             let Some((id, level)) = next_node(&mut self.root, &mut self.links) else { return Ok(None) };
             let depth = self.links.len();
@@ -250,6 +387,24 @@ impl ContentIter {
         };
         if sound { Ok(next) } else { Err(Error::corrupt("file", "its chunks do not add up to its length")) }
     }
+    /// The chunk that was returned last, if it is patched.
+    pub(crate) fn patched(&self) -> Option<&Patched> {
+        self.patched.as_ref()
+    }
+    /// The stored chunks that the last chunk needs.
+    pub(crate) fn stored(&self) -> Vec<ContentChunk> {
+        match &self.patched {
+            Some(patched) => {
+                patched.sources.iter().map(|source| ContentChunk { id: source.id, len: source.len }).collect()
+            }
+            None => self.last.iter().map(Placed::stored).collect(),
+        }
+    }
+    /// The items that the last chunk has in a list.
+    pub(crate) fn items(&self) -> Vec<ContentChunk> {
+        let whole = || self.last.iter().map(|last| ContentChunk { id: last.id, len: last.len }).collect();
+        self.patched.as_ref().map_or_else(whole, Patched::items)
+    }
     /// Returns the file offset of the next chunk.
     pub fn offset(&self) -> u64 {
         self.offset
@@ -262,7 +417,8 @@ impl ContentIter {
 
     /// Checks that the leaf's length matches the weight in its link, which seeking relies on.
     fn check_weight(&self, weight: Option<u64>) -> Result<()> {
-        let found: u64 = self.leaf.as_slice().iter().map(|chunk| u64::from(chunk.len)).sum();
+        let chunks = self.leaf.as_slice().iter().filter(|item| !is_source(item));
+        let found: u64 = chunks.map(|chunk| u64::from(chunk.len)).sum();
         if weight.is_none_or(|weight| weight == found) {
             Ok(())
         } else {
@@ -271,12 +427,14 @@ impl ContentIter {
     }
 
     fn skip_to(&mut self, offset: u64) -> Result<()> {
-        while let Some(chunk) = self.leaf.as_slice().first() {
+        while let Some((at, chunk)) =
+            self.leaf.as_slice().iter().enumerate().find(|(_, item)| !is_source(item))
+        {
             let end = self.offset.checked_add(u64::from(chunk.len)).ok_or_else(too_long)?;
             if end > offset {
                 break;
             }
-            (self.offset, _) = (end, self.leaf.next());
+            (self.offset, _) = (end, self.leaf.nth(at));
         }
         Ok(())
     }
@@ -290,6 +448,10 @@ impl ContentIter {
         }
         Ok(())
     }
+}
+
+fn without_chunk() -> Error {
+    Error::corrupt("file", "its list has sources that belong to no chunk")
 }
 
 fn outside_bundle() -> Error {

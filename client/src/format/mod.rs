@@ -13,6 +13,8 @@ pub mod config;
 
 pub mod tree;
 
+pub(crate) mod patch;
+
 pub mod content;
 
 pub mod nodes;

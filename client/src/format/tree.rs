@@ -2,7 +2,7 @@
 //! and a lookup reads one node per level. Names are validated on read, so a stored tree cannot make
 //! a restore escape its target.
 
-use super::content::{Content, ContentChunk};
+use super::content::{Content, ContentChunk, have_same_chunks};
 use super::nodes::{ChunkSource, Form, Link, NewChunk, NodeBuilder, Nodes, Root, decode, encode, next_node};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
@@ -67,12 +67,12 @@ pub enum Node {
 }
 
 impl Node {
-    /// Returns the node as it would be without bundles. Compare these, because equal files may be in
-    /// different bundles.
+    /// Returns the node as it would be without bundles, and as [`Content::unbundled`] without patches. Equal
+    /// results mean equal files.
     pub fn unbundled(&self) -> Cow<'_, Node> {
         match self {
-            Node::File { size, content: content @ Content::Slice(_) } => {
-                Cow::Owned(Node::File { size: *size, content: content.unbundled().into_owned() })
+            Node::File { size, content } if let Cow::Owned(content) = content.unbundled() => {
+                Cow::Owned(Node::File { size: *size, content })
             }
             other => Cow::Borrowed(other),
         }
@@ -230,7 +230,22 @@ pub async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Res
     }
 }
 
-/// Whether two entries and everything below them are equal, whichever bundles hold their files.
+/// Whether two nodes are equal, however a file's bytes are stored. Each comes with the source of its tree.
+pub(crate) async fn is_same_node(
+    one: (&dyn ChunkSource, &Node),
+    other: (&dyn ChunkSource, &Node),
+) -> Result<bool> {
+    match (one.1, other.1) {
+        (a, b) if a.unbundled() == b.unbundled() => Ok(true),
+        (
+            Node::File { size, content: Content::List { root } },
+            Node::File { size: other_size, content: Content::List { root: other_root } },
+        ) if size == other_size => have_same_chunks([(one.0, *root), (other.0, *other_root)], *size).await,
+        _ => Ok(false),
+    }
+}
+
+/// Whether two entries and everything below them are equal, however their files are stored.
 /// Each comes with the source of its tree. Subdirectories with equal ids are not read.
 pub(crate) async fn are_equal(
     (one_source, one): (&Arc<dyn ChunkSource>, Entry),
@@ -245,7 +260,7 @@ pub(crate) async fn are_equal(
                 if (&a.name, &a.meta, a.inconsistent) == (&b.name, &b.meta, b.inconsistent) =>
             {
                 match (&a.node, &b.node) {
-                    (a, b) if a.unbundled() == b.unbundled() => {}
+                    (a, b) if is_same_node((&**one_source, a), (&**other_source, b)).await? => {}
                     (Node::Dir { root: a }, Node::Dir { root: b }) if open.len() < TREE_DEPTH_MAX => {
                         open.push((
                             DirIter::new(one_source.clone(), *a),

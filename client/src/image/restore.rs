@@ -4,7 +4,7 @@
 use super::format::{HEAD_BYTES, container_of};
 use super::{BlockTarget, Image};
 use crate::error::{Error, Result};
-use crate::fetch::unknown;
+use crate::fetch::{Patches, unknown};
 use crate::format::{ContentIter, Placed};
 use crate::progress::Event;
 use bytes::Bytes;
@@ -29,7 +29,11 @@ pub struct Written {
 }
 
 /// Chunks that differ, with the target's bytes in their place.
-type Batch = Vec<(Placed, Bytes)>;
+#[derive(Default)]
+struct Batch {
+    chunks: Vec<(Placed, Bytes)>,
+    patches: Patches,
+}
 
 impl Image {
     /// Writes the image to the start of a disk, and flushes it. A dry run only compares them. Fails
@@ -50,13 +54,13 @@ impl Image {
         let mut chunks = ContentIter::new(self.cache.clone(), &self.content);
         let mut done = Written::default();
         let mut batch = self.compare(&mut chunks, target).await?;
-        while !batch.is_empty() {
-            done.bytes_differing += batch.iter().map(|(chunk, _)| u64::from(chunk.len)).sum::<u64>();
+        while !batch.chunks.is_empty() {
+            done.bytes_differing += batch.chunks.iter().map(|(chunk, _)| u64::from(chunk.len)).sum::<u64>();
             if dry_run {
-                batch.clear();
+                batch.chunks.clear();
             }
             let (fetched, next) = tokio::try_join!(self.fetch(&batch), self.compare(&mut chunks, target))?;
-            for ((chunk, old), new) in std::mem::replace(&mut batch, next).into_iter().zip(fetched) {
+            for ((chunk, old), new) in std::mem::replace(&mut batch, next).chunks.into_iter().zip(fetched) {
                 done.bytes_written += write_differences(target, chunk.offset, &old, &new).await?;
             }
         }
@@ -81,7 +85,7 @@ impl Image {
 
     /// Returns an empty batch at the end of the image.
     async fn compare(&self, chunks: &mut ContentIter, target: &mut BlockTarget) -> Result<Batch> {
-        let mut batch = Vec::new();
+        let mut batch = Batch::default();
         let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some(chunk) = chunks.next_within(self.size).await?
@@ -99,22 +103,23 @@ impl Image {
                 compute(self.reader.processors(), move || (keys.chunk_id(PackKind::Data, &old), old)).await;
             if id != chunk.id {
                 bytes += u64::from(chunk.len);
-                batch.push((chunk, old));
+                batch.chunks.push((chunk, old));
+                batch.patches.note(chunks);
             }
         }
         Ok(batch)
     }
 
     async fn fetch(&self, batch: &Batch) -> Result<Vec<Bytes>> {
-        let ids = Vec::from_iter(batch.iter().map(|(chunk, _)| chunk.stored().id));
-        let read = BTreeMap::from_iter(self.reader.read(PackKind::Data, &ids).await?);
+        let ids = Vec::from_iter(batch.chunks.iter().map(|(chunk, _)| chunk.stored().id));
+        let read = BTreeMap::from_iter(self.reader.read_data(&ids, &batch.patches).await?);
         let extract = |(chunk, _): &(Placed, Bytes)| {
             let stored = read.get(&chunk.stored().id).cloned().ok_or_else(|| unknown(&chunk.id))?;
             chunk.extract(
                 &stored.map_err(|why| Error::at(&format!("the image at byte {}", chunk.offset), why))?,
             )
         };
-        batch.iter().map(extract).collect()
+        batch.chunks.iter().map(extract).collect()
     }
 }
 

@@ -3,29 +3,37 @@
 
 use super::Window;
 use crate::error::Result;
-use crate::fetch::{ChunkReader, FetchPlan, Reading, Turn};
-use farshore_core::catalogue::PackKind;
+use crate::fetch::{ChunkReader, DataPlan, Patches, Reading, Turn};
 use farshore_core::id::ChunkId;
 use std::sync::Arc;
 
-/// The reads that were planned for a window in advance, if any.
-#[derive(Default)]
-pub struct Ahead(Option<Planned>);
+/// A window's patched chunks, and the reads that were planned for it in advance, if any.
+pub(super) struct Ahead(Patches, Option<Planned>);
 
 struct Planned {
     chunks: Vec<ChunkId>,
-    plan: FetchPlan,
+    plan: DataPlan,
     reading: Reading,
 }
 
 impl Ahead {
+    pub fn nothing((window, patches): (Window, Patches)) -> (Window, Self) {
+        (window, Ahead(patches, None))
+    }
+
     /// Locates a window's chunks, and starts their download after the current one.
-    pub async fn start(reader: &Arc<ChunkReader>, window: &Window, current: Turn) -> Self {
+    pub async fn start(
+        reader: &Arc<ChunkReader>,
+        (window, patches): (Window, Patches),
+        current: Turn,
+    ) -> (Window, Self) {
         let chunks = window.chunks();
         // After an error, the chunks are located again when they are needed.
-        let Ok(plan) = reader.plan(&chunks).await else { return Ahead(None) };
-        let reading = reader.start_after(PackKind::Data, plan.clone(), current);
-        Ahead(Some(Planned { chunks, plan, reading }))
+        let Ok(plan) = reader.plan_data(&chunks, &patches).await else {
+            return (window, Ahead(patches, None));
+        };
+        let reading = reader.start_data(plan.clone(), Some(current));
+        (window, Ahead(patches, Some(Planned { chunks, plan, reading })))
     }
 
     /// The plan for the chunks that the window really needs, and their download if it is running.
@@ -33,10 +41,10 @@ impl Ahead {
         self,
         reader: &ChunkReader,
         wanted: &[ChunkId],
-    ) -> Result<(FetchPlan, Option<Reading>)> {
-        match self.0.filter(|planned| planned.chunks == wanted) {
+    ) -> Result<(DataPlan, Option<Reading>)> {
+        match self.1.filter(|planned| planned.chunks == wanted) {
             Some(Planned { plan, reading, .. }) => Ok((plan, Some(reading))),
-            None => Ok((reader.plan(wanted).await?, None)),
+            None => Ok((reader.plan_data(wanted, &self.0).await?, None)),
         }
     }
 }

@@ -58,7 +58,6 @@ use ahead::Ahead;
 #[doc(hidden)]
 pub use context::Context;
 use delete::{Deleter, saved_paths};
-use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use futures_util::future::BoxFuture;
 use guard::Guard;
@@ -193,7 +192,7 @@ async fn restore(
         // resumed after a crash no longer finds it empty. Failures are reported at the end.
         let _ = target.set_dir_meta(&RelPath::root(), meta).await;
     }
-    let mut next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
+    let mut next = planner.next_with_patches(guard).await.map(Ahead::nothing);
     while let Some((mut plan, ahead)) = next {
         for (path, error) in std::mem::take(&mut plan.problems) {
             if !matches!(error, Error::Local { .. }) {
@@ -215,26 +214,25 @@ async fn restore(
         let wanted: Vec<ChunkId> =
             files.iter().flat_map(|p| &p.file.uses).map(|used| used.stored().id).collect();
         let reused = wanted.len() < uses;
-        let (fetch, started) = ahead.resolve(&context.reader, &wanted).await?;
-        count(&mut writer.summary, &mut packs, &fetch);
+        let (data, started) = ahead.resolve(&context.reader, &wanted).await?;
+        count(&mut writer.summary, &mut packs, &data.fetch);
         if options.dry_run {
-            unreadable.extend(context.reader.estimate(&fetch, &mut writer.summary.by_node));
+            unreadable.extend(context.reader.estimate(&data.fetch, &mut writer.summary.by_node));
             writer.summary.unreadable_packs = unreadable.len() as u64;
-            writer.count_dry_run(&plan, &files, &fetch.missing, overwrite).await;
+            writer.count_dry_run(&plan, &files, &data.fetch.missing, overwrite).await;
             plan.after.retain(|step| matches!(step, After::Prune(..)));
-            next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
+            next = planner.next_with_patches(guard).await.map(Ahead::nothing);
         } else {
-            let mut reading = started.unwrap_or_else(|| context.reader.start(PackKind::Data, fetch));
+            let mut reading = started.unwrap_or_else(|| context.reader.start_data(data, None));
             let turn = reading.turn();
             let look_ahead = async {
-                let window = planner.next_guarded(guard).await?;
+                let window = planner.next_with_patches(guard).await?;
                 // Work ahead is wasted on files that are in place already.
-                let ahead = if reused {
-                    Ahead::default()
+                Some(if reused {
+                    Ahead::nothing(window)
                 } else {
-                    Ahead::start(&context.reader, &window, turn).await
-                };
-                Some((window, ahead))
+                    Ahead::start(&context.reader, window, turn).await
+                })
             };
             ((), next) = tokio::join!(writer.files(files, &mut reading, budget), look_ahead);
         }
@@ -257,7 +255,7 @@ async fn restore(
             && let Some(select) = writer.next_pass()
         {
             planner = begin(context, snapshot, &Options { select, ..options.clone() }).await?.0;
-            next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
+            next = planner.next_with_patches(guard).await.map(Ahead::nothing);
         }
     }
     if let (true, Some(top)) = (options.delete, top) {

@@ -3,6 +3,7 @@
 
 use super::guard::Guard;
 use crate::error::Error;
+use crate::fetch::Patches;
 use crate::files::nowhere::Nowhere;
 use crate::files::{FileKind, Meta, RelPath};
 use crate::format::content::ContentIter;
@@ -12,7 +13,8 @@ use crate::select::{Select, Selector};
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{
-    SMALL_FILE_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_REPEAT_DISCOUNT, WINDOW_SMALL_BYTES_MAX, WINDOW_USES_MAX,
+    SMALL_FILE_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_PATCH_BYTES_MAX, WINDOW_REPEAT_DISCOUNT,
+    WINDOW_SMALL_BYTES_MAX, WINDOW_USES_MAX,
 };
 use std::sync::Arc;
 
@@ -134,6 +136,8 @@ pub struct Planner {
     /// The file that did not fit into the last window.
     unfinished: Option<Unfinished>,
     links: HardLinks,
+    /// The patched chunks of the window that is being planned.
+    patches: Patches,
 }
 
 struct Unfinished {
@@ -147,6 +151,7 @@ struct Filled {
     uses: usize,
     bytes: u64,
     small_bytes: u64,
+    patch_bytes: u64,
 }
 
 impl Planner {
@@ -163,6 +168,7 @@ impl Planner {
             made: 0,
             unfinished: None,
             links,
+            patches: Patches::default(),
         }
     }
 
@@ -179,7 +185,8 @@ impl Planner {
     /// Like [`Self::next`], without the entries that `guard` spares.
     pub(super) async fn next_guarded(&mut self, guard: &Guard<'_>) -> Option<Window> {
         let mut plan = Window::default();
-        let mut filled = Filled { uses: 0, bytes: 0, small_bytes: 0 };
+        let mut filled = Filled { uses: 0, bytes: 0, small_bytes: 0, patch_bytes: 0 };
+        self.patches = Patches::default();
         if let Some(unfinished) = self.unfinished.take() {
             self.fill(unfinished, &mut plan, &mut filled).await;
         }
@@ -193,6 +200,11 @@ impl Planner {
             }
         }
         Some(plan)
+    }
+
+    /// Like [`Self::next_guarded`], with the window's patched chunks.
+    pub(super) async fn next_with_patches(&mut self, guard: &Guard<'_>) -> Option<(Window, Patches)> {
+        Some((self.next_guarded(guard).await?, std::mem::take(&mut self.patches)))
     }
 
     /// Returns whether the entry is skipped, with all below it.
@@ -215,6 +227,7 @@ impl Planner {
     fn has_capacity(&self, plan: &Window, filled: &Filled) -> bool {
         filled.uses + plan.before.len() + plan.after.len() + plan.problems.len() < self.limits.uses
             && filled.bytes < self.limits.bytes
+            && filled.patch_bytes < WINDOW_PATCH_BYTES_MAX
             && filled.small_bytes < self.limits.small_bytes
     }
 
@@ -310,19 +323,21 @@ impl Planner {
         let Unfinished { mut file, mut chunks, held } = unfinished;
         filled.uses += 1;
         if let Some(held) = held {
-            add(&mut file, held, filled);
+            self.add(&mut file, held, &chunks, filled);
         }
         loop {
             match chunks.next_within(file.size).await {
                 Ok(Some(placed)) => {
-                    let full = filled.uses >= self.limits.uses || filled.bytes >= self.limits.bytes;
+                    let full = filled.uses >= self.limits.uses
+                        || filled.bytes >= self.limits.bytes
+                        || filled.patch_bytes >= WINDOW_PATCH_BYTES_MAX;
                     if full && !file.small {
                         let next = PlannedFile { continues: true, uses: vec![], ..file.clone() };
                         self.unfinished = Some(Unfinished { file: next, chunks, held: Some(placed) });
                         file.end = FileEnd::GoesOn;
                         break;
                     }
-                    add(&mut file, placed, filled);
+                    self.add(&mut file, placed, &chunks, filled);
                 }
                 Ok(None) => break,
                 Err(error) => {
@@ -334,16 +349,19 @@ impl Planner {
         }
         plan.files.push(file);
     }
-}
 
-fn add(file: &mut PlannedFile, placed: Placed, filled: &mut Filled) {
-    filled.uses += 1;
-    // Each window fetches and verifies the zero chunk again, so a long hole gets larger windows.
-    let repeats =
-        placed.offset >= WINDOW_BYTES_MAX && file.uses.last().is_some_and(|last| last.id == placed.id);
-    filled.bytes += u64::from(placed.len) / if repeats { WINDOW_REPEAT_DISCOUNT } else { 1 };
-    if file.small {
-        filled.small_bytes += u64::from(placed.len);
+    /// Adds the chunk that `chunks` has returned last.
+    fn add(&mut self, file: &mut PlannedFile, placed: Placed, chunks: &ContentIter, filled: &mut Filled) {
+        self.patches.note(chunks);
+        filled.patch_bytes += chunks.patched().map_or(0, |patched| patched.patch_bytes());
+        filled.uses += 1;
+        // Each window fetches and verifies the zero chunk again, so a long hole gets larger windows.
+        let repeats =
+            placed.offset >= WINDOW_BYTES_MAX && file.uses.last().is_some_and(|last| last.id == placed.id);
+        filled.bytes += u64::from(placed.len) / if repeats { WINDOW_REPEAT_DISCOUNT } else { 1 };
+        if file.small {
+            filled.small_bytes += u64::from(placed.len);
+        }
+        file.uses.push(placed);
     }
-    file.uses.push(placed);
 }

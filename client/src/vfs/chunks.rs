@@ -3,12 +3,11 @@
 //! name.
 
 use crate::error::{Error, Result};
-use crate::fetch::{ChunkReader, unknown};
+use crate::fetch::{ChunkReader, Patches, unknown};
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Content, Placed};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_core::catalogue::PackKind;
 use farshore_core::host::task;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{CHUNK_BYTES_MAX, VIEW_CACHE_BYTES};
@@ -59,12 +58,14 @@ impl ChunkCache {
         let mut iter = ContentIter::at(self.clone(), content, range.start).await?;
         let mut wanted = Vec::<Placed>::new();
         let mut ahead = Vec::new();
+        let mut patches = Patches::default();
         while iter.offset() < to {
             let placed = iter.next().await?.ok_or_else(wrong)?;
             let end = placed.offset + u64::from(placed.len);
             if placed.len == 0 || placed.len as usize > CHUNK_BYTES_MAX || end > size {
                 return Err(wrong());
             }
+            patches.note(&iter);
             if placed.offset < range.end {
                 wanted.push(placed);
             } else if ahead.len() < AHEAD_MAX {
@@ -73,7 +74,7 @@ impl ChunkCache {
                 break;
             }
         }
-        let pending = self.request(&wanted, &ahead);
+        let pending = self.request(&wanted, &ahead, patches);
         let mut pieces = Vec::new();
         for (placed, pending) in wanted.iter().zip(pending) {
             let bytes =
@@ -88,7 +89,7 @@ impl ChunkCache {
 
     /// Returns a receiver for each wanted chunk and fetches the missing ones in one batch.
     /// Read-ahead starts only when half of `ahead` is missing, to keep batches large.
-    fn request(&self, wanted: &[Placed], ahead: &[ChunkId]) -> Vec<Pending> {
+    fn request(&self, wanted: &[Placed], ahead: &[ChunkId], patches: Patches) -> Vec<Pending> {
         let mut fetch = Fetch { state: self.state.clone(), order: Vec::new(), senders: BTreeMap::new() };
         let mut state = self.state();
         let all = wanted.iter().map(|placed| state.subscribe(&placed.stored().id, &mut fetch)).collect();
@@ -98,7 +99,7 @@ impl ChunkCache {
         }
         drop(state);
         if !fetch.order.is_empty() {
-            task::spawn(fetch.run(self.reader.clone()));
+            task::spawn(fetch.run(self.reader.clone(), patches));
         }
         all
     }
@@ -184,10 +185,10 @@ struct Fetch {
 }
 
 impl Fetch {
-    async fn run(mut self, reader: Arc<ChunkReader>) {
-        let why = match reader.plan(&self.order).await {
+    async fn run(mut self, reader: Arc<ChunkReader>, patches: Patches) {
+        let why = match reader.plan_data(&self.order, &patches).await {
             Ok(plan) => {
-                let mut reading = reader.start(PackKind::Data, plan);
+                let mut reading = reader.start_data(plan, None);
                 while let Some(fetched) = reading.next().await {
                     fetched.into_iter().for_each(|(id, fetched)| self.publish(id, fetched));
                 }

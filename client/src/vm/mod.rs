@@ -224,10 +224,19 @@ impl Job<'_> {
         freeze_error: Option<String>,
     ) -> Result<DiskBackup> {
         let disks = Disks { disks, view, reports: Default::default() };
+        let indexes = match self.to {
+            Access::Whole(repository) => repository.indexes(ctx)?,
+            Access::PutOnly(put) => put.indexes(self.cache)?,
+        };
         let summary = backup::run_with(
             ctx,
             &self.options,
-            Extras { disks: Some(&disks), is_incomplete: freeze_error.is_some(), ..self.extras },
+            Extras {
+                disks: Some(&disks),
+                indexes: indexes.as_ref(),
+                is_incomplete: freeze_error.is_some(),
+                ..self.extras
+            },
             Default::default(),
         )
         .await?;

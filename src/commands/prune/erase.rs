@@ -55,7 +55,11 @@ fn print_text(done: &Erasure, holders: Holders, dry_run: bool, global: &Global) 
     let counts = [
         (done.purged.len() as u64, "snapshot", format!("purged from the trash: {ids}")),
         (done.checkpoints, "checkpoint", "removed".into()),
-        (done.rebundled, "snapshot", "moved to new bundles of small files".into()),
+        (
+            done.rebundled,
+            "snapshot",
+            "moved to new chunks, without the parts of removed files or versions".into(),
+        ),
         (done.packs_deleted, "data block", "deleted".into()),
     ];
     for (number, noun, what) in counts.into_iter().filter(|(number, ..)| *number > 0) {
@@ -88,7 +92,7 @@ struct Summary {
     purged: Vec<Id>,
     /// Number of checkpoints removed.
     checkpoints: u64,
-    /// Number of snapshots whose small files moved to new bundles.
+    /// Number of snapshots whose files moved to new chunks, without the parts of removed files or versions.
     rebundled: u64,
     /// Number of packs deleted.
     dropped: u64,

@@ -1,4 +1,4 @@
-//! Backs up NBD exports in fixed chunks: plan → read → tree → store. This takes the place of the scan.
+//! Backs up NBD exports in fixed chunks: plan → read → patch → tree → store. This takes the place of the scan.
 //! A chunk is read unless it is unallocated, or a trusted bitmap says that the parent has it.
 //!
 //! A disk's entry has the id of the bitmap that records the later changes as its inode number.
@@ -9,6 +9,7 @@ mod read;
 pub use plan::FullRead;
 
 use super::parent::ParentSnapshot;
+use super::patch::Patch;
 use super::read::Piece;
 use super::tracker::ChunkTracker;
 use super::tree::Tree;
@@ -96,6 +97,7 @@ impl Run<'_> {
         let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
         let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
         let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
+        let (pieces_in, announcer, patch) = Patch::before(pieces_in, self, tracker, &chunks_in);
         let tree = Tree {
             keys: self.ctx.keys.clone(),
             room: tree_budget,
@@ -103,7 +105,7 @@ impl Run<'_> {
             list,
             out: chunks_in,
         };
-        let reader = DiskReader { run: self, tracker, room: room.clone(), out: pieces_in };
+        let reader = DiskReader { run: self, tracker, room: room.clone(), out: pieces_in, announcer };
         let read = async move {
             let mut reports = Vec::new();
             reader.send(Piece::Enter { name: Vec::new(), meta: Meta::default(), was: None }).await;
@@ -116,8 +118,8 @@ impl Run<'_> {
             reader.send(Piece::Leave).await;
             Ok(reports)
         };
-        let (reports, root, ()) =
-            tokio::try_join!(read, tree.run(pieces), self.store(chunks, tracker, room, room_bytes))?;
+        let (reports, (), root, ()) =
+            tokio::try_join!(read, patch, tree.run(pieces), self.store(chunks, tracker, room, room_bytes))?;
         *disks.reports.lock().expect("lock poisoned") = reports;
         Ok(root)
     }

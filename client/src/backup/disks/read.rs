@@ -3,12 +3,14 @@
 use super::plan::Plan;
 use super::{Disk, DiskReport};
 use crate::backup::Run;
+use crate::backup::announcer::Announcer;
 use crate::backup::parent::ParentSnapshot;
 use crate::backup::read::{BudgetedChunk, Piece};
 use crate::backup::scan::Reread;
 use crate::backup::tracker::{ChunkTracker, lookup};
 use crate::error::Result;
 use crate::files::{FileKind, FileTime, Meta, Stat};
+use crate::format::content::stored_ids;
 use crate::format::{ContentChunk, ContentIter, NewChunk, tree};
 use crate::progress::Event;
 use crate::spawn::spawned;
@@ -33,21 +35,22 @@ pub(super) struct DiskReader<'a> {
     pub tracker: &'a ChunkTracker,
     pub room: Arc<Semaphore>,
     pub out: Sender<Piece>,
+    pub announcer: Option<Announcer>,
 }
 
 /// One chunk of a disk.
 struct Slot {
     offset: u64,
     len: u32,
-    /// The parent's chunk, if the bitmap calls it clean.
-    clean: Option<ChunkId>,
+    /// The items of the parent's chunk, if the bitmap calls it clean.
+    clean: Option<Vec<ContentChunk>>,
 }
 
 enum Contents {
     /// The chunk, once it is hashed.
     Read(BoxFuture<'static, NewChunk>),
     Zeros,
-    Unchanged(ChunkId),
+    Unchanged(Vec<ContentChunk>),
 }
 
 impl DiskReader<'_> {
@@ -84,6 +87,7 @@ impl DiskReader<'_> {
         });
         report.found(&file.stat);
         report.event(Event::Reading { path: path.as_bytes() });
+        self.announcer.iter().for_each(|announcer| announcer.disk(path.as_bytes()));
         self.send(Piece::Begin).await;
         let (fetched_in, fetched) = mpsc::channel(1);
         let ((), missed) = tokio::try_join!(self.fetch(disk, &mut plan, fetched_in), self.hash(fetched))?;
@@ -109,7 +113,9 @@ impl DiskReader<'_> {
                 let mut ranges = Vec::new();
                 while let Some(slot) = slots.next_if(|_| ranges.len() < READS_IN_FLIGHT) {
                     let known = match plan.data.contains((slot.offset / u64::from(chunk_bytes)) as u32) {
-                        true => slot.clean.filter(|id| reusable.contains(id)).map(Contents::Unchanged),
+                        true => (slot.clean.clone())
+                            .filter(|items| stored_ids(items).all(|id| reusable.contains(&id)))
+                            .map(Contents::Unchanged),
                         false => Some(Contents::Zeros),
                     };
                     ranges.extend(known.is_none().then_some((slot.offset, slot.len)));
@@ -130,11 +136,13 @@ impl DiskReader<'_> {
 
     /// The clean chunks that still exist. The lookup protects them from garbage collection.
     async fn present(&self, slots: &[Slot]) -> Result<BTreeSet<ChunkId>> {
-        let mut clean: BTreeSet<ChunkId> = slots.iter().filter_map(|slot| slot.clean).collect();
+        let mut clean = BTreeSet::from_iter(
+            slots.iter().flat_map(|slot| &slot.clean).flat_map(|items| stored_ids(items)),
+        );
         let ids: Vec<ChunkId> = clean.iter().copied().filter(|id| !self.tracker.is_covered(id)).collect();
-        if !ids.is_empty() {
+        for ids in ids.chunks(LOOKUP_CHUNKS_MAX) {
             let Run { ctx, session, .. } = self.run;
-            let found = lookup(&*ctx.catalogue, *session, ctx.repo.id, self.tracker, &ids).await?;
+            let found = lookup(&*ctx.catalogue, *session, ctx.repo.id, self.tracker, ids).await?;
             ids.iter()
                 .zip(found)
                 .filter(|(_, found)| found.is_none())
@@ -148,12 +156,17 @@ impl DiskReader<'_> {
         let mut zeros = BTreeMap::<u32, ChunkId>::new();
         let mut missed = Vec::<Range<u64>>::new();
         while let Some((Slot { offset, len, clean }, contents)) = fetched.recv().await {
+            let clean = clean.and_then(|items| Some(items.last()?.id));
             let id = match (contents, zeros.get(&len).copied()) {
                 (Contents::Read(chunk), _) => self.send_new(chunk.await).await,
                 (Contents::Zeros, None) => *zeros
                     .entry(len)
                     .or_insert(self.send_new(self.start_hash(vec![0; len as usize].into()).await).await),
-                (Contents::Unchanged(id), _) | (Contents::Zeros, Some(id)) => {
+                (Contents::Unchanged(items), _) => {
+                    self.send(Piece::Known(items)).await;
+                    clean.expect("only a clean chunk is unchanged")
+                }
+                (Contents::Zeros, Some(id)) => {
                     self.send(Piece::Known(vec![ContentChunk { id, len }])).await;
                     id
                 }
@@ -195,7 +208,8 @@ async fn page(
         let mut clean = None;
         if let Some((parent, changes)) = parent.as_mut().zip(plan.changes.as_ref()) {
             let is_clean = !changes.dirty.contains((offset / u64::from(chunk_bytes)) as u32);
-            clean = parent.next().await?.filter(|was| is_clean && was.offset == offset).map(|was| was.id);
+            clean =
+                parent.next().await?.filter(|was| is_clean && was.offset == offset).map(|_| parent.items());
         }
         slots.push(Slot { offset, len: (plan.nbd.size - offset).min(chunk_bytes.into()) as u32, clean });
     }

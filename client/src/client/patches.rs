@@ -1,0 +1,60 @@
+//! Turns patches on for a repository, and finds the cache that they need.
+
+use super::{Client, Parts, Repository};
+use crate::cache::{Cache, IndexStore};
+use crate::error::Result;
+use crate::format::config::Settings;
+use farshore_core::catalogue::RepoChange;
+use farshore_core::id::RepoId;
+use std::path::Path;
+use std::sync::Arc;
+
+impl Repository {
+    /// Whether backups store only the changed blocks of large files. They also need a [`Cache`] for that.
+    pub async fn has_patches(&self) -> Result<bool> {
+        Ok(self.settings_in(&self.0.ring.reload().await?.0)?.has_patches)
+    }
+
+    /// Makes later backups store only the changed blocks of large files. The call is idempotent and cannot be
+    /// undone: programs without patches no longer open the repository. Put-only keys carry their own copy of
+    /// the settings, which [`Self::rotate_keys`] renews.
+    pub async fn enable_patches(&self) -> Result<()> {
+        self.change_settings(|settings| settings.has_patches = true).await.map(drop)
+    }
+
+    /// Returns the new settings.
+    pub(super) async fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<Settings> {
+        let old = self.settings_in(&self.0.ring.reload().await?.0)?;
+        let mut new = old;
+        change(&mut new);
+        if new != old {
+            let sealed_config = new.seal(self.keys_of(), self.host().entropy.as_ref());
+            self.change(RepoChange::SetConfig { sealed_config }).await?;
+        }
+        Ok(new)
+    }
+}
+
+impl Client {
+    /// Where the block hashes of a repository are, unless it has no patches. `dir` serves if the client has no cache.
+    pub(super) fn indexes(
+        &self,
+        repo: RepoId,
+        settings: Settings,
+        dir: Option<&Path>,
+    ) -> Option<Arc<dyn IndexStore>> {
+        if !settings.has_patches {
+            return None;
+        }
+        let cache = self.0.cache.clone().or(dir.map(Cache::new));
+        self.0.indexes.clone().or_else(|| Some(cache?.indexes(repo, self.0.host.clock.clone())))
+    }
+}
+
+/// Returns a client that keeps block hashes in `indexes`, for the simulator.
+pub fn with_indexes(client: &Client, indexes: Arc<dyn IndexStore>) -> Client {
+    Client(Arc::new(Parts { indexes: Some(indexes), ..client.0.as_ref().clone() }))
+}
+
+#[cfg(test)]
+mod tests;
