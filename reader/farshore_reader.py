@@ -43,9 +43,10 @@ except ImportError as missing:
     sys.exit(f"{missing}; run: python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 "
              f"cryptography zstandard\nthen start again with: ./reader/bin/python3 -I {sys.argv[0]} ...")
 
-FORMAT = "42d5fc3f183bf281"  # checksum of the types and test vectors that this file follows
+FORMAT = "dc669bb94c43d3d3"  # checksum of the types and test vectors that this file follows
 LEVEL_MAX = 14
 BLOCK, PAGE, CHUNK_MAX, DATA, TREE, INLINE, LIST, SLICE = 65536, 4096, 8 << 20, 1, 2, 0, 1, 2
+SOURCE, PATCH_HINT, SOURCES_MAX = 1 << 31, 1 << 30, 16
 PASSPHRASE, KEY_FILE, RECOVERY_KEY, PUT_ONLY = 1, 2, 3, 16
 FILE, DIRECTORY, SYMLINK = stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK
 NODE_TYPES = (FILE, DIRECTORY, SYMLINK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
@@ -91,9 +92,9 @@ class Cursor:
         self.data, self.at = data, 0
     def more(self) -> bool:
         return self.at < len(self.data)
-    def take(self, length: int) -> bytes:
-        self.at += length
-        check(self.at <= len(self.data), "a record is cut short")
+    def take(self, length: int, skip: int = 0) -> bytes:
+        self.at += skip + length
+        check(length <= self.at <= len(self.data), "a record is cut short, or a range is outside it")
         return self.data[self.at - length : self.at]
     def number(self, width: int) -> int:
         return int.from_bytes(self.take(width), "little")
@@ -113,8 +114,10 @@ class Cursor:
         return self.take(length) if self.variant(2, "an optional value") else b""
     def items(self) -> range:
         return range(self.varint())
+    def signed(self) -> int:
+        return ((zigzag := self.varint()) >> 1) ^ -(zigzag & 1)
     def time_ns(self) -> int:
-        return (((zigzag := self.varint()) >> 1) ^ -(zigzag & 1)) * 10**9 + self.varint()
+        return self.signed() * 10**9 + self.varint()
 
 # 1. Find the shards
 class Shard:
@@ -279,7 +282,7 @@ class Repository:
         self.snapshots: dict[bytes, Snapshot] = {}
     def report_job(self, request: Cursor) -> None:
         _job, saved = request.blob(), request.variant(6, "JobReport") == 1
-        if saved and (snapshot := self.snapshots.get(request.take(16 + 32)[16:])):  # The run's id is first.
+        if saved and (snapshot := self.snapshots.get(request.take(32, skip=16))):  # The run's id is first.
             snapshot.tags = [tag for tag in snapshot.tags if tag != b"\0\0unconf"]
     def change(self, request: Cursor) -> None:
         if (change := request.variant(13, "RepoChange")) in (0, 1):  # Forget, Undelete
@@ -497,8 +500,6 @@ class Keys:
             if plaintext := unseal(derive(context, secret), body, self.repo.id + purpose + suffix, chunk_id):
                 return plaintext
         return b""
-    def is_id(self, chunk_id: bytes, kind: int, data: bytes) -> bool:
-        return any(blake3(bytes([kind]) + data, key=key).digest() == chunk_id for key in self.id_keys)
 
 # 7. Open a snapshot
 class Description:
@@ -536,7 +537,8 @@ def decompress(plaintext: bytes) -> bytes:
 class Chunks:
     def __init__(self, stripes: list[Stripe], keys: Keys) -> None:
         self.keys, self.packs = keys, [stripe for stripe in stripes if stripe[0].repo == keys.repo.id]
-        self.get, self.index = lru_cache(maxsize=12)(self.read), sqlite3.connect("")  # "": a temporary file.
+        self.get = lru_cache(maxsize=SOURCES_MAX + 4)(self.read)  # The next chunk may share all sources.
+        self.index = sqlite3.connect("")  # A temporary file.
         self.index.execute("CREATE TABLE chunks (id, start, length, pack, UNIQUE (id, pack, start))")
         for pack, stripe in enumerate(self.packs):
             with suppress(Damage):
@@ -548,11 +550,17 @@ class Chunks:
                 seal = read_range(self.packs[pack], start, length)
                 plaintext = self.keys.open("chunk seal key", seal, chunk_id + bytes([kind]), chunk_id)
                 check(plaintext, "a chunk does not open with this secret")
-                check(self.keys.is_id(chunk_id, kind, data := decompress(plaintext)), "a chunk's id is bad")
-                return data
+                return self.verified(chunk_id, decompress(plaintext), kind)
             except (Damage, ZstdError) as error:
                 problem = str(error)
         raise Damage(problem if problem == TOO_FEW else f"{problem}; try more stores or another snapshot")
+    def data(self, chunk_id: bytes, length: int) -> bytes:
+        check(len(data := self.get(chunk_id, DATA)) == length, "a chunk has the wrong length")
+        return data
+    def verified(self, chunk_id: bytes, data: bytes, kind: int = DATA) -> bytes:
+        ids = (blake3(bytes([kind]) + data, key=key).digest() for key in self.keys.id_keys)
+        check(chunk_id in ids, "a chunk's id is bad")
+        return data
 
 # 9. Write the files
 class Entry:
@@ -603,6 +611,44 @@ def entries(chunks: Chunks, root: bytes, lost: Callable[[Damage], None]) -> Iter
         else:
             lost(Damage(f"the name {entry.name!r} is invalid or out of order"))
 
+def apply_patch(sources: list[bytes], size: int) -> bytes:
+    patch, table_length = sources[0][:-4], Cursor(sources[0][-4:]).number(4)
+    table = Cursor(Cursor(patch).take(table_length, skip=len(patch) - table_length))
+    numbers, lengths = table.blob(), [table.varint() for _ in table.items()]
+    skips = [table.signed() for _ in table.items()]
+    check(len(numbers) == len(lengths) == len(skips) and not table.more(), "a patch's table is invalid")
+    check(max(numbers, default=0) <= len(sources), "a patch needs a source that is not listed")
+    check(sum(lengths) == size <= CHUNK_MAX, "a patched chunk has the wrong length")
+    data, cursors = bytearray(), [Cursor(source) for source in sources]
+    for number, length, skip in zip(numbers, lengths, skips):
+        data += cursors[number - 1].take(length, skip) if number else bytes(length)
+    return bytes(data)
+
+def listed_data(chunks: Chunks, items: list[tuple[bytes, int]]) -> Iterator[bytes]:
+    """Yields the file's chunks in an inline list, or in one leaf."""
+    sources: list[bytes] = []
+    for chunk_id, length in items:
+        if length & SOURCE:
+            check(len(sources) < SOURCES_MAX, "a chunk has too many sources")
+            sources.append(chunks.data(chunk_id, length & ~(SOURCE | PATCH_HINT)))
+        elif sources:
+            yield chunks.verified(chunk_id, apply_patch(sources, length))
+            sources = []
+        else:
+            yield chunks.data(chunk_id, length)
+    check(not sources, "a list of chunks ends with a source")
+
+def file_data(chunks: Chunks, entry: Entry) -> Iterator[bytes]:
+    bundle_id, bundle_length, offset = entry.bundle
+    if bundle_id:
+        chunk_id, length = entry.chunks[0]
+        yield chunks.verified(chunk_id, Cursor(chunks.data(bundle_id, bundle_length)).take(length, offset))
+    elif entry.root:
+        for leaf in leaf_items(chunks, entry.root, 2, give_up):
+            yield from listed_data(chunks, [(leaf.take(32), leaf.varint()) for _ in iter(leaf.more, False)])
+    else:
+        yield from listed_data(chunks, entry.chunks)
+
 def create(name: str, chunks: Chunks, entry: Entry) -> None:
     with suppress(FileNotFoundError):
         os.unlink(name)  # It is left over from a file that has failed.
@@ -610,15 +656,9 @@ def create(name: str, chunks: Chunks, entry: Entry) -> None:
         return os.symlink(entry.target, name)
     if entry.type != FILE:
         return os.mknod(name, entry.type | 0o600, entry.rdev)
-    bundle_id, bundle_length, offset = entry.bundle
-    listed = ((item.take(32), item.varint()) for item in leaf_items(chunks, entry.root, 2, give_up))
     with open(name, "xb", buffering=BLOCK) as file:
-        for chunk_id, length in listed if entry.root else entry.chunks:
-            data = chunks.get(bundle_id or chunk_id, DATA)
-            check(len(data) == (bundle_length if bundle_id else length), "a chunk has the wrong length")
-            data = data[offset : offset + length]
-            check(not bundle_id or chunks.keys.is_id(chunk_id, DATA, data), "a slice has the wrong id")
-            for page in (data[start : start + PAGE] for start in range(0, length, PAGE)):
+        for data in file_data(chunks, entry):
+            for page in (data[start : start + PAGE] for start in range(0, len(data), PAGE)):
                 if page == bytes(PAGE):
                     file.seek(PAGE, os.SEEK_CUR)  # Leaves a hole.
                 else:

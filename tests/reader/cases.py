@@ -73,6 +73,9 @@ class Life:
         with open(self.source / "sparse", "wb") as sparse:
             sparse.write(b"start")
             sparse.truncate(20 << 20)
+        for name, size in [("short.db", 1 << 20), ("long.db", 270 << 20)]:
+            (self.source / name).write_bytes(noise(1 << 20))
+            os.truncate(self.source / name, size)
         os.link(self.source / "kept", self.source / "dir0/hard")
         os.symlink("/etc", self.source / "link")
         os.mkfifo(self.source / "pipe")
@@ -82,6 +85,12 @@ class Life:
 
     def back_up(self, name, *flags, code=0, **variables):
         (self.source / name).write_bytes(noise(200_000))
+        # These become patched chunks, in an inline list and in a long one.
+        for database in self.source.glob("*.db"):
+            old = database.read_bytes()[: 1 << 20]
+            at = random.Random(name).randrange(900_000)
+            with open(database, "r+b") as file:
+                file.write(old[:at] + noise(99) + bytes(2_000) + old[at:-2_099])
         self.home.run("backup", self.source, *flags, code=code, **variables)
         self.wanted[self.home.ids()[-1]] = describe(self.source)
 

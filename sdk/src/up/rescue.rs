@@ -20,6 +20,7 @@ const SPECIFICATION: &str = pages!(
     "shard.md",
     "export.md",
     "repository.md",
+    "patches.md",
     "snapshot.md",
     "levels.md",
     "types.md",

@@ -58,6 +58,7 @@ pub fn render() -> String {
     page.slots();
     page.seals();
     page.tree();
+    page.patch();
     page.shards();
     page.export();
     page.0
@@ -134,6 +135,21 @@ impl Page {
                     modification of −2 seconds and 300 nanoseconds";
         self.show(what, &chunks[0].plain);
         self.show("Its id", root.id.as_bytes());
+    }
+
+    fn patch(&mut self) {
+        self.section("A patched chunk");
+        let keys = key(1).keys(REPO);
+        let patch = b"XY\x04\x02\x01\x00\x02\x04\x03\x02\x01\x02\x04\x04\x00\x00\x09\x0f\0\0\0";
+        assert!(farshore_client::__private::try_patch(&keys, patch, DATA, 8));
+        self.show("A patch that makes `lloXY`, a zero and `he` out of `hello`", patch);
+        let items = [(&patch[..], 3 << 30), (DATA, 2 << 30), (b"lloXY\0he", 0)].map(|(plain, flags)| {
+            ContentChunk { id: keys.chunk_id(PackKind::Data, plain), len: plain.len() as u32 | flags }
+        });
+        self.show(
+            "The `Content` of a file of those 8 bytes",
+            &farshore_client::format::nodes::encode(&Content::Inline(items.into())),
+        );
     }
 
     fn shards(&mut self) {
