@@ -44,6 +44,7 @@ use std::sync::{Arc, LazyLock};
 pub const TARGETS: &[Target] = &[
     Target { name: "tree-node", run: tree_node, seeds: tree_node_seeds, memory: 0 },
     Target { name: "tree", run: tree, seeds: tree_seeds, memory: 0 },
+    Target { name: "patch", run: patch, seeds: patch_seeds, memory: 0 },
     Target {
         name: "sealed-chunk",
         run: sealed_chunk,
@@ -93,14 +94,26 @@ fn tree_node(bytes: &[u8]) {
 fn tree_node_seeds() -> Vec<Vec<u8>> {
     let link = Link { first: Vec::new(), weight: 5, id: ChunkId([7; 32]) };
     let links = [&[1, 2, 1], encode(&link).as_slice()].concat();
+    // The last is patched.
     let chunks =
-        [ContentChunk { id: ChunkId([1; 32]), len: 100 }, ContentChunk { id: ChunkId([2; 32]), len: 7 }];
+        [100, 0xc000_0009, 0x8000_0064, 7].map(|len| ContentChunk { id: ChunkId([len as u8; 32]), len });
     let chunks = [&[1, 2, 0], chunks.map(|chunk| encode(&chunk)).concat().as_slice()].concat();
     objects()
         .filter(|(name, _)| name.contains("of a directory"))
         .map(|(_, node)| node)
         .chain([links, chunks])
         .collect()
+}
+
+/// Applies a patch to a base, for a chunk of 8 bytes.
+fn patch(bytes: &[u8]) {
+    farshore_client::__private::try_patch(&KEYS, bytes, b"abcdefgh", 8);
+}
+
+fn patch_seeds() -> Vec<Vec<u8>> {
+    let seed = b"XY\x04\x02\x01\x00\x02\x04\x03\x02\x01\x02\x04\x08\x00\x00\x0b\x0f\0\0\0";
+    assert!(farshore_client::__private::try_patch(&KEYS, seed, b"abcdefgh", 8));
+    vec![seed.into()]
 }
 
 /// A chunk source that finds tree nodes by the first byte of their id, and counts reads.

@@ -172,9 +172,13 @@ impl Agent {
         let host_name = host_name.to_string();
         let history = cluster.history.clone();
         let part_sizes = cluster.part_sizes;
+        let indexes = cluster.indexes.clone();
         let opening = scope.spawn(seed, async move {
-            let client =
+            let mut client =
                 connect_with(host, profile, part_sizes).await?.with_catalogue(|api| history.wrap(api, label));
+            if let Some(indexes) = indexes {
+                client = farshore_client::__private::with_indexes(&client, indexes);
+            }
             let repositories = open(client.clone()).await?;
             Ok::<_, Violation>((client, repositories))
         });

@@ -212,6 +212,8 @@ pub struct Cluster {
     pub(crate) part_sizes: PartSizes,
     /// The repositories bundle files up to this size.
     pub(crate) bundle_bytes: u32,
+    /// The clients' cache of block hashes. Without it they store every chunk whole.
+    pub(crate) indexes: Option<std::sync::Arc<crate::database::MemoryIndexes>>,
     /// The nodes' options. Relays can lie only under the default ones.
     pub(crate) options: Options,
     /// The name in the clients' certificates.
@@ -289,6 +291,7 @@ impl Cluster {
             relays: Relays::default(),
             part_sizes: PartSizes::default(),
             bundle_bytes: RepoConfig::default().bundle_bytes,
+            indexes: None,
             options: Options::default(),
             client_name: "sim",
             authority,

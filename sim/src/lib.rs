@@ -62,6 +62,8 @@ pub mod linear;
 
 pub mod plan;
 
+mod database;
+
 pub mod tree;
 
 pub mod net;

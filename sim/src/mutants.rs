@@ -118,6 +118,7 @@ pub fn bound_of(defect: Defect) -> Bound {
         Defect::Mutant(mutant) => return bound(mutant),
         Defect::TrustReplica => Place::Pinned("machine-rolled-back"),
         Defect::DeleteSuspect => Place::Pinned("files-away"),
+        Defect::BaseNotLive => Place::Pinned("patched-file-outlives-base"),
         Defect::ListIndex => Place::Pinned("store-emptied"),
         Defect::CodeForAbsent
         | Defect::DropStronger

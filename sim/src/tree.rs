@@ -418,7 +418,7 @@ impl Target for SimTarget {
     }
 }
 
-struct ExistingFile(Bytes);
+pub(crate) struct ExistingFile(pub Bytes);
 
 impl ReadAt for ExistingFile {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {

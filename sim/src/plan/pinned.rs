@@ -40,6 +40,7 @@ const FURTHER: &[(&str, &str)] = &[
     ("files-away", include_str!("../../scenarios/files-away.json")),
     ("machine-rolled-back", include_str!("../../scenarios/machine-rolled-back.json")),
     ("joint-voters-destroyed", include_str!("../../scenarios/joint-voters-destroyed.json")),
+    ("patched-file-outlives-base", include_str!("../../scenarios/patched-file-outlives-base.json")),
     ("repair-undone", include_str!("../../scenarios/repair-undone.json")),
     ("retired-before-rebuild", include_str!("../../scenarios/retired-before-rebuild.json")),
     ("slow-failed-compaction", include_str!("../../scenarios/slow-failed-compaction.json")),

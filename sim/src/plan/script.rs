@@ -24,6 +24,9 @@ pub struct Script {
     /// The nodes run on one machine, as under `farshore up`. A recovery gives them new keys.
     #[serde(default)]
     pub one_machine: bool,
+    /// Each client has a large file that changes in places, and a cache of its block hashes.
+    #[serde(default)]
+    pub patches: bool,
     /// The accidents in order, each with its virtual milliseconds after bootstrap.
     #[serde(default)]
     pub accidents: Vec<(u64, Accident)>,
@@ -86,7 +89,14 @@ impl Accident {
 
 impl From<Plan> for Script {
     fn from(plan: Plan) -> Self {
-        Script { plan, export_every_ms: 0, wait_for_export: false, one_machine: false, accidents: Vec::new() }
+        Script {
+            plan,
+            export_every_ms: 0,
+            wait_for_export: false,
+            one_machine: false,
+            patches: false,
+            accidents: Vec::new(),
+        }
     }
 }
 
@@ -117,6 +127,7 @@ impl Script {
                 script.move_to_one_machine(rng);
             }
             script.add_accidents(rng);
+            script.patches = rng.one_in(3);
         }
         script
     }

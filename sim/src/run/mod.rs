@@ -185,6 +185,7 @@ impl<'a> Run<'a> {
         cluster.history.set_repeat(knobs.duplicate_one_in);
         cluster.options.wait_for_export = script.wait_for_export;
         cluster.bundle_bytes = knobs.bundle_bytes;
+        cluster.indexes = script.patches.then(Default::default);
         if let Some(ordinals) = knobs.part_ordinals {
             cluster.part_sizes = PartSizes { whole_bytes_max: 0, ordinals };
         }

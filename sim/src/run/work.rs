@@ -155,6 +155,18 @@ impl Run<'_> {
                 } else if work != Work::Unchanged {
                     tree::edit(&mut self.rng, &mut self.slots[slot].tree, now_secs(&self.world));
                 }
+                if let Some(cache) = &self.cluster.indexes
+                    && work != Work::Unchanged
+                {
+                    let len = super::repository_config(&self.plan.knobs, own).chunks.mean as usize;
+                    crate::database::edit(
+                        &mut self.rng,
+                        &mut self.slots[slot].tree,
+                        len,
+                        now_secs(&self.world),
+                    );
+                    cache.have_accident(&mut self.rng);
+                }
                 let kind = match work {
                     Work::Full => SnapshotKind::Full,
                     Work::Differential => SnapshotKind::Differential,

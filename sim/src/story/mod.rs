@@ -21,6 +21,8 @@ mod line_test;
 #[cfg(test)]
 mod outages_test;
 #[cfg(test)]
+mod patches_test;
+#[cfg(test)]
 mod refusals_test;
 #[cfg(test)]
 mod repair_test;
