@@ -118,7 +118,10 @@ fn overwritten_bytes_leave_the_chunks_that_patches_change() {
             std::io::Write::write_all(&mut &file, &bytes[..2 << 20]).unwrap();
             file.set_len(bytes.len() as u64).unwrap();
         }
-        site.back_up(&[])
+        let mut backup = site.up.command();
+        backup.args(["--json", "backup", "source"]);
+        backup.env_remove("FARSHORE_NO_CACHE").env("FARSHORE_CACHE_DIR", site.path("cache"));
+        site.saved_by(backup.output().unwrap())
     };
     site.write("small", "");
     let old =

@@ -58,7 +58,11 @@ impl Site {
 
     /// Returns the new snapshot's id, once the cluster is healthy.
     pub fn back_up(&self, flags: &[&str]) -> String {
-        let output = self.up.run(&[&["--json", "backup", "source"], flags].concat());
+        self.saved_by(self.up.run(&[&["--json", "backup", "source"], flags].concat()))
+    }
+
+    /// Like [`Site::back_up`], for a backup that has ended.
+    pub fn saved_by(&self, output: std::process::Output) -> String {
         if !output.status.success() {
             assert_eq!(output.status.code(), Some(14), "{output:?}");
             self.up.wait_until_healthy();

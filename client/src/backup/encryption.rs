@@ -6,7 +6,8 @@
 //!
 //! A backup examines the first 4 KiB of each file that it reads. Before it warns, it downloads the first
 //! chunk of up to 24 replaced files, to see whether they looked the same. A put-only key cannot do that,
-//! and stays quiet if its previous backup also added that much incompressible data.
+//! and stays quiet if its previous backup also added that much incompressible data. With patches it has not, but
+//! then the block hashes show whether a file's start has changed.
 
 use super::parent::{self, ParentSnapshot};
 use super::{Context, Options, Run};
@@ -25,7 +26,7 @@ const ALARM_SHARE: f64 = 0.2;
 /// Fewer files, or bytes, never do.
 const ALARM_MIN: Amount = [5.0, (4 << 20) as f64];
 /// How much of a file's start is examined. A shorter file than the minimum says too little.
-const HEAD_BYTES: std::ops::RangeInclusive<usize> = 32..=4_096;
+pub(super) const HEAD_BYTES: std::ops::RangeInclusive<usize> = 32..=4_096;
 /// Random bytes have an index of coincidence of 1, Base64 of 4, and text of about 16.
 const COINCIDENCE_MAX: f64 = 2.5;
 /// Replaced files whose old start is downloaded, for each of the two measures.
@@ -58,6 +59,11 @@ impl Observer {
         if is_scrambled(head) {
             self.0.lock().expect("lock poisoned").pending.insert(path.into());
         }
+    }
+
+    /// Notes that a file mostly starts as it did in its last backup, so it was scrambled then if it is now.
+    pub fn start_kept(&self, path: &[u8]) {
+        self.0.lock().expect("lock poisoned").pending.remove(path);
     }
 
     pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {

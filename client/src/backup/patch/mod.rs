@@ -24,6 +24,7 @@ pub(super) use cache::IndexCache;
 use super::Run;
 use super::announcer::Announcer;
 use super::read::{BudgetedChunk, Piece};
+use super::report::Report;
 use super::tracker::{ChunkTracker, find};
 use crate::cache::IndexName;
 use crate::crypto::BlockKeys;
@@ -77,7 +78,7 @@ impl<'a> Patch<'a> {
         let locate = Locate { run, cache, tracker, files, pieces, file: None };
         let mut items = stream::unfold(locate, Locate::next).boxed().buffered(PIECES_IN_FLIGHT).boxed();
         let credit_max = 2 * u64::from(run.ctx.config.chunks.max);
-        let mut accept = Accept { cache, tracker, chunks, out, credit_max, file: None };
+        let mut accept = Accept { report: &run.report, cache, tracker, chunks, out, credit_max, file: None };
         while let Some(item) = items.try_next().await? {
             accept.take(item).await;
         }
@@ -222,6 +223,7 @@ async fn look_up(
 
 /// Accepts a proposal if reading the file stays cheap, and writes the new index.
 struct Accept<'a> {
+    report: &'a Report,
     cache: &'a IndexCache<'a>,
     tracker: &'a ChunkTracker,
     chunks: Sender<BudgetedChunk>,
@@ -238,6 +240,7 @@ struct Account {
     credit: u64,
     /// The stored chunks of the previous chunk, which a reader has already.
     fetched: Vec<ChunkId>,
+    keeps_start: bool,
 }
 
 impl Accept<'_> {
@@ -245,15 +248,24 @@ impl Accept<'_> {
         let piece = match item {
             Item::Begin(name, old_bytes, plan) => {
                 let draft = self.cache.begin(name, old_bytes).await;
-                self.file =
-                    Some(Account { plan, draft, totals: Totals::default(), credit: 0, fetched: Vec::new() });
+                self.file = Some(Account {
+                    plan,
+                    draft,
+                    totals: Totals::default(),
+                    credit: 0,
+                    fetched: Vec::new(),
+                    keeps_start: false,
+                });
                 Piece::Begin
             }
             Item::Chunk(examined) => self.chunk(*examined).await,
             Item::Other(piece, records) => {
                 match (&piece, self.file.take()) {
-                    (Piece::End { .. }, Some(file)) => {
-                        self.cache.finish(file.draft, file.plan.conclude(file.totals)).await
+                    (Piece::End { path, .. }, Some(file)) => {
+                        if file.keeps_start {
+                            self.report.encryption.start_kept(path);
+                        }
+                        self.cache.finish(file.draft, file.plan.conclude(file.totals)).await;
                     }
                     (Piece::Known(_), Some(mut file)) => {
                         for record in records {
@@ -275,6 +287,7 @@ impl Accept<'_> {
         Examined { mut held, offset, mut proposal, mut sealed, found }: Examined,
     ) -> Piece {
         let file = self.file.as_mut().expect("only the chunks of an indexed file are examined");
+        file.keeps_start |= offset == 0 && proposal.keeps_start;
         let is_patched = file.admit(&proposal, found.is_some(), self.credit_max);
         if !is_patched && proposal.record.layout.take().is_some() {
             sealed = SealedRecord::of(&self.cache.keys, offset, &proposal.record);
@@ -302,7 +315,7 @@ impl Account {
     /// Counts a chunk, and returns whether it is patched.
     fn admit(
         &mut self,
-        Proposal { record, patch, changed }: &Proposal,
+        Proposal { record, patch, changed, .. }: &Proposal,
         has_sources: bool,
         credit_max: u64,
     ) -> bool {

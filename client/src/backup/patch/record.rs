@@ -2,6 +2,7 @@
 
 use super::layers::Plan;
 use super::matcher::{self, Hashes, Origin};
+use crate::backup::encryption::HEAD_BYTES;
 use crate::crypto::{BlockKeys, RepoKeys};
 use crate::format::NewChunk;
 use crate::format::content::{Patched, SOURCES_MAX, SourceChunk};
@@ -104,6 +105,8 @@ pub(super) struct Proposal {
     pub patch: Option<NewChunk>,
     /// The bytes that no old chunk has.
     pub changed: u64,
+    /// Whether old chunks have at least half of the bytes by which ransomware is noticed.
+    pub keeps_start: bool,
 }
 
 /// Compares a chunk with the `old` ones that it may share bytes with.
@@ -118,7 +121,7 @@ pub(super) fn propose(
     let is_kept = |source: &Stored| !source.chunk.is_patch || plan.keeps(source.generation);
     let (hashes, runs) = match old.first().filter(|old| old.id == chunk.id) {
         Some(same) if same.layout.iter().flat_map(|layout| &layout.sources).all(is_kept) => {
-            return Proposal { record: same.clone(), patch: None, changed: 0 };
+            return Proposal { record: same.clone(), patch: None, changed: 0, keeps_start: true };
         }
         Some(same) => (same.hashes.clone(), vec![(Origin::Old(0, 0), len)]),
         None => {
@@ -148,7 +151,18 @@ pub(super) fn propose(
         }
         (record.layout, patch) = draft.finish(keys, plan, &chunk.plain, weight).unzip();
     }
-    Proposal { record, patch, changed }
+    Proposal { record, patch, changed, keeps_start: keeps_start(&runs) }
+}
+
+fn keeps_start(runs: &[(Origin, u32)]) -> bool {
+    let head = *HEAD_BYTES.end() as u32;
+    let mut left = head;
+    let mut old = 0;
+    for (origin, len) in runs {
+        old += if matches!(origin, Origin::Old(..)) { left.min(*len) } else { 0 };
+        left = left.saturating_sub(*len);
+    }
+    2 * old >= head
 }
 
 /// A chunk as ranges of stored chunks.

@@ -300,6 +300,17 @@ async fn an_unchanged_patched_file_and_a_new_hard_link_keep_what_they_need() {
 }
 
 #[tokio::test]
+async fn a_put_only_key_tells_patches_of_random_data_from_ransomware() {
+    let mut bench = Bench::new(250, true).await;
+    bench.third_night().await;
+    bench.edit();
+    assert!(!bench.back_up().await.info.looks_encrypted());
+    // Some ransomware encrypts only the start of a large file.
+    bench.file[..8_192].iter_mut().for_each(|byte| *byte = byte.wrapping_add(1));
+    assert!(bench.back_up().await.info.looks_encrypted());
+}
+
+#[tokio::test]
 async fn a_patch_that_gives_other_bytes_is_damage() {
     let mut p = Planter::new(1 << 16).await;
     let patch = b"\x01\x02\x01\x05\x01\x00\x06\0\0\0";
