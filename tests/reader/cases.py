@@ -2,6 +2,7 @@
 
 import hashlib
 import itertools
+import json
 import os
 import random
 import re
@@ -91,8 +92,9 @@ class Life:
             at = random.Random(name).randrange(900_000)
             with open(database, "r+b") as file:
                 file.write(old[:at] + noise(99) + bytes(2_000) + old[at:-2_099])
-        self.home.run("backup", self.source, *flags, code=code, **variables)
+        said = self.home.run("backup", "--json", self.source, *flags, code=code, **variables)
         self.wanted[self.home.ids()[-1]] = describe(self.source)
+        return json.loads(said.splitlines()[-1])
 
     def interrupt_a_backup(self):
         env = self.home.env | {"FARSHORE_LOG": "farshore_client::backup=debug"}
@@ -143,6 +145,7 @@ class Life:
         home.set_up("--recover", "--yes")
         self.interrupt_a_backup()
         self.back_up("recovered")
+        assert self.back_up("patched")["data_added"] < 300_000
         home.run("schedule", self.source, "--no-timer")
         home.run("schedule", "run")
         self.wanted[home.ids()[-1]] = describe(self.source)
@@ -227,7 +230,7 @@ def check_damage(life):
     done = read(stores, "restore", f"latest:{life.source}", "--target", target, code=3)
     found = describe(target)
     missing = latest.keys() - found.keys()
-    assert "recovered" in missing and "recovered" in done.stderr
+    assert "patched" in missing and "patched" in done.stderr
     assert all(latest[name][:5] == entry[:5] for name, entry in found.items())
 
 
