@@ -17,6 +17,7 @@ from . import (
     line,
     link,
     local,
+    nights,
     options,
     slow_source,
     small,
@@ -45,6 +46,8 @@ SECTIONS = {
     "terabyte": terabyte.report,
     "chunks": terabyte.report_chunks,
     "year": year.report,
+    "nights": nights.report,
+    "patches": nights.report_costs,
     "vm": vm.report,
 }
 

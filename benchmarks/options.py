@@ -10,7 +10,7 @@ NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.
 LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "terabyte"]
-LARGE_SECTIONS += ["chunks", "year", "vm", "slow-source"]
+LARGE_SECTIONS += ["chunks", "year", "nights", "patches", "vm", "slow-source"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
@@ -28,6 +28,7 @@ class Options(argparse.Namespace):
     tree: Path | None
     sections: list[str]
     sets: list[str]
+    changing: list[str] | None
     mbit: list[int]
     part: float
     runs: int
@@ -79,6 +80,7 @@ def add_scope(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--only", dest="sections", nargs="+", choices=SECTIONS + LARGE_SECTIONS, default=SECTIONS[1:])
     add("--sets", nargs="+", choices=SETS, default=SETS, help="data sets of the local section")
+    add("--changing", nargs="+", metavar="NAME", help="generators of changing.py for the nights section")
     add("--tree", type=absolute, metavar="DIR", help="files of your own, as a further data set")
     add("--mbit", nargs="+", type=int, default=[1, 4, 10, 100, 500], help="rates of the line section")
     add("--part", type=float, default=1.0, metavar="FRACTION", help="scale the data")

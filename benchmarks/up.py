@@ -13,9 +13,9 @@ STORES = ["a", "b", "c"]
 class Up:
     """Runs from its creation until `end`."""
 
-    def __init__(self, binary: Path, directory: Path) -> None:
+    def __init__(self, binary: Path, directory: Path, stores: list[str] | None = None) -> None:
         directory.mkdir(exist_ok=True)
-        ready, stores = directory / "up/cluster.json", [f"{name}/x={name}" for name in STORES]
+        ready, stores = directory / "up/cluster.json", stores or [f"{name}/x={name}" for name in STORES]
         began, command = time.monotonic(), [str(binary), "up", "--dir=up", *stores]
         with (directory / "log").open("w") as log:
             self.process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)

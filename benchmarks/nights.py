@@ -1,0 +1,156 @@
+"""What a night adds to the stores when a large file changes in places, and what a restore then costs."""
+
+import contextlib
+import itertools
+import random
+import shutil
+import statistics
+import sys
+import time
+
+from wan import say
+
+from . import changing
+from .markdown import mib, print_table, ratio
+from .measure import verify_restore
+from .mock_s3 import CREDENTIALS, Server
+from .tools import Farshore, FarshoreUp, Restic
+from .up import STORES, Up
+from .year import query, size
+
+# Each with its nights, and the flags of Farshore's backups.
+WORKLOADS = [
+    (changing.sql_dump, 365, []),
+    (changing.sqlite_file, 365, []),
+    (changing.mailbox, 365, []),
+    (changing.pg_dump, 62, []),
+    (changing.pg_files, 62, []),
+    (changing.ext4_image, 62, ["--image"]),
+    (changing.guest_disk, 10, ["--image"]),
+]
+LARGE_BYTES = 512 << 20
+# Each with the share of the file that changes, the length of a write, and the flags of the backups.
+EDITS = [
+    ("a few blocks of an image", 0.0001, 4096, ["--image"]),
+    ("1 % in rows", 0.01, 256, []),
+    ("12 % in pages", 0.12, 8192, []),
+    ("everything", 1, 1 << 20, []),
+]
+RESTIC_NIGHTS = 31
+RESTORED_NIGHTS = 20
+CAPTION = (
+    "Farshore's bytes are all objects in three buckets, and restic's are one repository. A night is the mean from "
+    f"the third on, for restic up to night {RESTIC_NIGHTS}. A restore is the worst of the last {RESTORED_NIGHTS} "
+    "snapshots, without a cache, over that of a fresh backup. The cache is the largest share of the source."
+)
+
+
+class InBuckets(Farshore):
+    def initialize(self, repository, cache):
+        self.server = Server(repository / "empty", STORES)
+        keys = cache.with_name("keys")
+        keys.write_text("".join(f"{name}={value}\n" for name, value in CREDENTIALS.items()))
+        options = f"endpoint=http://127.0.0.1:{self.server.server_port}&credentials={keys}"
+        self.cluster = Up(self.binary, repository, [f"{name}/x=s3://{name}?{options}" for name in STORES])
+        self.env = self.cluster.env | {"FARSHORE_CACHE_DIR": str(cache)}
+        self.run("init")
+
+    def stored(self):
+        with self.server.lock:
+            return sum(sum(bucket.sizes.values()) for bucket in self.server.buckets.values())
+
+    def fetched(self, target, *arguments):
+        """The bytes and the requests of a restore."""
+        shutil.rmtree(target, ignore_errors=True)
+        self.server.answers.clear()
+        self.run("restore", "--no-cache", "--target", target, *arguments)
+        return sum(length for _, length in self.server.answers), len(self.server.answers)
+
+
+def simulate(options, workload, nights, flags):
+    work = options.work / workload.__name__
+    source = work / "user/source"
+    for directory in [source, work / "farshore", work / "restic"]:
+        directory.mkdir(parents=True)
+    restic = Restic(options.peers()["restic"], work / "restic")
+    ours, theirs, cache = [], [], []
+    with contextlib.closing(InBuckets(options.farshore, work / "farshore")) as farshore:
+        with contextlib.closing(workload(source)) as states:
+            for night, _ in enumerate(itertools.islice(states, nights)):
+                path = next(source.iterdir())
+                farshore.run("backup", *flags, path)
+                ours.append(farshore.stored())
+                cache.append(size(*work.glob("farshore/cache/*/*/blocks")) / size(source))
+                if night < RESTIC_NIGHTS:
+                    restic.run("backup", path)
+                    theirs.append(size(work / "restic/repository"))
+            farshore.run("init", "-r", "fresh")
+            farshore.run("backup", "-r", "fresh", *flags, path)
+            # The nodes examine their stores after a backup.
+            time.sleep(10)
+            fresh = farshore.fetched(work / "back", "-r", "fresh", "latest")
+            kept = query(farshore, "snapshots")[-RESTORED_NIGHTS:]
+            aged = [farshore.fetched(work / "back", snapshot["id"]) for snapshot in kept]
+            verify_restore(source, work / "back")
+    say(f"{workload.__name__}: KiB {[(b - a) >> 10 for a, b in itertools.pairwise(ours[:40])]}, {fresh}, {aged}")
+    night = [statistics.mean(b - a for a, b in itertools.pairwise(sizes[1:])) for sizes in [ours, theirs]]
+    return {
+        "data": workload.__name__.replace("_", " "),
+        "nights": str(nights),
+        "KiB a night": f"{night[0] / 1024:,.0f}",
+        "restic": f"{night[1] / 1024:,.0f}",
+        "÷ restic": ratio(*night),
+        f"the first {RESTIC_NIGHTS} ÷ restic": ratio(ours[len(theirs) - 1], theirs[-1]),
+        "restored bytes": ratio(max(aged)[0], fresh[0]),
+        "requests": f"{max(requests for _, requests in aged)} ÷ {fresh[1]}",
+        "cache": f"{max(cache):.1%}",
+    }
+
+
+def edit(path, rng, share, run_bytes):
+    """Overwrites that share of a file, in runs."""
+    with path.open("r+b") as file:
+        for at in rng.sample(range(LARGE_BYTES // run_bytes), int(LARGE_BYTES * share) // run_bytes):
+            file.seek(at * run_bytes)
+            file.write(rng.randbytes(run_bytes))
+
+
+def compare_costs(options, name, share, run_bytes, flags):
+    work = options.work / name
+    for directory in [work / "user", work / "patches", work / "whole"]:
+        directory.mkdir(parents=True)
+    path, rng = work / "user/file", random.Random(1)
+    with path.open("wb") as file:
+        for _ in range(LARGE_BYTES >> 20):
+            file.write(rng.randbytes(1 << 20))
+    with contextlib.ExitStack() as stack:
+        tools = [stack.enter_context(contextlib.closing(FarshoreUp(options.farshore, work / n))) for n in ["patches", "whole"]]
+        tools[1].env["FARSHORE_NO_CACHE"] = "1"
+        steps = []
+        for _ in range(6):
+            steps.append([tool.run("backup", *flags, path) for tool in tools])
+            edit(path, rng, share, run_bytes)
+        restores = [tool.restore(work / f"back{number}") for number, tool in enumerate(tools)]
+    shutil.rmtree(work)
+    later = [sum(step[tool].cpu_s for step in steps[2:]) for tool in range(2)]
+    return {
+        "change": name,
+        "second backup": ratio(*(sample.cpu_s for sample in steps[1])),
+        "later backups": ratio(*later),
+        "restore": ratio(*(sample.cpu_s for sample in restores)),
+        "backup, MiB": " ÷ ".join(mib(max(step[tool].peak_bytes for step in steps)) for tool in range(2)),
+        "restore, MiB": " ÷ ".join(mib(sample.peak_bytes) for sample in restores),
+    }
+
+
+def report_costs(options):
+    caption = "Processor time and the client's peak memory with patches, over those with `--no-cache`. 512 MiB of random data."
+    print_table("What patches cost", caption, [compare_costs(options, *case) for case in EDITS])
+
+
+def report(options):
+    if "restic" not in options.peers():
+        sys.exit("the nights section needs --restic")
+    chosen = [one for one in WORKLOADS if not options.changing or one[0].__name__ in options.changing]
+    rows = [simulate(options, workload, max(4, round(nights * options.part)), flags) for workload, nights, flags in chosen]
+    print_table("Files that change in places", CAPTION, rows)
