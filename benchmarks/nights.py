@@ -40,7 +40,7 @@ RESTIC_NIGHTS = 31
 RESTORED_NIGHTS = 20
 CAPTION = (
     "Farshore's bytes are all objects in three buckets, and restic's are one repository. A night is the mean from "
-    f"the third on, for restic up to night {RESTIC_NIGHTS}. A restore is the worst of the last {RESTORED_NIGHTS} "
+    f"the third to the {RESTIC_NIGHTS}st. A restore is the worst of the last {RESTORED_NIGHTS} "
     "snapshots, without a cache, over that of a fresh backup. The cache is the largest share of the source."
 )
 
@@ -65,6 +65,10 @@ class InBuckets(Farshore):
         self.server.answers.clear()
         self.run("restore", "--no-cache", "--target", target, *arguments)
         return sum(length for _, length in self.server.answers), len(self.server.answers)
+
+
+def mean_night(sizes):
+    return statistics.mean(b - a for a, b in itertools.pairwise(sizes[1:]))
 
 
 def simulate(options, workload, nights, flags):
@@ -93,7 +97,7 @@ def simulate(options, workload, nights, flags):
             aged = [farshore.fetched(work / "back", snapshot["id"]) for snapshot in kept]
             verify_restore(source, work / "back")
     say(f"{workload.__name__}: KiB {[(b - a) >> 10 for a, b in itertools.pairwise(ours[:40])]}, {fresh}, {aged}")
-    night = [statistics.mean(b - a for a, b in itertools.pairwise(sizes[1:])) for sizes in [ours, theirs]]
+    night = [mean_night(ours[: len(theirs)]), mean_night(theirs)]
     return {
         "data": workload.__name__.replace("_", " "),
         "nights": str(nights),
@@ -101,6 +105,7 @@ def simulate(options, workload, nights, flags):
         "restic": f"{night[1] / 1024:,.0f}",
         "÷ restic": ratio(*night),
         f"the first {RESTIC_NIGHTS} ÷ restic": ratio(ours[len(theirs) - 1], theirs[-1]),
+        "KiB a night, of all nights": f"{mean_night(ours) / 1024:,.0f}",
         "restored bytes": ratio(max(aged)[0], fresh[0]),
         "requests": f"{max(requests for _, requests in aged)} ÷ {fresh[1]}",
         "cache": f"{max(cache):.1%}",
