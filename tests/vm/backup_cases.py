@@ -201,3 +201,16 @@ def case_scheduled_job(user, vm):
     (second,) = set(user.snapshots()) ^ before
     assert second != first
     user.verify(second, {DISK: vm.url(DISK)})
+
+
+def case_patches(user, vm):
+    """A patched chunk that the bitmap calls clean keeps its sources, and can be patched again."""
+    vm.back_up()
+    for night, chunk in enumerate([1, 2, 1]):
+        earlier = vm.snapshot
+        vm.write(DISK, chunk * CHUNK + night * 64 * KIB, 4 * KIB)
+        assert_incremental(vm.back_up())
+        summary = user.json("snapshots", vm.snapshot)[0]["summary"]
+        assert summary["data_added"] < 16 * KIB, summary
+        user.run("forget", "--purge", "--prune", earlier)
+    user.verify(vm.snapshot, {DISK: vm.url(DISK)})

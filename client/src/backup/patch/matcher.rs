@@ -162,6 +162,12 @@ impl<'a> Matcher<'a> {
             if is_zero(self.block_at(from)?) {
                 return Some((from, expected + passed));
             }
+            // Most changes shift nothing. In repetitive data a search would find another place, in another source.
+            for ahead in [0, 1] {
+                if self.matches(from + ahead * BLOCK_BYTES, expected + passed + ahead) {
+                    return Some(self.extend_back(from + ahead * BLOCK_BYTES, expected + passed + ahead));
+                }
+            }
             // If unchanged bytes go on here, one of their blocks begins within a block's length.
             for at in from..from + BLOCK_BYTES {
                 let weak = weak_hash(self.block_at(at)?);
@@ -244,6 +250,16 @@ mod tests {
         }
         assert!(rest.is_empty());
         count
+    }
+
+    #[test]
+    fn overwritten_periodic_data_goes_on_in_its_place() {
+        let keys = BlockKeys::of(&MasterKey::new(&OsEntropy).keys(RepoId([0; 16])));
+        let old = Vec::from_iter((0..1_000 * BLOCK_BYTES as u64).map(|at| splitmix(1, at % 693) as u8));
+        let mut new = old.clone();
+        new[..4_096].fill(7);
+        let runs = find_runs(&keys, &new, &hash_blocks(&keys, &new), &[&hash_blocks(&keys, &old)]);
+        assert_eq!(runs, [(Origin::New, 4_480), (Origin::Old(0, 4_480), 635_520)]);
     }
 
     proptest::proptest! {
