@@ -78,24 +78,26 @@ def simulate(options, workload, nights, flags):
         directory.mkdir(parents=True)
     restic = Restic(options.peers()["restic"], work / "restic")
     ours, theirs, cache = [], [], []
-    with contextlib.closing(InBuckets(options.farshore, work / "farshore")) as farshore:
-        with contextlib.closing(workload(source)) as states:
-            for night, _ in enumerate(itertools.islice(states, nights)):
-                path = next(source.iterdir())
-                farshore.run("backup", *flags, path)
-                ours.append(farshore.stored())
-                cache.append(size(*work.glob("farshore/cache/*/*/blocks")) / size(source))
-                if night < RESTIC_NIGHTS:
-                    restic.run("backup", path)
-                    theirs.append(size(work / "restic/repository"))
-            farshore.run("init", "-r", "fresh")
-            farshore.run("backup", "-r", "fresh", *flags, path)
-            # The nodes examine their stores after a backup.
-            time.sleep(10)
-            fresh = farshore.fetched(work / "back", "-r", "fresh", "latest")
-            kept = query(farshore, "snapshots")[-RESTORED_NIGHTS:]
-            aged = [farshore.fetched(work / "back", snapshot["id"]) for snapshot in kept]
-            verify_restore(source, work / "back")
+    with (
+        contextlib.closing(InBuckets(options.farshore, work / "farshore")) as farshore,
+        contextlib.closing(workload(source)) as states,
+    ):
+        for night, _ in enumerate(itertools.islice(states, nights)):
+            path = next(source.iterdir())
+            farshore.run("backup", *flags, path)
+            ours.append(farshore.stored())
+            cache.append(size(*work.glob("farshore/cache/*/*/blocks")) / size(source))
+            if night < RESTIC_NIGHTS:
+                restic.run("backup", path)
+                theirs.append(size(work / "restic/repository"))
+        farshore.run("init", "-r", "fresh")
+        farshore.run("backup", "-r", "fresh", *flags, path)
+        # The nodes examine their stores after a backup.
+        time.sleep(10)
+        fresh = farshore.fetched(work / "back", "-r", "fresh", "latest")
+        kept = query(farshore, "snapshots")[-RESTORED_NIGHTS:]
+        aged = [farshore.fetched(work / "back", snapshot["id"]) for snapshot in kept]
+        verify_restore(source, work / "back")
     say(f"{workload.__name__}: KiB {[(b - a) >> 10 for a, b in itertools.pairwise(ours[:40])]}, {fresh}, {aged}")
     night = [mean_night(ours[: len(theirs)]), mean_night(theirs)]
     return {
