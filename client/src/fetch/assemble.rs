@@ -82,7 +82,7 @@ impl ChunkReader {
             Some(earlier) => self.start_after(PackKind::Data, fetch, earlier),
             None => self.start(PackKind::Data, fetch),
         };
-        reading.assembler = (!patched.is_empty()).then(|| Assembler::new(self.clone(), patched, whole));
+        *reading.assembler = (!patched.is_empty()).then(|| Assembler::new(self.clone(), patched, whole));
         reading
     }
 

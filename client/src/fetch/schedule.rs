@@ -11,6 +11,7 @@ use farshore_core::limits::{
 };
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
@@ -21,14 +22,15 @@ const OPENED_WAITING: usize = 2;
 pub struct Reading {
     receive: mpsc::Receiver<Vec<Fetched>>,
     turn: Turn,
-    pub(super) assembler: Option<Assembler>,
+    /// Wrapped, because the released type is unwind-safe.
+    pub(super) assembler: AssertUnwindSafe<Option<Assembler>>,
     _task: Owned,
 }
 
 impl Reading {
     /// Waits for the next chunks. Returns `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Vec<Fetched>> {
-        match &mut self.assembler {
+        match &mut *self.assembler {
             Some(assembler) => assembler.next(&mut self.receive).await,
             None => self.receive.recv().await,
         }
@@ -67,7 +69,7 @@ impl ChunkReader {
         let reader = self.clone();
         let turn = Turn(turn, earlier.1.clone());
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
-        Reading { receive, turn, assembler: None, _task: task }
+        Reading { receive, turn, assembler: AssertUnwindSafe(None), _task: task }
     }
 
     async fn fetch_all(
