@@ -43,8 +43,9 @@ except ImportError as missing:
     sys.exit(f"{missing}; run: python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 "
              f"cryptography zstandard\nthen start again with: ./reader/bin/python3 -I {sys.argv[0]} ...")
 
-FORMAT = "dc669bb94c43d3d3"  # checksum of the types and test vectors that this file follows
+FORMAT = "e238c2f04a08400d"  # checksum of the types and test vectors that this file follows
 LEVEL_MAX = 14
+CONFIG_MAX = 4
 BLOCK, PAGE, CHUNK_MAX, DATA, TREE, INLINE, LIST, SLICE = 65536, 4096, 8 << 20, 1, 2, 0, 1, 2
 SOURCE, PATCH_HINT, SOURCES_MAX = 1 << 31, 1 << 30, 16
 PASSPHRASE, KEY_FILE, RECOVERY_KEY, PUT_ONLY = 1, 2, 3, 16
@@ -277,8 +278,8 @@ class Snapshot:
 
 class Repository:
     def __init__(self, record: Cursor) -> None:
-        self.id, self.name, _policy, _config = record.take(16), record.blob(), record.take(4), record.blob()
-        self.slot_lists = [[record.blob() for _ in record.items()]]
+        self.id, self.name, _policy = record.take(16), record.blob(), record.take(4)
+        self.configs, self.slot_lists = [record.blob()], [[record.blob() for _ in record.items()]]
         self.snapshots: dict[bytes, Snapshot] = {}
     def report_job(self, request: Cursor) -> None:
         _job, saved = request.blob(), request.variant(6, "JobReport") == 1
@@ -296,6 +297,8 @@ class Repository:
             _expected, sealed = request.take(32), request.blob()
             described.descriptions.append(sealed)
             described.tags = [request.take(8) for _ in request.items()]
+        elif change == 12:  # SetConfig
+            self.configs.append(request.blob())
     def commit(self, new: Snapshot, request: Cursor, timestamp: int, revision: bool) -> None:
         checkpoint = self.snapshots.get(request.optional(32))
         in_place = revision and request.variant(2, "Revision") == 1
@@ -492,7 +495,7 @@ class Keys:
     def open(self, context: str, seal: bytes, purpose: bytes, chunk_id: bytes = b"") -> bytes:
         marker, secrets = seal[12:14], self.epochs.get(int.from_bytes(seal[14:16], "little"), set())
         attempts = [(secret, seal, b"") for secret in secrets if marker == b"\xe9\x0c"]
-        if marker == b"\xe9\x0d":
+        if marker == b"\xe9\x0d" and purpose != b"config":  # A put-only key may not seal a configuration.
             body, sender = seal[:-32], seal[-32:]
             attempts = [(exchanged_key(derive("put-only exchange", secret), sender, key), body, sender)
                         for secret in secrets for key in self.id_keys]
@@ -848,6 +851,8 @@ def run(args: argparse.Namespace) -> int:
         check(not inside, "the target is inside a store; choose another")
         check(not os.path.exists(args.target) or not os.listdir(args.target), "give an empty or new target")
     keys = Keys(repos[name], *read_secret(args))
+    for config in filter(None, (keys.open("description seal key", s, b"config") for s in keys.repo.configs)):
+        known(1 <= config[0] <= CONFIG_MAX, f"version {config[0]} of the repository's configuration")
     snapshots = sorted((s for s in repos[name].snapshots.values() if not s.partial), key=Snapshot.order)
     if args.command == "snapshots":
         packs = (stripe for stripe in stripes if stripe[0].repo == repos[name].id)

@@ -21,10 +21,10 @@ HEADER_BYTES = 176
 noise = random.Random(1).randbytes
 
 
-def read(stores, *args, code=0, passphrase=PASSPHRASE):
+def read(stores, *args, code=0, passphrase=PASSPHRASE, reader: Path = READER):
     env = {"FARSHORE_PASSWORD": passphrase} if passphrase else {}
     flags = [f"--store={store}" for store in stores]
-    return run([sys.executable, READER, *flags, *args], code, env=env)
+    return run([sys.executable, reader, *flags, *args], code, env=env)
 
 
 def assert_restores(stores, spec, wanted, *flags, **options):
@@ -38,9 +38,13 @@ def shards(store):
     return sorted(store.rglob("*.shard"))
 
 
-def check_release(archive, work):
+def unpack(archive: Path, work: Path) -> None:
     work.mkdir()
     subprocess.run(["tar", "-xpzf", archive, "--xattrs", "--warning=no-timestamp"], cwd=work, check=True)
+
+
+def check_release(archive, work):
+    unpack(archive, work)
     stores = sorted(work.glob("stores/*")) or sorted(work.glob("dev/nodes/*/data"))
     third = len(stores) // 3
     for lost in range(0, len(stores), third):
@@ -52,6 +56,28 @@ def check_release(archive, work):
             name = "latest" if tag == "put-only" else line.split()[0]
             wanted = describe(work / "trees" / tag)
             assert_restores(left, f"{name}:/tmp/farshore-compat/source", wanted, "-r", "dev")
+
+
+def check_a_later_configuration(farshore: str, work: Path) -> None:
+    """A reader that knows only version 3 refuses a repository that began with version 4, or got it later."""
+    # New repositories have version 4, so only one of an earlier release can be changed to it.
+    unpack(ROOT / "tests/compat/793b38a/cluster.tar.gz", work)
+    older = work / READER.name
+    older.write_text(re.sub(r"(?m)^CONFIG_MAX = \d+", "CONFIG_MAX = 3", READER.read_text()))
+    home = Home(farshore, work / "home", work / "stores")
+    home.set_up("--recover", "--yes")
+    home.run("init", "-r", "new")
+    home.wait_until_stopped()
+    read(home.stores, "-r", "dev", "snapshots", reader=older)
+
+    home.run("config", "-r", "dev", "--enable-patches")
+    home.wait_until_stopped()
+    # A new base would have the change in the record, and leave the log untested.
+    assert read(home.stores, "exports").stdout.endswith("increment\n")
+    for name in ["new", "dev"]:
+        read(home.stores, "-r", name, "snapshots")
+        said = read(home.stores, "-r", name, "snapshots", reader=older, code=1).stderr
+        assert "version 4 of the repository's configuration" in said, said
 
 
 class Life:
@@ -251,6 +277,8 @@ def main():
         for archive in sorted(ROOT.glob("tests/compat/*/cluster.tar.gz")):
             check_release(archive, work / archive.parent.name)
             print("ok: the stores of", archive.parent.name, flush=True)
+        check_a_later_configuration(sys.argv[1], work / "configuration")
+        print("ok: check_a_later_configuration", flush=True)
         life = Life(sys.argv[1], work)
         for check in [check_each_pair, check_secrets, check_rescue_files, check_damage, check_a_later_format]:
             check(life)
