@@ -31,7 +31,7 @@ const NEEDED: [(&str, &[&str]); 5] = [
     ("EntryPayload", &["Blank", "Normal"]),
     ("Command", &["CreateRepository", "CommitSnapshot", "ChangeRepository", "RaiseLevel", "ReportJob"]),
     ("JobReport", &["Saved"]),
-    ("RepoChange", &["Forget", "Undelete", "SetKeySlots", "Describe"]),
+    ("RepoChange", &["Forget", "Undelete", "SetKeySlots", "Describe", "SetConfig"]),
     ("Operation", &["CommitRevision"]),
 ];
 
