@@ -171,7 +171,8 @@ class Life:
         home.set_up("--recover", "--yes")
         self.interrupt_a_backup()
         self.back_up("recovered")
-        assert self.back_up("patched")["data_added"] < 300_000
+        # Before compression, a shifted cut can add megabytes of zeros.
+        assert self.back_up("patched")["data_added_packed"] < 300_000
         home.run("schedule", self.source, "--no-timer")
         home.run("schedule", "run")
         self.wanted[home.ids()[-1]] = describe(self.source)
