@@ -186,6 +186,26 @@ fn a_put_only_job_accounts_for_its_files_without_the_cache() {
 
 #[test]
 #[ignore = "slow"]
+fn a_put_only_job_that_loses_its_list_keeps_the_snapshot_that_it_cannot_account_for() {
+    for (lost, remark) in [("jobs/agent/put-only", "thesis"), ("", "another installation")] {
+        let home = Home::set_up(&STORES);
+        home.write("source/thesis/text", "text");
+        home.ok(&["key", "add", "--put-only", "--new-key-file=put.key"]);
+        home.ok(&["schedule", "source", "--no-timer", "--git-ignore", "--key-file=put.key"]);
+        home.ok(&["schedule", "run"]);
+        home.write("source/.gitignore", "thesis");
+        fs::remove_dir_all(home.path(".local/state/farshore").join(lost)).unwrap();
+        for _ in 0..2 {
+            home.ok(&["schedule", "run"]);
+        }
+        home.ok(&["forget", "--keep-last=1"]);
+        assert_eq!(snapshots(&home), 2, "{lost}");
+        home.fails(&["restore", "--all", "--target=back"], 3, remark);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_newer_link_is_kept_too_and_delete_spares_what_was_kept() {
     let home = Home::set_up(&STORES);
     home.back_up();

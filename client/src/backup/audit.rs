@@ -1,7 +1,7 @@
 //! Accounts for the files that a job had, and that its new snapshot lacks.
 //!
 //! Such a file was *deleted* only if this backup looked at its place, on the same file system, and would have
-//! saved it. It was *given up* if the user has since changed the job's rule that leaves it out. Any other is
+//! saved it. Its namesake on another file system is no new version of it. It was *given up* if the user has since changed the job's rule that leaves it out. Any other is
 //! *withheld*: it becomes a gap, and the snapshot that has it stays. Each run repeats this for the snapshots that
 //! the run before it still needed.
 
@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::files::source::join;
 use crate::files::{FileKind, Stat};
 use crate::format::scope::{Evidence, Rule, Scope};
+use crate::format::tree::is_same_node;
 use crate::format::{ChunkSource, Entry, Node, SnapshotInfo};
 use crate::paths::{BoundedPaths, PathMap, ancestors, is_within, overlap};
 use crate::pattern::PatternList;
@@ -32,6 +33,19 @@ pub(super) struct Earlier {
     pub scope: Scope,
 }
 
+impl Earlier {
+    /// The digest of the file systems at a path, in this snapshot or in one of its fillers.
+    pub fn volumes_of(&self, filler: &(Vec<u8>, u64)) -> Option<u64> {
+        let Scope { fillers, evidence, .. } = &self.scope;
+        match fillers.iter().position(|own| own == filler) {
+            Some(at) => *evidence.filler_volumes.get(at)?,
+            None if filler.1 == self.info.time_ms => evidence.volumes_digest(&filler.0),
+            // Several paths were merged, and no file system passes for theirs.
+            None => Some(0),
+        }
+    }
+}
+
 /// A part of an earlier snapshot that the new one must account for.
 pub(super) struct Claim<'a> {
     pub path: &'a [u8],
@@ -41,6 +55,8 @@ pub(super) struct Claim<'a> {
     pub snapshot: Option<&'a Earlier>,
     /// Whether the previous snapshot has withheld this path.
     pub was_withheld: bool,
+    /// Whether other file systems are known to be there now, although the snapshot cannot be read.
+    pub is_on_other_volume: bool,
 }
 
 /// What the new snapshot does not account for.
@@ -89,6 +105,9 @@ impl Audit<'_> {
             match compared {
                 Some(all) => found.extend(all.into_iter().map(|(path, rule)| (path, rule, claim.time_ms))),
                 None if self.is_beyond_doubt(claim).await => {}
+                None if claim.is_on_other_volume => {
+                    found.push((claim.path.into(), Rule::Volume, claim.time_ms))
+                }
                 None if claim.was_withheld => found.push((claim.path.into(), Rule::Unknown, claim.time_ms)),
                 // The next run tries again.
                 None => outcome.needs.push((claim.path.into(), claim.time_ms)),
@@ -106,13 +125,16 @@ impl Audit<'_> {
     }
 
     /// Whether a claim is settled although its tree cannot be read.
-    async fn is_beyond_doubt(&self, Claim { path, was_withheld, .. }: &Claim<'_>) -> bool {
+    async fn is_beyond_doubt(
+        &self,
+        Claim { path, was_withheld, is_on_other_volume, .. }: &Claim<'_>,
+    ) -> bool {
         if self.is_excluded(&self.own_excludes, path) || self.gaps.holder(path).is_some() {
             return true;
         }
         let is_back = matches!(entry_at(&*self.trees, self.root, path).await, Ok(Some(_)));
         let may_omit = self.run.report.may_omit(path) || self.is_excluded(&self.excludes, path);
-        *path != b"/" && !may_omit && (is_back || !was_withheld)
+        *path != b"/" && !is_on_other_volume && !may_omit && (is_back || !was_withheld)
     }
 
     /// The withheld paths of one claim.
@@ -143,8 +165,13 @@ impl Audit<'_> {
                     open.extend(inner.into_iter().map(|(was, now)| (join(&path, &was.name), was, now)));
                     continue;
                 }
-                Fate::Absent if change.is_none() => continue,
-                Fate::Absent => Rule::Volume,
+                Fate::Absent | Fate::Namesake(_) if change.is_none() => continue,
+                Fate::Namesake(now)
+                    if is_same_node((&**old_trees, &was.node), (&*self.trees, now)).await? =>
+                {
+                    continue;
+                }
+                Fate::Absent | Fate::Namesake(_) => Rule::Volume,
                 Fate::LeftOut(rule) if self.scope.evidence.has_tightened(rule, &old.scope.evidence) => {
                     continue;
                 }
@@ -163,14 +190,14 @@ impl Audit<'_> {
     }
 
     /// What has become of an entry.
-    async fn fate(
+    async fn fate<'e>(
         &self,
         claim: &Claim<'_>,
         old: &Earlier,
         path: &[u8],
         was: &Entry,
-        now: Option<&Entry>,
-    ) -> Fate {
+        now: Option<&'e Entry>,
+    ) -> Fate<'e> {
         let Some(source) = self.sources.holder(path) else {
             return self.fate_outside(old, path, was, now).await;
         };
@@ -185,7 +212,7 @@ impl Audit<'_> {
                 Fate::LeftOut(Rule::Link)
             }
             (Node::Dir { .. }, Some(_), _) => Fate::Absent,
-            (_, Some(_), _) => Fate::Saved,
+            (_, Some(now), _) => Fate::Namesake(now),
             (_, None, Some(rule)) => Fate::LeftOut(rule),
             _ if self.is_excluded(&self.own_excludes, path) => Fate::LeftOut(Rule::List),
             _ if self.is_excluded(&self.excludes, path) => Fate::LeftOut(Rule::ExcludeFile),
@@ -199,7 +226,13 @@ impl Audit<'_> {
     }
 
     /// A list drops a path without the user's word. Retention keeps the paths that the user has dropped.
-    async fn fate_outside(&self, old: &Earlier, path: &[u8], was: &Entry, now: Option<&Entry>) -> Fate {
+    async fn fate_outside(
+        &self,
+        old: &Earlier,
+        path: &[u8],
+        was: &Entry,
+        now: Option<&Entry>,
+    ) -> Fate<'static> {
         let is_listed = self.scope.origin.is_listed;
         match (&was.node, now.map(|now| &now.node)) {
             (Node::Dir { root }, Some(Node::Dir { root: new })) => return Fate::Open(*root, Some(*new)),
@@ -266,9 +299,11 @@ impl Audit<'_> {
     }
 }
 
-enum Fate {
+enum Fate<'a> {
     /// The new snapshot has it, or need not have it.
     Saved,
+    /// The new snapshot has this under its name.
+    Namesake(&'a Node),
     /// That depends on the entries of this directory: its old tree, and its new one.
     Open(ChunkId, Option<ChunkId>),
     /// The backup would have saved it, and did not find it.

@@ -168,17 +168,12 @@ impl Coverage {
         if !self.mounted.is_empty() {
             self.mounted = &mounted(run).await & &self.mounted;
         }
-        let Volumes { ids: mut volumes, merged } = if self.scope.kind == SourceKind::Files {
+        let Volumes { ids: volumes, merged } = if self.scope.kind == SourceKind::Files {
             Volumes::of(&*ctx.source, targets, &self.mounted).await
         } else {
             Volumes::default()
         };
         self.merged_volumes = merged;
-        // A put-only key cannot read what a mount had, so only the same file system brings it back.
-        let awaited = match (&self.last_run, &self.fillers) {
-            (Some(last), None) => last.scope.evidence.volumes.clone(),
-            _ => BTreeMap::new(),
-        };
         let [mut left_out, unlisted] = report.list_left_out();
         let sources = PathMap::of(&options.paths);
         let excludes = std::cell::LazyCell::new(|| options.rules.excludes());
@@ -201,16 +196,7 @@ impl Coverage {
                 mount.is_gone = false;
                 return mount.amount[0] > 0;
             }
-            let awaited = awaited.get(path);
-            let stays_gone = mount.is_gone && awaited.is_some_and(|id| volumes.get(path) != Some(id));
-            *mount = if stays_gone {
-                mount.after(false, [0; 2])
-            } else {
-                mount.after(is_mounted, report.amount(path))
-            };
-            if mount.is_gone {
-                volumes.extend(awaited.map(|id| (path.clone(), *id)));
-            }
+            *mount = mount.after(is_mounted, report.amount(path));
             if mount.is_gone && !report.has_gap_at(path) {
                 report.withheld(path, "the file system that was mounted there is gone");
             }
@@ -241,19 +227,35 @@ impl Coverage {
         self.scope.evidence.rules = rules.fingerprints(&job_run.exclude_files);
         let Some(last) = &self.last_run else {
             self.scope.evidence.is_from_start = self.fillers.is_some();
+            if self.fillers.is_none() {
+                self.scope.fillers.extend(job_run.last_snapshot_ms.map(|time_ms| (b"/".into(), time_ms)));
+            }
             return;
         };
         let was_withheld = PathMap::of(&last.scope.evidence.withheld);
-        let older = last.scope.fillers.iter().filter_map(|(path, time_ms)| {
+        let older = last.scope.fillers.iter().filter_map(|filler @ (path, time_ms)| {
             // A snapshot that the user has forgotten needs no account.
             let snapshot = self.fillers.as_ref().map_or(Some(None), |all| all.get(time_ms).map(Some))?;
-            Some(Claim { path, time_ms: *time_ms, snapshot, was_withheld: was_withheld.overlaps(path) })
+            let now = self.scope.evidence.volumes_digest(path);
+            Some(Claim {
+                path,
+                time_ms: *time_ms,
+                snapshot,
+                was_withheld: was_withheld.overlaps(path),
+                is_on_other_volume: path != b"/"
+                    && last.volumes_of(filler).is_some_and(|was| Some(was) != now),
+            })
         });
         let is_gone =
             |path: &[u8]| last.scope.mounts.iter().any(|mount| mount.is_gone && is_within(path, &mount.path));
         let older = older.filter(|claim| !(self.is_given_up && (claim.was_withheld || is_gone(claim.path))));
-        let newest =
-            Claim { path: b"/", time_ms: last.info.time_ms, snapshot: Some(last), was_withheld: false };
+        let newest = Claim {
+            path: b"/",
+            time_ms: last.info.time_ms,
+            snapshot: Some(last),
+            was_withheld: false,
+            is_on_other_volume: false,
+        };
         let own = job_run.own_excludes.clone().map(|exclude| Rules { exclude, ..Rules::default() });
         let audit = Audit {
             run,
@@ -327,7 +329,7 @@ impl Coverage {
     pub async fn finish(self, run: &Run<'_>, info: &mut SnapshotInfo) -> Scope {
         let of_gaps = self.predecessor().map(|last| fillers(gaps(info, &self.scope), last));
         let is_audited = self.needs_audit();
-        let Coverage { mut scope, mut earlier, .. } = self;
+        let Coverage { mut scope, mut earlier, last_run, fillers: readable, .. } = self;
         let mut all = BTreeSet::from_iter(
             std::mem::take(&mut scope.fillers).into_iter().chain(of_gaps.into_iter().flatten()),
         );
@@ -336,6 +338,10 @@ impl Coverage {
         }
         scope.fillers = all.into_iter().collect();
         scope.fillers.sort_by_key(|(_, time_ms)| *time_ms);
+        if let (Some(last), None) = (last_run, readable) {
+            scope.evidence.filler_volumes =
+                scope.fillers.iter().map(|filler| last.volumes_of(filler)).collect();
+        }
         if is_audited {
             scope.evidence.audited_since_ms.get_or_insert(info.time_ms);
         }

@@ -5,6 +5,7 @@ use crate::files::accounts::AccountNames;
 use crate::paths::{ancestors, is_within};
 use crate::pattern::Pattern;
 use farshore_core::__private::Lineage;
+use farshore_core::id::sum_parts;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +51,8 @@ pub(crate) struct Evidence {
     pub audited_since_ms: Option<u64>,
     /// Whether that was the job's first.
     pub is_from_start: bool,
+    /// A put-only key cannot read its fillers. So for each, in order, this has its [`Self::volumes_digest`].
+    pub filler_volumes: Vec<Option<u64>>,
 }
 
 /// Why a backup leaves out a path that is there, or may be. The numbers are stored.
@@ -106,6 +109,14 @@ impl Evidence {
     /// The id of the file system at a path, if it was recorded.
     pub fn volume_at(&self, path: &[u8]) -> Option<u64> {
         ancestors(path).find_map(|dir| self.volumes.get(dir).copied())
+    }
+
+    /// Stands for the file systems at and below a path, if they were recorded.
+    pub fn volumes_digest(&self, dir: &[u8]) -> Option<u64> {
+        let below =
+            Vec::from_iter(self.volumes.iter().filter(|(path, _)| *path != dir && is_within(path, dir)));
+        let all = super::nodes::encode(&(self.volume_at(dir), below));
+        (!self.volumes.is_empty()).then(|| u64::from_le_bytes(sum_parts(&[&all])))
     }
 
     pub fn has_volume_below(&self, dir: &[u8]) -> bool {
@@ -270,7 +281,8 @@ mod tests {
         let with_system = Scope::decode(&[&longer[..], b"later"].concat()).unwrap();
         assert_eq!((with_system.encode(), &*with_system.system.layout["lvm"]), (longer, "x"));
         let longest =
-            [&stored[..], b"\x00\x00\x01\x02/m\x07\x01\x02/u\x01\x02/w\x01\x02\x09\x01\x05\x01"].concat();
+            [&stored[..], b"\x00\x00\x01\x02/m\x07\x01\x02/u\x01\x02/w\x01\x02\x09\x01\x05\x01\x01\x01\x04"]
+                .concat();
         let with_evidence = Scope::decode(&[&longest[..], b"later"].concat()).unwrap();
         assert_eq!((with_evidence.encode(), with_evidence.evidence.volume_at(b"/m/x")), (longest, Some(7)));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);

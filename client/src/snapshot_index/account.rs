@@ -8,6 +8,7 @@ use super::remarks::{Remark, RemarkKind};
 use super::{Saved, source_of};
 use crate::error::Result;
 use crate::files::source::join;
+use crate::format::tree::is_same_node;
 use crate::format::{ChunkSource, Entry, Node};
 use crate::walk::{differences, entry_at};
 use crate::wording::shell_quoted;
@@ -26,8 +27,8 @@ pub(super) struct Account<'a> {
     pub trees: &'a Arc<dyn ChunkSource>,
     /// The top node of what is restored.
     pub restored: Option<ChunkId>,
-    /// A file is listed once, with its newest snapshot.
-    pub listed: BTreeSet<Vec<u8>>,
+    /// A file is listed once, with its newest snapshot. Its file system tells it from its namesakes.
+    pub listed: BTreeSet<(Vec<u8>, Option<u64>)>,
 }
 
 impl Account<'_> {
@@ -100,8 +101,8 @@ impl Account<'_> {
                 continue;
             }
             let Node::Dir { root } = saved.node else {
-                if is_unaccounted(layer, newer, &path, &saved, restored.as_ref())
-                    && self.listed.insert(path.clone())
+                if self.is_unaccounted(layer, newer, &path, &saved, restored.as_ref()).await?
+                    && self.listed.insert((path.clone(), layer.saved.scope.evidence.volume_at(&path)))
                 {
                     let size = if let Node::File { size, .. } = saved.node { size } else { 0 };
                     let amount = found.entry(outermost.unwrap_or(path)).or_default();
@@ -127,6 +128,31 @@ impl Account<'_> {
             );
         }
         Ok(())
+    }
+
+    async fn is_unaccounted(
+        &self,
+        layer: &Layer<'_>,
+        newer: &[&Layer<'_>],
+        path: &[u8],
+        saved: &Entry,
+        restored: Option<&Entry>,
+    ) -> Result<bool> {
+        if !matches!(saved.node, Node::File { .. } | Node::Symlink { .. }) {
+            return Ok(false);
+        }
+        // A backup that began before the entry was written cannot speak for it.
+        let is_too_early = |later: &Layer| {
+            let start_ms = later.saved.info().scan_start_ms as i64;
+            overlaps_in_time(later, layer) && saved.meta.ctime.as_ms() >= start_ms
+        };
+        let has_witness = newer.iter().any(|later| is_witness(later, layer, path) && !is_too_early(later));
+        let Some(restored) = restored else { return Ok(!has_witness) };
+        // A namesake on another file system is no new version.
+        if !has_witness && newer.iter().any(|later| !later.saved.is_on_same_volume(layer.saved, path)) {
+            return Ok(!is_same_node((&**self.trees, &saved.node), (&**self.trees, &restored.node)).await?);
+        }
+        Ok(restored.meta.ctime < saved.meta.ctime && newer.iter().any(|later| is_too_early(later)))
     }
 
     /// Whether a later backup has found a directory gone, and with it whatever its rules would have left out.
@@ -175,28 +201,6 @@ fn is_given_up(layer: &Layer, newer: &[&Layer], path: &[u8]) -> bool {
         (later.saved.is_rewrite_of(own) || is_successor(later) && later.excludes_by_pattern(path))
             && later.view(path) == View::Excluded
     })
-}
-
-fn is_unaccounted(
-    layer: &Layer,
-    newer: &[&Layer],
-    path: &[u8],
-    saved: &Entry,
-    restored: Option<&Entry>,
-) -> bool {
-    if !matches!(saved.node, Node::File { .. } | Node::Symlink { .. }) {
-        return false;
-    }
-    // A backup that began before the entry was written cannot speak for it.
-    let is_too_early = |later: &Layer| {
-        overlaps_in_time(later, layer) && saved.meta.ctime.as_ms() >= later.saved.info().scan_start_ms as i64
-    };
-    match restored {
-        Some(restored) => {
-            restored.meta.ctime < saved.meta.ctime && newer.iter().any(|later| is_too_early(later))
-        }
-        None => !newer.iter().any(|later| is_witness(later, layer, path) && !is_too_early(later)),
-    }
 }
 
 fn remark(layer: &Layer, path: &[u8], what: &str) -> Remark {

@@ -18,6 +18,7 @@ pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
 pub(super) struct RunFacts {
     pub will_report: bool,
     pub given_up: Option<SnapshotId>,
+    pub last_snapshot_ms: Option<u64>,
     /// Not a `PathBuf`, which JSON holds only if it is UTF-8.
     pub state_dir: OsString,
 }
@@ -30,6 +31,7 @@ pub fn inherited_run() -> JobRun {
     {
         run.will_report = facts.will_report;
         run.given_up = facts.given_up;
+        run.last_snapshot_ms = facts.last_snapshot_ms;
         run.state_dir = Some(facts.state_dir.into());
     }
     run

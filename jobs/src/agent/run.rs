@@ -215,6 +215,7 @@ impl Backup<'_> {
             self.run.log.add_cause("the snapshot has less redundancy than it should, until it is repaired");
         }
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
+            results.snapshot_ms = summary.snapshot_time_ms.or(results.snapshot_ms);
             if summary.collapsed {
                 results.collapsed = Some((self.runner.agent.clock.now_ms(), id.short()));
             }

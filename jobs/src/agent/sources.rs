@@ -25,6 +25,7 @@ const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or
 #[serde(default)]
 pub struct BackupSummary {
     pub snapshot_id: Option<String>,
+    pub(super) snapshot_time_ms: Option<u64>,
     pub collapsed: bool,
     pub(super) durability: Durability,
     pub(super) incomplete_paths: Vec<Gap>,

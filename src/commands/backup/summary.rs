@@ -47,6 +47,8 @@ pub struct Summary {
     backup_end: Time,
     /// The new snapshot; null if none was saved.
     snapshot_id: Option<Id>,
+    /// The time that the new snapshot records, in Unix milliseconds; null if none was saved.
+    snapshot_time_ms: Option<u64>,
     /// The snapshot's result, as `snapshots` shows it.
     #[schemars(extend("enum" = results()))]
     result: &'static str,
@@ -120,6 +122,7 @@ impl Outcome<'_> {
             backup_start: Time::from_ms(start_ms),
             backup_end: Time::from_ms(end_ms),
             snapshot_id: summary.snapshot.map(Id::new),
+            snapshot_time_ms: summary.snapshot.map(|_| info.time_ms),
             result: info.result().as_str(),
             unconfirmed: self.is_unconfirmed,
             incomplete_paths: self

@@ -24,7 +24,6 @@ pub struct Made {
 
 /// A file that a job has saved.
 struct Had {
-    ino: u64,
     version: u64,
     /// The settings that the user has changed since.
     changed: BTreeSet<Setting>,
@@ -33,8 +32,8 @@ struct Had {
 #[derive(Default)]
 pub struct Law {
     pub made: Vec<Made>,
-    /// By job and path.
-    had: BTreeMap<(String, String), Had>,
+    /// By job, path and inode. A file of the same name on another disk is another file.
+    had: BTreeMap<(String, String, u64), Had>,
     /// The paths that the user has given up for some job, or erased.
     given_up: BTreeSet<String>,
 }
@@ -47,14 +46,14 @@ impl Law {
     pub fn change(&mut self, job: &str, setting: Setting) {
         self.had
             .iter_mut()
-            .filter(|((own, _), _)| own == job)
+            .filter(|((own, ..), _)| own == job)
             .for_each(|(_, had)| _ = had.changed.insert(setting));
     }
 
     /// Takes a job and a path.
     pub fn give_up(&mut self, is_given_up: impl Fn(&str, &str) -> bool) {
-        let gone = self.had.extract_if(.., |(job, path), _| is_given_up(job, path));
-        self.given_up.extend(gone.map(|((_, path), _)| path));
+        let gone = self.had.extract_if(.., |(job, path, _), _| is_given_up(job, path));
+        self.given_up.extend(gone.map(|((_, path, _), _)| path));
     }
 
     pub fn erase(&mut self, paths: BTreeSet<String>) {
@@ -72,32 +71,33 @@ impl Law {
         lists: &Lists,
     ) {
         let Some(job) = &task.job else { return };
-        self.had.retain(|_, had| disks.is_alive(had.ino));
-        let is_decided = |((own, path), had): (&(String, String), &Had)| {
+        self.had.retain(|(.., ino), _| disks.is_alive(*ino));
+        let is_decided = |((own, path, _), had): (&(String, String, u64), &Had)| {
             let obstacles = task.obstacles(path, disks, lists);
             let is_decided = obstacles.contains(&Setting::Exclude) || !obstacles.is_disjoint(&had.changed);
             (own == job && is_decided).then(|| path.clone())
         };
         let decided = BTreeSet::from_iter(self.had.iter().filter_map(is_decided));
         self.give_up(|own, path| own == job && decided.contains(path));
-        for (_, path) in self.had.keys().filter(|(own, path)| own == job && !files.contains_key(path)) {
+        let is_saved = |path: &String, ino: &u64| files.get(path).is_some_and(|got| got.0 == *ino);
+        for (_, path, _) in self.had.keys().filter(|(own, path, ino)| own == job && !is_saved(path, ino)) {
             assert!(
                 covers(report.incomplete.iter().map(|gap| &gap.path), path),
                 "{path} has left job {job} in silence"
             );
         }
         for (path, (ino, version)) in files.clone() {
-            self.had.insert((job.clone(), path), Had { ino, version, changed: BTreeSet::new() });
+            self.had.insert((job.clone(), path, ino), Had { version, changed: BTreeSet::new() });
         }
     }
 
     /// Outcome 2: its last snapshot stays. So does each job's last good one.
     pub fn check_retention(&self, machine: &Machine, disks: &Disks) {
         let left = Vec::from_iter(self.made.iter().filter(|one| machine.has(one.id)));
-        for ((job, path), had) in self.had.iter().filter(|(_, had)| disks.is_alive(had.ino)) {
+        for ((job, path, ino), had) in self.had.iter().filter(|((.., ino), _)| disks.is_alive(*ino)) {
             let is_kept = left
                 .iter()
-                .any(|one| one.files.get(path).is_some_and(|(_, version)| *version >= had.version));
+                .any(|one| one.files.get(path).is_some_and(|got| got.0 == *ino && got.1 >= had.version));
             assert!(is_kept, "no snapshot has {path} as job {job} has saved it");
         }
         let last_good =
@@ -126,13 +126,8 @@ impl Law {
         );
         for one in &left {
             for (path, (ino, version)) in &one.files {
-                let is_restored = files.get(path).is_some_and(|got| got.0 != *ino || got.1 >= *version);
-                // A file of the same name on another disk counts as a new version.
-                let is_replaced = then().any(|new| {
-                    new.began_ms > one.began_ms && new.files.get(path).is_some_and(|got| got.0 != *ino)
-                });
-                let is_accounted =
-                    is_restored || is_replaced || !disks.is_alive(*ino) || self.given_up.contains(path);
+                let is_restored = files.get(path).is_some_and(|got| got.0 == *ino && got.1 >= *version);
+                let is_accounted = is_restored || !disks.is_alive(*ino) || self.given_up.contains(path);
                 assert!(
                     is_accounted || covers(faults.iter().map(|remark| &remark.path), path),
                     "{path} of {} is neither restored nor listed: {said:#?}",

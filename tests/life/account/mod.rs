@@ -83,7 +83,8 @@ impl Life {
     fn write(&mut self, path: &str, text: Option<&str>) {
         self.serial += 1;
         let ino = self.disks.get(path).map_or(self.serial, |file| file.ino);
-        let text = text.map_or(self.serial.to_string(), String::from);
+        // A file with equal contents on another disk would be a copy.
+        let text = text.map_or(self.serial.to_string(), |text| format!("{text}\n# {}", self.serial));
         let file = File { ino, version: self.serial, changed_ms: self.own_ms(), text };
         self.disks.files.insert((self.disks.volume_of(path), path.into()), file);
     }

@@ -61,7 +61,8 @@ impl Task {
             || (source.len()..path.len()).filter(|end| path.as_bytes()[*end] == b'/').map(|end| &path[..end]);
         let ignores = |dir: &str| {
             let file = disks.get(&format!("{dir}/{IGNORE_FILE}"));
-            file.is_some_and(|file| file.text == "*" || has_name(&path[dir.len()..], &file.text))
+            let pattern = file.and_then(|file| file.text.lines().next());
+            pattern.is_some_and(|pattern| pattern == "*" || has_name(&path[dir.len()..], pattern))
         };
         let all = [
             (Setting::ExcludeFile, is_named(lists.excluded)),

@@ -24,6 +24,8 @@ pub struct Results {
     pub since_ms: u64,
     /// When the last good or incomplete backup ended.
     pub saved_ms: Option<u64>,
+    /// The own time of the last snapshot, whatever its result.
+    pub snapshot_ms: Option<u64>,
     pub failure: Option<Failure>,
     pub drill_failure: Option<Failure>,
     pub gaps: Gaps,
