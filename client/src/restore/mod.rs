@@ -207,7 +207,9 @@ async fn restore(
         let uses: usize = plan.files.iter().map(|file| file.uses.len()).sum();
         writer.make_dirs(&mut plan, dry_run).await;
         let files = std::mem::take(&mut plan.files);
-        if !options.dry_run {
+        if dry_run {
+            writer.note_newer(&plan.before, &plan.after, overwrite).await;
+        } else {
             writer.before(std::mem::take(&mut plan.before), options.overwrite).await;
         }
         let files = writer.prepare(files, &reuse).await;

@@ -196,7 +196,7 @@ impl<'a> Writer<'a> {
             let link = if let Before::Symlink(_, target, _) = &step { Some(&target[..]) } else { None };
             if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = &step
                 && !self.keeps(overwrite, path, meta.mtime).await
-                && !self.make_way(path, None, link, meta).await
+                && !self.make_way(path, None, link, meta, false).await
             {
                 continue;
             }

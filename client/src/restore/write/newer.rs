@@ -3,6 +3,8 @@
 
 use super::Writer;
 use crate::files::{ExistingEntry, FileTime, Meta, RelPath};
+use crate::restore::plan::{After, Before};
+use crate::restore::reuse::Overwrite;
 use crate::wording::name_some;
 use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::host::{Compute, compute};
@@ -68,15 +70,34 @@ impl Writer<'_> {
         size: Option<u64>,
         link: Option<&[u8]>,
         saved: &Meta,
+        dry_run: bool,
     ) -> bool {
         if self.newer.is_none() || link.is_some() && self.link_at(path).await.as_deref() == link {
             return true;
         }
         match self.look(path).await {
             Ok(Some(existing)) if self.is_newer(path, &existing, size, saved).await => {
-                self.set_aside(path, &existing, saved, false).await
+                self.set_aside(path, &existing, saved, dry_run).await
             }
             _ => true,
+        }
+    }
+
+    /// Notes what the links and special files of a dry run would set aside.
+    pub async fn note_newer(&mut self, before: &[Before], after: &[After], overwrite: Overwrite) {
+        let special = before.iter().filter_map(|step| match step {
+            Before::Symlink(path, target, meta) => Some((path, None, Some(&target[..]), meta)),
+            Before::Special(path, _, meta) => Some((path, None, None, meta)),
+            Before::Dir(_) => None,
+        });
+        let links = after.iter().filter_map(|step| match step {
+            After::Link(_, path, meta, size) => Some((path, *size, None, meta)),
+            _ => None,
+        });
+        for (path, size, link, meta) in Vec::from_iter(special.chain(links)) {
+            if !self.keeps(overwrite, path, meta.mtime).await {
+                self.make_way(path, size, link, meta, true).await;
+            }
         }
     }
 
