@@ -6,7 +6,7 @@ use crate::args::Global;
 use crate::control::{announce, is_running};
 use crate::exit::Exit;
 use crate::file::JobsFile;
-use crate::input::profile;
+use crate::input::{profile, secret};
 use crate::install::identity::Identity;
 use crate::install::local::sheet;
 use crate::output::terminal::warn;
@@ -48,7 +48,15 @@ pub async fn adopt(file: &JobsFile, machine: &str, global: &Global) -> Result<()
         .filter(|former| former.installation.machine == machine);
     let (installations, last_ms) = match former {
         Some(former) => (former.line(), 0),
-        None => find(file, machine, first).await?,
+        None => match find(file, machine, first).await {
+            // The jobs' key may be put-only.
+            Err(_) if config.has_secret() && secret::is_given(global) => {
+                let own =
+                    Global { profile: first.profile.clone(), repo: first.repo.clone(), ..global.clone() };
+                find(file, machine, &own).await?
+            }
+            found => found?,
+        },
     };
     let leases =
         Vec::from_iter(config.jobs.iter().zip(&globals).map(|(job, global)| Lease::new(job, global)));
