@@ -85,8 +85,8 @@ impl Member {
     }
 
     /// Manual backups have no job, and form one series in each group.
-    fn series(&self) -> (Group, Option<u64>, Option<u64>) {
-        (self.candidate.group, self.lineage.job, self.owner)
+    fn series(&self) -> (Group, [Option<u64>; 3]) {
+        (self.candidate.group, [self.lineage.job, self.owner, self.lineage.chain])
     }
 }
 
@@ -270,6 +270,14 @@ mod tests {
         days[3].push(UNCONFIRMED);
         let expected = [(1, Hold::LastOfJob(BackupResult::Good)), (3, Hold::LastOfJob(BackupResult::Failed))];
         assert_eq!(holds(&days, 9), expected);
+    }
+
+    #[test]
+    fn a_new_chain_holds_the_end_of_the_old_one_and_what_that_needs() {
+        let end = Lineage { needs: vec![DAY_MS], ..by(7) };
+        let new = || Lineage { chain: Some(1), ..by(7) };
+        let days = [by(7), by(7), by(7), end, new(), new()].map(|made| made.tags().collect());
+        assert_eq!(holds(&days, 9), [(1, Hold::LastWith(None)), (3, Hold::LastOfJob(BackupResult::Good))]);
     }
 
     #[test]

@@ -187,20 +187,29 @@ fn a_put_only_job_accounts_for_its_files_without_the_cache() {
 #[test]
 #[ignore = "slow"]
 fn a_put_only_job_that_loses_its_list_keeps_the_snapshot_that_it_cannot_account_for() {
-    for (lost, remark) in [("jobs/agent/put-only", "thesis"), ("", "another installation")] {
+    let list = "jobs/agent/put-only";
+    for (lost, is_told, remark) in [
+        (&[list][..], true, "thesis"),
+        (&[list, "jobs/agent/agent.json", "jobs/agent/runs"], false, "thesis"),
+        (&[""], false, "another installation"),
+    ] {
         let home = Home::set_up(&STORES);
         home.write("source/thesis/text", "text");
         home.ok(&["key", "add", "--put-only", "--new-key-file=put.key"]);
         home.ok(&["schedule", "source", "--no-timer", "--git-ignore", "--key-file=put.key"]);
         home.ok(&["schedule", "run"]);
         home.write("source/.gitignore", "thesis");
-        fs::remove_dir_all(home.path(".local/state/farshore").join(lost)).unwrap();
-        for _ in 0..2 {
-            home.ok(&["schedule", "run"]);
+        assert!(home.text(&["schedule", "run"]).contains("no longer saved"));
+        for path in lost.iter().map(|name| home.path(".local/state/farshore").join(name)) {
+            fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
         }
+        assert_eq!(home.text(&["schedule", "run"]).contains("may have left it unnoticed"), is_told);
+        assert!(!home.text(&["schedule", "run"]).contains("incomplete"));
         home.ok(&["forget", "--keep-last=1"]);
-        assert_eq!(snapshots(&home), 2, "{lost}");
+        assert_eq!(snapshots(&home), 3, "{lost:?}");
         home.fails(&["restore", "--all", "--target=back"], 3, remark);
+        let machine = home.json(&["snapshots"])[0]["hostname"].as_str().unwrap().to_owned();
+        home.ok(&["schedule", "identity", "--same-as", &machine]);
     }
 }
 
@@ -211,6 +220,7 @@ fn a_newer_link_is_kept_too_and_delete_spares_what_was_kept() {
     home.back_up();
     fs::remove_file(home.path("source/file")).unwrap();
     std::os::unix::fs::symlink("elsewhere", home.path("source/file")).unwrap();
+    assert!(home.text(&["restore", "--all", "--target=/", "--dry-run"]).contains("(1) would be replaced"));
     home.ok(&["restore", "--all", "--target=/"]);
     home.ok(&["restore", "latest", "--target=/", "--delete"]);
     assert_eq!(fs::read_link(home.path("source/.farshore-newer/file")).unwrap().as_os_str(), "elsewhere");

@@ -44,6 +44,8 @@ pub(super) struct Coverage {
     mounted: BTreeSet<Vec<u8>>,
     merged_volumes: BTreeSet<u64>,
     is_copy: bool,
+    /// Whether a put-only key lacks the list of the job's last snapshot.
+    starts_chain: bool,
 }
 
 impl Coverage {
@@ -225,11 +227,14 @@ impl Coverage {
     ) {
         let rules = &run.options.rules;
         self.scope.evidence.rules = rules.fingerprints(&job_run.exclude_files);
+        let listed_ms = self.last_run.as_ref().map(|last| last.info.time_ms);
+        let is_outdated = job_run.last_snapshot_ms > listed_ms;
+        self.starts_chain = self.fillers.is_none() && (listed_ms.is_none() || is_outdated);
+        if self.starts_chain && is_outdated {
+            run.report.unaudited();
+        }
         let Some(last) = &self.last_run else {
             self.scope.evidence.is_from_start = self.fillers.is_some();
-            if self.fillers.is_none() {
-                self.scope.fillers.extend(job_run.last_snapshot_ms.map(|time_ms| (b"/".into(), time_ms)));
-            }
             return;
         };
         let was_withheld = PathMap::of(&last.scope.evidence.withheld);
@@ -329,7 +334,7 @@ impl Coverage {
     pub async fn finish(self, run: &Run<'_>, info: &mut SnapshotInfo) -> Scope {
         let of_gaps = self.predecessor().map(|last| fillers(gaps(info, &self.scope), last));
         let is_audited = self.needs_audit();
-        let Coverage { mut scope, mut earlier, last_run, fillers: readable, .. } = self;
+        let Coverage { mut scope, mut earlier, last_run, fillers: readable, starts_chain, .. } = self;
         let mut all = BTreeSet::from_iter(
             std::mem::take(&mut scope.fillers).into_iter().chain(of_gaps.into_iter().flatten()),
         );
@@ -338,6 +343,10 @@ impl Coverage {
         }
         scope.fillers = all.into_iter().collect();
         scope.fillers.sort_by_key(|(_, time_ms)| *time_ms);
+        scope.evidence.chain_ms = match &last_run {
+            _ if starts_chain => Some(info.time_ms),
+            last => last.as_ref().and_then(|last| last.scope.evidence.chain_ms),
+        };
         if let (Some(last), None) = (last_run, readable) {
             scope.evidence.filler_volumes =
                 scope.fillers.iter().map(|filler| last.volumes_of(filler)).collect();

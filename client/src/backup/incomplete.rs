@@ -27,6 +27,7 @@ pub(crate) struct IncompletePaths {
 pub(crate) struct Found {
     pub listed: Vec<IncompletePath>,
     pub accepted: u64,
+    pub is_unaudited: bool,
 }
 
 impl IncompletePaths {
@@ -36,6 +37,12 @@ impl IncompletePaths {
 
     pub fn found(&self) -> MutexGuard<'_, Found> {
         self.found.lock().expect("lock poisoned")
+    }
+
+    /// The listed paths, and whether the backup has lacked its job's last snapshot.
+    pub fn take(&self) -> (Vec<IncompletePath>, bool) {
+        let mut found = self.found();
+        (std::mem::take(&mut found.listed), found.is_unaudited)
     }
 
     pub(super) fn note(&self, path: &[u8], error: Option<&str>, is_left_out: bool) {

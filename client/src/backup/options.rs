@@ -94,7 +94,7 @@ pub struct JobRun {
     pub exclude_files: Vec<Vec<u8>>,
     /// Where a put-only key keeps its record of the job's last snapshot. A cache could be deleted.
     pub state_dir: Option<std::path::PathBuf>,
-    /// The own time of the job's last snapshot, which must stay if that record is lost.
+    /// The own time of the job's last snapshot, which shows whether that record is lost or outdated.
     pub last_snapshot_ms: Option<u64>,
 }
 

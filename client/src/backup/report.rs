@@ -191,6 +191,10 @@ impl Report {
         self.incomplete.iter().for_each(|paths| paths.note(path, Some(why), is_left_out));
         self.progress.event(Event::Problem { path, why });
     }
+    /// Records that the job has a snapshot for which this backup cannot account.
+    pub fn unaudited(&self) {
+        self.incomplete.iter().for_each(|paths| paths.found().is_unaudited = true);
+    }
     /// Takes the requested paths below which an entry vanished during the backup.
     pub fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {
         std::mem::take(&mut self.lock().shrunk)

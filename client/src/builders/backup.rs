@@ -111,6 +111,9 @@ pub struct BackupReport {
     /// Whether the snapshot is unconfirmed until its job reports a success.
     #[doc(hidden)]
     pub is_unconfirmed: bool,
+    /// Whether a put-only key has lacked the list of its job's last snapshot.
+    #[doc(hidden)]
+    pub is_unaudited: bool,
 }
 
 impl Backup {
@@ -370,20 +373,24 @@ impl Backup {
             accepted: &self.accepted,
             ..Extras::default()
         };
-        let report = |access: &Access, summary: Summary| BackupReport {
-            group: access
-                .whole()
-                .ok()
-                .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
-            is_unconfirmed: summary.snapshot.is_some()
-                && self.job_run.is_unconfirmed_at(self.client.catalogue()),
-            summary,
-            missing_sources: 0,
-            unsaved: BTreeMap::new(),
-            disks: Vec::new(),
-            freeze_error: None,
-            fs_snapshot_error: None,
-            incomplete: std::mem::take(&mut incomplete.found().listed),
+        let report = |access: &Access, summary: Summary| {
+            let (listed, is_unaudited) = incomplete.take();
+            BackupReport {
+                group: access
+                    .whole()
+                    .ok()
+                    .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
+                is_unconfirmed: summary.snapshot.is_some()
+                    && self.job_run.is_unconfirmed_at(self.client.catalogue()),
+                summary,
+                missing_sources: 0,
+                unsaved: BTreeMap::new(),
+                disks: Vec::new(),
+                freeze_error: None,
+                fs_snapshot_error: None,
+                incomplete: listed,
+                is_unaudited,
+            }
         };
         let is_local = self.disks.is_none() && self.source.is_none() && self.stream.is_none();
         if self.uses_snapshots

@@ -53,6 +53,8 @@ pub(crate) struct Evidence {
     pub is_from_start: bool,
     /// A put-only key cannot read its fillers. So for each, in order, this has its [`Self::volumes_digest`].
     pub filler_volumes: Vec<Option<u64>>,
+    /// The own time of the job's last run that had a put-only key and lacked the list of the run before it.
+    pub chain_ms: Option<u64>,
 }
 
 /// Why a backup leaves out a path that is there, or may be. The numbers are stored.
@@ -99,7 +101,7 @@ impl Rule {
             Rule::Own => "it now looks like one of Farshore's own stores",
             Rule::List => "it has left the list of paths",
             Rule::Link => "it has become a link to a place that the job does not save",
-            Rule::Volume => "another file system is there now, without it",
+            Rule::Volume => "it was on another file system than the one that is there now",
             Rule::Unknown => "it is still left out",
         }
     }
@@ -238,6 +240,7 @@ impl Scope {
         }
         lineage.recovered_ms = self.origin.recovered_ms;
         lineage.job = self.origin.job.as_ref().map(|(_, name)| Lineage::job_key(name));
+        lineage.chain = self.evidence.chain_ms.map(Lineage::truncate);
         lineage.needs = self.fillers.iter().map(|(_, time_ms)| *time_ms).collect();
         lineage.needs.sort_unstable();
         lineage.needs.dedup();
@@ -280,9 +283,11 @@ mod tests {
         let longer = [&stored[..], b"\x01\x01\x07\x02lp\x01\x03lvm\x01x"].concat();
         let with_system = Scope::decode(&[&longer[..], b"later"].concat()).unwrap();
         assert_eq!((with_system.encode(), &*with_system.system.layout["lvm"]), (longer, "x"));
-        let longest =
-            [&stored[..], b"\x00\x00\x01\x02/m\x07\x01\x02/u\x01\x02/w\x01\x02\x09\x01\x05\x01\x01\x01\x04"]
-                .concat();
+        let longest = [
+            &stored[..],
+            b"\x00\x00\x01\x02/m\x07\x01\x02/u\x01\x02/w\x01\x02\x09\x01\x05\x01\x01\x01\x04\x01\x03",
+        ]
+        .concat();
         let with_evidence = Scope::decode(&[&longest[..], b"later"].concat()).unwrap();
         assert_eq!((with_evidence.encode(), with_evidence.evidence.volume_at(b"/m/x")), (longest, Some(7)));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);

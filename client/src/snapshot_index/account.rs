@@ -97,7 +97,9 @@ impl Account<'_> {
         };
         let mut open = Vec::from_iter(saved.map(|saved| (top.to_vec(), saved, restored, None)));
         while let Some((path, saved, restored, outermost)) = open.pop() {
-            if layer.cause(&path) >= Some(Cause::Absent) || is_given_up(layer, newer, &path) {
+            // Stray files in the place of a disk count only once a job has missed them.
+            let is_stray = layer.cause(&path) == Some(Cause::Absent) && top == b"/";
+            if is_stray || layer.is_void(&path) || is_given_up(layer, newer, &path) {
                 continue;
             }
             let Node::Dir { root } = saved.node else {

@@ -14,6 +14,7 @@ const RECOVERED: u64 = 3;
 const JOB: u64 = 4;
 const CONTINUES: u64 = 5;
 const NEEDS: u64 = 6;
+const CHAIN: u64 = 7;
 
 /// The relations of one snapshot. Those of earlier releases have none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,6 +30,8 @@ pub struct Lineage {
     pub recovered_ms: u64,
     /// The [key](Self::job_key) of its job.
     pub job: Option<u64>,
+    /// Changes when a run cannot account for the job's last snapshot, which must then stay with all that it needs.
+    pub chain: Option<u64>,
     /// The own times of the snapshots that fill its gaps. Unlike ids, they survive a copy or a rewrite.
     pub needs: Vec<u64>,
 }
@@ -52,6 +55,7 @@ impl Lineage {
             (SINCE, seconds(self.since_ms)),
             (RECOVERED, seconds(self.recovered_ms)),
             (JOB, self.job),
+            (CHAIN, self.chain),
         ];
         let single = single.into_iter().filter_map(|(kind, value)| Some((kind, value?)));
         single
@@ -69,6 +73,7 @@ impl Lineage {
             since_ms: values(SINCE).next().unwrap_or(0) * 1_000,
             recovered_ms: values(RECOVERED).next().unwrap_or(0) * 1_000,
             job: values(JOB).next(),
+            chain: values(CHAIN).next(),
             needs: values(NEEDS).collect(),
         }
     }
@@ -80,7 +85,7 @@ fn split(tag: &TagHash) -> (u64, u64) {
 }
 
 pub(super) fn is_lineage(tag: &TagHash) -> bool {
-    (INSTALLATION..=NEEDS).contains(&split(tag).0)
+    (INSTALLATION..=CHAIN).contains(&split(tag).0)
 }
 
 /// For each snapshot, given with its own time, the installation that owns it today. One that went on backing

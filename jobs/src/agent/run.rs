@@ -24,6 +24,8 @@ use std::future::pending;
 use std::time::Duration;
 
 const COLLAPSED: &str = "its source has shrunk to less than half";
+const UNAUDITED: &str = "its put-only key lacks the list of the last run, so files may have left it unnoticed; the \
+    earlier snapshot stays, and `farshore restore --all --dry-run` with a full key compares them";
 /// How long maintenance may delay a `finally` hook that is not known to detach a store. It may have to restart
 /// a service.
 const MAINTENANCE_BEFORE_HOOK_MAX: Duration = Duration::from_secs(60);
@@ -231,6 +233,9 @@ impl Backup<'_> {
             results.gaps =
                 results.gaps.after(&summary.incomplete_paths, &job.paths, self.runner.agent.clock.now_ms());
             summary.freeze_error.iter().for_each(|why| results.gaps.add("freeze", why.clone()));
+            if summary.unaudited {
+                results.gaps.add("audit", UNAUDITED.into());
+            }
             if summary.incomplete_paths.len() >= LISTED_MAX {
                 // The others have no names here, so each doubling is a new problem.
                 let all = summary.files_unreadable.saturating_add(summary.files_inconsistent).max(1);

@@ -30,6 +30,7 @@ pub struct BackupSummary {
     pub(super) durability: Durability,
     pub(super) incomplete_paths: Vec<Gap>,
     pub unconfirmed: bool,
+    pub(super) unaudited: bool,
     pub files_inconsistent: u64,
     parent: Option<String>,
     sources_missing: u64,

@@ -161,6 +161,7 @@ async fn report(
         disks: &disks,
         incomplete: &incomplete,
         is_unconfirmed: saved.is_unconfirmed,
+        is_unaudited: saved.is_unaudited,
         group,
         freeze_error: freeze_error.as_deref(),
         policy,

@@ -24,6 +24,7 @@ pub struct Outcome<'a> {
     pub disks: &'a [DiskReport],
     pub incomplete: &'a [IncompletePath],
     pub is_unconfirmed: bool,
+    pub is_unaudited: bool,
     pub group: Option<[u8; 16]>,
     pub freeze_error: Option<&'a str>,
     pub policy: Policy,
@@ -54,6 +55,8 @@ pub struct Summary {
     result: &'static str,
     /// Whether a job has started this backup, and the result holds only if its run succeeds.
     unconfirmed: bool,
+    /// Whether a put-only key has lacked the list of its job's last snapshot, and cannot tell what has left the job.
+    unaudited: bool,
     /// The first thousand of the paths that make it incomplete.
     incomplete_paths: Vec<IncompleteJson>,
     /// The host name that it records.
@@ -125,6 +128,7 @@ impl Outcome<'_> {
             snapshot_time_ms: summary.snapshot.map(|_| info.time_ms),
             result: info.result().as_str(),
             unconfirmed: self.is_unconfirmed,
+            unaudited: self.is_unaudited,
             incomplete_paths: self
                 .incomplete
                 .iter()
