@@ -119,13 +119,18 @@ def guest_disk(source):
     (vault / "step").write_text("find /etc -type f -name '*.conf' | shuf -n 20 | xargs sed -i \"\\$a # $RANDOM\"")
     subprocess.run(["mkfs.ext4", "-q", "-L", "vault", "-d", vault, f"{vault}.img", "16M"], check=True, capture_output=True)
     subprocess.run(["mkfs.ext4", "-q", "-d", root, disk, "1G"], check=True, capture_output=True)
+    while True:
+        boot_guest(disk, f"{vault}.img")
+        yield
+
+
+def boot_guest(*drives):
+    root = ROOT / "target/system/root"
     command = [ROOT / "target/vm/bin/qemu-system-x86_64", "-nodefaults", "-nic", "none", "-display", "none", "-no-reboot"]
     command += ["-serial", "stdio", "-m", "1G", "-kernel", root / "vmlinuz", "-initrd", root / "initrd.img"]
     command += ["-append", "root=/dev/vda rw console=ttyS0 quiet mitigations=off", "-device", "virtio-rng-pci"]
-    command += [f for image in [disk, f"{vault}.img"] for f in ["-drive", f"file={image},format=raw,if=virtio"]]
-    while True:
-        assert b"STEP PASSED" in subprocess.check_output(command, stdin=subprocess.DEVNULL, timeout=600)
-        yield
+    command += [f for image in drives for f in ["-drive", f"file={image},format=raw,if=virtio"]]
+    assert b"STEP PASSED" in subprocess.check_output(command, stdin=subprocess.DEVNULL, timeout=600)
 
 
 def ext4_image(source):

@@ -19,6 +19,7 @@ from . import (
     local,
     nights,
     options,
+    patches,
     slow_source,
     small,
     terabyte,
@@ -47,7 +48,7 @@ SECTIONS = {
     "chunks": terabyte.report_chunks,
     "year": year.report,
     "nights": nights.report,
-    "patches": nights.report_costs,
+    "patches": patches.report,
     "vm": vm.report,
 }
 

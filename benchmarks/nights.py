@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import random
 import shutil
 import statistics
 import sys
@@ -11,10 +10,10 @@ import time
 from wan import say
 
 from . import changing
-from .markdown import mib, print_table, ratio
+from .markdown import print_table, ratio
 from .measure import verify_restore
 from .mock_s3 import CREDENTIALS, Server
-from .tools import Farshore, FarshoreUp, Restic
+from .tools import Farshore, Restic
 from .up import STORES, Up
 from .year import query, size
 
@@ -27,14 +26,6 @@ WORKLOADS = [
     (changing.pg_files, 62, []),
     (changing.ext4_image, 62, ["--image"]),
     (changing.guest_disk, 10, ["--image"]),
-]
-LARGE_BYTES = 512 << 20
-# Each with the share of the file that changes, the length of a write, and the flags of the backups.
-EDITS = [
-    ("a few blocks of an image", 0.0001, 4096, ["--image"]),
-    ("1 % in rows", 0.01, 256, []),
-    ("12 % in pages", 0.12, 8192, []),
-    ("everything", 1, 1 << 20, []),
 ]
 RESTIC_NIGHTS = 31
 RESTORED_NIGHTS = 20
@@ -112,47 +103,6 @@ def simulate(options, workload, nights, flags):
         "requests": f"{max(requests for _, requests in aged)} ÷ {fresh[1]}",
         "cache": f"{max(cache):.1%}",
     }
-
-
-def edit(path, rng, share, run_bytes):
-    """Overwrites that share of a file, in runs."""
-    with path.open("r+b") as file:
-        for at in rng.sample(range(LARGE_BYTES // run_bytes), int(LARGE_BYTES * share) // run_bytes):
-            file.seek(at * run_bytes)
-            file.write(rng.randbytes(run_bytes))
-
-
-def compare_costs(options, name, share, run_bytes, flags):
-    work = options.work / name
-    for directory in [work / "user", work / "patches", work / "whole"]:
-        directory.mkdir(parents=True)
-    path, rng = work / "user/file", random.Random(1)
-    with path.open("wb") as file:
-        for _ in range(LARGE_BYTES >> 20):
-            file.write(rng.randbytes(1 << 20))
-    with contextlib.ExitStack() as stack:
-        tools = [stack.enter_context(contextlib.closing(FarshoreUp(options.farshore, work / n))) for n in ["patches", "whole"]]
-        tools[1].env["FARSHORE_NO_CACHE"] = "1"
-        steps = []
-        for _ in range(6):
-            steps.append([tool.run("backup", *flags, path) for tool in tools])
-            edit(path, rng, share, run_bytes)
-        restores = [tool.restore(work / f"back{number}") for number, tool in enumerate(tools)]
-    shutil.rmtree(work)
-    later = [sum(step[tool].cpu_s for step in steps[2:]) for tool in range(2)]
-    return {
-        "change": name,
-        "second backup": ratio(*(sample.cpu_s for sample in steps[1])),
-        "later backups": ratio(*later),
-        "restore": ratio(*(sample.cpu_s for sample in restores)),
-        "backup, MiB": " ÷ ".join(mib(max(step[tool].peak_bytes for step in steps)) for tool in range(2)),
-        "restore, MiB": " ÷ ".join(mib(sample.peak_bytes) for sample in restores),
-    }
-
-
-def report_costs(options):
-    caption = "Processor time and the client's peak memory with patches, over those with `--no-cache`. 512 MiB of random data."
-    print_table("What patches cost", caption, [compare_costs(options, *case) for case in EDITS])
 
 
 def report(options):
