@@ -2,7 +2,8 @@
 #![expect(clippy::disallowed_methods, reason = "a build script writes what is built from it")]
 
 /// The files and messages that may gain fields. The other messages were released as exhaustive structs.
-const GROWING: [&str; 10] = [
+const GROWING: [&str; 11] = [
+    "members.proto",
     "rewrite.proto",
     "observer.proto",
     "history.proto",
@@ -22,7 +23,8 @@ struct Services;
 
 impl prost_build::ServiceGenerator for Services {
     fn generate(&mut self, service: prost_build::Service, code: &mut String) {
-        let has_defaults = matches!(service.name.as_str(), "Catalogue" | "Observer" | "History" | "Rewrite");
+        let has_defaults =
+            matches!(service.name.as_str(), "Catalogue" | "Observer" | "History" | "Rewrite" | "Members");
         let tonic = tonic_prost_build::configure().generate_default_stubs(has_defaults);
         tonic.service_generator().generate(service, code);
     }
@@ -41,6 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "farshore/v1/history.proto",
         "farshore/v1/observer.proto",
         "farshore/v1/rewrite.proto",
+        "farshore/v1/members.proto",
     ];
     let descriptors = protox::compile(files, ["."])?;
     // List every RPC, so that none can be added without an authorization rule.
@@ -65,7 +68,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .message_attribute(".farshore.v1.NodeFacts", "#[derive(Eq, Hash)]")
         // Shard bytes and opaque blobs stay `Bytes`: no copy between the socket and the disk.
         .bytes([".farshore.v1"])
-        .btree_map([".farshore.v1.ListStoreReply"])
+        .btree_map([
+            ".farshore.v1.ListStoreReply",
+            ".farshore.v1.ListMembersReply",
+            ".farshore.v1.ChangeMembersRequest",
+        ])
         .service_generator(Box::new(Services))
         .compile_fds(descriptors)?;
     Ok(())

@@ -226,6 +226,7 @@ pub mod __private {
     pub use crate::builders::{MachinePlan, RestoreStep};
     pub use crate::cache::blocks::{IndexName, IndexStore};
     pub use crate::client::last_good::GoodBackups;
+    pub use crate::client::members::{MemberList, trust_of_nodes};
     pub use crate::client::patches::with_indexes;
     pub use crate::client::purge::{forget_and_purge, kept_from_early_purge};
     pub use crate::drops::{Dropped, dropped_by, stricter_rules};

@@ -41,8 +41,10 @@ pub const LEVEL_DUPLICATES: u32 = 12;
 pub const LEVEL_LINEAGE: u32 = 13;
 /// A job's snapshot is unconfirmed until the job reports its success.
 pub const LEVEL_CONFIRMED_RUNS: u32 = 14;
+/// The catalogue holds the list of machines, operators and trusted CAs.
+pub const LEVEL_MEMBERS: u32 = 15;
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = LEVEL_CONFIRMED_RUNS;
+pub const FEATURE_LEVEL: u32 = LEVEL_MEMBERS;
 
 const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);
 const _: () = assert!(LEVEL_RECODE < LEVEL_MIGRATE && LEVEL_MIGRATE < LEVEL_KEYS);
@@ -50,4 +52,5 @@ const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_ADMIN_LO
 const _: () = assert!(LEVEL_ADMIN_LOCKS < LEVEL_PROVIDERS && LEVEL_PROVIDERS < LEVEL_LIVE_PARTS);
 const _: () = assert!(LEVEL_LIVE_PARTS < LEVEL_OPERATIONS && LEVEL_OPERATIONS < LEVEL_REWRITE);
 const _: () = assert!(LEVEL_REWRITE < LEVEL_DUPLICATES && LEVEL_DUPLICATES < LEVEL_LINEAGE);
-const _: () = assert!(LEVEL_LINEAGE < LEVEL_CONFIRMED_RUNS && LEVEL_CONFIRMED_RUNS <= FEATURE_LEVEL);
+const _: () = assert!(LEVEL_LINEAGE < LEVEL_CONFIRMED_RUNS && LEVEL_CONFIRMED_RUNS < LEVEL_MEMBERS);
+const _: () = assert!(LEVEL_MEMBERS <= FEATURE_LEVEL);

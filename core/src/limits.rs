@@ -56,6 +56,10 @@ pub const SIDE_TRANSFER_BYTES_MIN: u64 = 16 << 10;
 pub const DISK_THREADS_MAX: usize = 384;
 /// Largest catalogue command accepted for the Raft log.
 pub const COMMAND_BYTES_MAX: usize = 6 << 20;
+/// Largest list of members, which one reply holds. That is about 15,000 clients.
+pub const MEMBER_LIST_BYTES_MAX: usize = 5 << 20;
+/// Longest key of an entry in that list.
+pub const MEMBER_KEY_BYTES_MAX: usize = 128;
 /// Most rows returned by one page of any listing.
 pub const PAGE_ROWS_MAX: usize = 1_000;
 /// Most nodes a cluster lists.
@@ -806,7 +810,7 @@ const _: () = assert!(
 const _: () =
     assert!(SUM_PIECE_BYTES < MESSAGE_BYTES_MAX && SUM_PIECE_BYTES.is_multiple_of(SHARD_BLOCK_BYTES));
 const _: () = assert!(SNAPSHOT_SEALED_BYTES_MAX + SNAPSHOT_BITMAP_BYTES_MAX < COMMAND_BYTES_MAX);
-const _: () = assert!(COMMAND_BYTES_MAX < MESSAGE_BYTES_MAX);
+const _: () = assert!(MEMBER_LIST_BYTES_MAX < COMMAND_BYTES_MAX && COMMAND_BYTES_MAX < MESSAGE_BYTES_MAX);
 const _: () =
     assert!(SMALL_FILE_BYTES_MAX < WINDOW_SMALL_BYTES_MAX && WINDOW_SMALL_BYTES_MAX < WINDOW_BYTES_MAX);
 const _: () =

@@ -3,6 +3,8 @@
 //! Modules are listed top-down: each uses only those below it. This crate makes no decisions about
 //! backups or placement.
 
+mod members;
+
 pub mod shard_client;
 
 pub mod side_channel;
@@ -41,6 +43,14 @@ mod version;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::members::{members_client, members_server};
+    pub use crate::pki::order::{generation, key_id, newest_authority, next_authority};
+
+    /// The certificates that new connections use, without the key.
+    pub fn credentials_in_use(tls: &crate::tls::Tls) -> std::sync::Arc<crate::tls::Credentials> {
+        tls.public_credentials()
+    }
+
     pub mod version {
         pub use crate::version::{of_caller, of_program, set, with_commit};
     }

@@ -1,6 +1,8 @@
 //! The cluster's certificate authority (CA): generates keys and signs certificates. It does no I/O;
 //! the caller stores the results.
 
+pub(crate) mod order;
+
 use crate::tls::{Caller, any_node_name, identity_uri, node_name};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
@@ -150,9 +152,14 @@ pub struct Authority {
 impl Authority {
     /// Creates a CA with a new key.
     pub fn create(cluster: ClusterId, validity: Validity) -> Result<Self, PkiError> {
+        Self::of_generation(cluster, validity, 0)
+    }
+
+    fn of_generation(cluster: ClusterId, validity: Validity, generation: u32) -> Result<Self, PkiError> {
         let key = new_key()?;
         let mut params = authority_params(cluster)?;
         set_validity(&mut params, validity);
+        params.serial_number = order::serial_number(generation, &key);
         let cert_pem = params.self_signed(&key).map_err(issue)?.pem();
         let issuer = Issuer::new(params, key);
         let ends_ms = validity.not_after_ms;
@@ -196,10 +203,13 @@ impl Authority {
         }
         let mut params = authority_params(self.cluster)?;
         set_validity(&mut params, validity);
-        let own = params.self_signed(self.issuer.key()).map_err(issue)?.pem();
         let key = self.ca_key_pem();
-        let others = pem_blocks(&self.cert_pem).filter(|block| Authority::load(block, &key).is_err());
-        let trusted = others.fold(own, |all, block| format!("{all}{block}\n"));
+        let (own, others): (Vec<_>, Vec<_>) =
+            pem_blocks(&self.cert_pem).partition(|block| Authority::load(block, &key).is_ok());
+        let generation = own.into_iter().map(order::generation).max().unwrap_or(0);
+        params.serial_number = order::serial_number(generation, self.issuer.key());
+        let own = params.self_signed(self.issuer.key()).map_err(issue)?.pem();
+        let trusted = others.into_iter().fold(own, |all, block| format!("{all}{block}\n"));
         Authority::load(&trusted, &key)
     }
 

@@ -182,6 +182,10 @@ impl Tls {
         self.expiring_clients.list(self.clock.now_ms())
     }
 
+    pub(crate) fn public_credentials(&self) -> Arc<Credentials> {
+        self.configs().public
+    }
+
     fn configs(&self) -> Configs {
         self.configs.read().expect("lock poisoned").clone()
     }

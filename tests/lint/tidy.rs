@@ -56,15 +56,15 @@ const HOMES: [(&str, &[&str]); 37] = [
         "rustls",
         &[
             "proto/src/tls",
-            "proto/src/pki.rs",
+            "proto/src/pki",
             "bucket/src/failure.rs",
             "sim/src/unauthorised.rs",
             "fuzz/src/wire.rs",
         ],
     ),
     ("tokio_rustls", &["proto/src/tls.rs", "sim/src/unauthorised.rs"]),
-    ("webpki", &["proto/src/tls", "proto/src/pki.rs"]),
-    ("rcgen", &["proto/src/pki.rs", "fuzz/src/cluster/harness.rs"]),
+    ("webpki", &["proto/src/tls", "proto/src/pki"]),
+    ("rcgen", &["proto/src/pki", "fuzz/src/cluster/harness.rs"]),
     (
         "tonic",
         &[

@@ -9,6 +9,7 @@ mod history;
 mod keyless;
 mod keys;
 pub(crate) mod last_good;
+pub(crate) mod members;
 pub(crate) mod patches;
 pub(crate) mod purge;
 mod put_only;

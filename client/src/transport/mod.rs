@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub mod jobs;
 mod listing;
 pub mod live_parts;
+pub(crate) mod members;
 pub mod observer;
 mod operations;
 pub mod queries;

@@ -13,7 +13,7 @@ use super::event::Event;
 use super::record::SnapshotRecord;
 use crate::erasure::Scheme;
 use crate::id::{NodeId, PackNo, RepoId, SessionId, SnapshotId};
-use crate::level::{LEVEL_DUPLICATES, LEVEL_OPERATIONS, LEVEL_REWRITE};
+use crate::level::{LEVEL_DUPLICATES, LEVEL_MEMBERS, LEVEL_OPERATIONS, LEVEL_REWRITE};
 use crate::policy::Policy;
 use crate::topology::Region;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,9 @@ pub enum Operation {
     },
     /// Takes those chunks out of a `pack` that a fully redundant pack holds too.
     DropDuplicates { pack: PackNo },
+    /// Sets `entries` in the list of members, where an empty value removes one. With `versions`, the list must
+    /// have the first, and gets the second.
+    ChangeMembers { versions: Option<(u64, u64)>, entries: BTreeMap<String, String> },
 }
 
 /// How a snapshot changes a repository's past. Stored by position: only append variants.
@@ -81,13 +84,14 @@ impl Operation {
             | AdaptPolicy { .. } => LEVEL_OPERATIONS,
             CommitRevision { .. } => LEVEL_REWRITE,
             DropDuplicates { .. } => LEVEL_DUPLICATES,
+            ChangeMembers { .. } => LEVEL_MEMBERS,
         }
     }
 
     /// The right that a client needs. `None` for a decision of the leader, which is never forwarded.
     pub fn required_right(&self) -> Option<(Right, Reach)> {
         match self {
-            ConfirmTime { .. } => Some((Right::Operate, Reach::Cluster)),
+            ConfirmTime { .. } | ChangeMembers { .. } => Some((Right::Operate, Reach::Cluster)),
             UseDefaultPolicy { repo, .. } => Some((Right::Govern, Reach::Repo(*repo))),
             CommitRevision { snapshot, .. } => Some((Right::Govern, Reach::Repo(snapshot.repo))),
             Tick
@@ -112,6 +116,7 @@ impl Operation {
             | UseDefaultPolicy { .. }
             | AdaptPolicy { .. }
             | CommitRevision { .. } => true,
+            ChangeMembers { versions, .. } => versions.is_some(),
             Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => false,
         }
     }
@@ -137,6 +142,9 @@ impl Operation {
                 };
                 event.with("repo", &snapshot.repo).with("snapshot", &snapshot.id)
             }
+            ChangeMembers { versions, entries } => Event::new("change-members")
+                .with("version", &versions.as_ref()?.1)
+                .with("entries", &entries.len()),
             Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => return None,
         })
     }
@@ -157,6 +165,8 @@ pub enum OperationReply {
     SnapshotCommitted { committed_ms: u64, under_target: u32 },
     /// Refused until the `parts` at these positions of the live set's manifest are sent.
     PartsMissing { parts: Vec<u32> },
+    /// Refused: the list of members has another version than the expected one.
+    Outdated,
 }
 
 impl OperationReply {
@@ -166,7 +176,8 @@ impl OperationReply {
             OperationReply::Done | OperationReply::SnapshotCommitted { .. } => false,
             OperationReply::Refused(_)
             | OperationReply::TimeDiffers { .. }
-            | OperationReply::PartsMissing { .. } => true,
+            | OperationReply::PartsMissing { .. }
+            | OperationReply::Outdated => true,
         }
     }
 }

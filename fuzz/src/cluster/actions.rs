@@ -2,6 +2,7 @@
 
 use super::harness::{Harness, IDENTITIES, LOG_ENTRIES, OWNER, POLICY};
 use crate::runtime::{save, tree};
+use farshore_client::__private::{MemberList, trust_of_nodes};
 use farshore_client::check::{self, Subset};
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
@@ -52,6 +53,7 @@ pub enum Action {
     Recover,
     History,
     Rewrite,
+    Members,
 }
 
 impl Action {
@@ -84,6 +86,7 @@ impl Action {
                 Action::Relearn => harness.relearn().await,
                 Action::History => harness.history().await,
                 Action::Rewrite => harness.rewrite().await,
+                Action::Members => harness.list_members().await,
                 Action::Recover => harness.recover().await,
             }
         };
@@ -304,6 +307,13 @@ impl Harness {
         let ids = listed.into_iter().flat_map(|page| page.into_inner().shards).filter_map(|shard| shard.id);
         let _ = leader.read_headers(wire::ReadHeadersRequest { ids: ids.collect() }).await;
         Ok(())
+    }
+
+    async fn list_members(&self) -> Result<()> {
+        if let Some(list) = MemberList::read(&self.client).await? {
+            list.change(Some(list.version.saturating_add(1)), [("a".into(), "b".into())].into()).await?;
+        }
+        trust_of_nodes(&self.client).await.map(drop)
     }
 
     /// Destroys every catalogue replica and runs a recovery. The cluster is unusable afterwards.

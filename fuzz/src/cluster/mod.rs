@@ -93,6 +93,9 @@ const OF_CLIENTS: Calls = &[
     ("Rewrite/CompactAll", Action::Rewrite),
     ("Rewrite/FindRemnants", Action::Rewrite),
     ("Rewrite/CheckRemoval", Action::Retain),
+    ("Members/ListMembers", Action::Members),
+    ("Members/ChangeMembers", Action::Members),
+    ("Members/GetTrust", Action::Members),
 ];
 
 const OF_NODES: Calls = &[

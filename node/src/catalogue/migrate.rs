@@ -92,6 +92,8 @@ pub(crate) fn check_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -
         60 => check::<PolicySources>(key, version, payload),
         61 => check::<Dates>(key, version, payload),
         62 => check::<Duplicates>(key, version, payload),
+        63 => check::<Members>(key, version, payload),
+        64 => check::<MemberHeads>(key, version, payload),
         _ => Err(CatalogueError::BadRow { table, what: "no such table" }),
     }
 }

@@ -17,7 +17,7 @@ use farshore_core::id::{
     SnapshotId, StripeId, sum_parts,
 };
 use farshore_core::level::{
-    LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MIGRATE,
+    LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MEMBERS, LEVEL_MIGRATE,
     LEVEL_OPERATIONS, LEVEL_RECODE, LEVEL_REWRITE,
 };
 use farshore_core::policy::Policy;
@@ -162,12 +162,16 @@ tables! {
     Dates = 61, (RepoId, SnapshotId) => u64, since LEVEL_REWRITE;
     /// The locations of a chunk after that in [`Chunks`], in the order of their upload.
     Duplicates = 62, (RepoId, ChunkId) => Vec<ChunkRecord>, since LEVEL_DUPLICATES;
+    /// The entries of the list of members.
+    Members = 63, NameKey => String, since LEVEL_MEMBERS;
+    /// The version and the size of that list. No row: it is empty.
+    MemberHeads = 64, IntentKey => MemberHead, since LEVEL_MEMBERS;
 }
 
 /// Every table of the catalogue, ascending. Tables 16 to 31 belong to the Raft log.
-pub(crate) const TABLES: [Table; 46] = [
+pub(crate) const TABLES: [Table; 48] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44,
-    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62,
+    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64,
 ];
 
 /// Where a repository's durability policy comes from.
@@ -177,6 +181,15 @@ pub(crate) enum PolicySource {
     Chosen,
     /// It follows the topology. It began as `initial`, and was last adapted to `regions`.
     Default { initial: Policy, regions: BTreeSet<Region> },
+}
+
+/// The state of the list of members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MemberHead {
+    pub version: u64,
+    /// The checksum of the change that has made this version, by which its retry is recognised.
+    pub last_change: [u8; 16],
+    pub bytes: u64,
 }
 
 /// The state hash and the log index it applies to.

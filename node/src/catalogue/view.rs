@@ -546,6 +546,12 @@ impl View {
         let named = |(key, grants): (NameKey, Grants)| Some((key.0.parse().ok()?, grants));
         Ok(rows.into_iter().filter_map(named).collect())
     }
+    /// The version and the entries of the list of members.
+    pub(crate) fn members(&self) -> Result<(u64, BTreeMap<String, String>), CatalogueError> {
+        let version = self.get::<MemberHeads>(&IntentKey)?.unwrap_or_default().version;
+        let rows = self.scan::<Members>(&Span::all(), self.state.rows_of(Members::TABLE) as usize)?;
+        Ok((version, rows.into_iter().map(|(key, value)| (key.0, value)).collect()))
+    }
     /// Every job, by repository and name.
     pub fn jobs(&self) -> Result<Vec<(RepoId, JobRecord)>, CatalogueError> {
         let mut jobs = Vec::new();

@@ -84,6 +84,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let mut rewrite = channel::rewrite(connection.clone());
     let mut erasure = wire::ErasureRequest::default();
     erasure.repo = raw(world.repo.as_bytes());
+    let mut members = farshore_proto::__private::members_client(connection.clone());
     let mut history = channel::history(connection.clone());
     let mut shards = channel::shards(connection.clone());
     let mut access = channel::access(connection);
@@ -226,6 +227,11 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             request.commit = Some(snapshot(world.repo, &[]));
             refused(rewrite.commit_revision(request).await)
         }
+        "Members/ListMembers" => refused(members.list_members(wire::ListMembersRequest::default()).await),
+        "Members/ChangeMembers" => {
+            refused(members.change_members(wire::ChangeMembersRequest::default()).await)
+        }
+        "Members/GetTrust" => refused(members.get_trust(wire::GetTrustRequest::default()).await),
         "Rewrite/CompactAll" => refused(rewrite.compact_all(erasure).await),
         "Rewrite/FindRemnants" => refused(rewrite.find_remnants(erasure).await),
         "Observer/GetFacts" => refused(observer.get_facts(wire::GetFactsRequest::default()).await),

@@ -7,6 +7,7 @@ use farshore_core::host::{Entropy, WallClock, random, real};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_node::raft::voters::choose_voters;
+use farshore_proto::__private::next_authority;
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::profile::Profile;
 use serde::{Deserialize, Serialize};
@@ -78,7 +79,7 @@ pub fn write_members(
 
 /// Creates a CA in `dir/pki`. The CA certificates in `older` stay trusted.
 pub fn write_authority(dir: &Path, cluster: ClusterId, older: &str) -> Result<Authority, Error> {
-    let new = Authority::create(cluster, validity()).map_err(Error::failure)?;
+    let new = next_authority(cluster, validity(), older).map_err(Error::failure)?;
     let pki = dir.join("pki");
     let trusted = format!("{}{older}", new.ca_cert_pem());
     let key = new.ca_key_pem();

@@ -6,6 +6,8 @@
 
 mod operations;
 
+mod members;
+
 mod revisions;
 
 mod sessions;

@@ -4,7 +4,7 @@ use super::super::error::CatalogueError;
 use super::super::grants;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Stop, audit, level, locations, policies, revisions, time};
+use super::{Stop, audit, level, locations, members, policies, revisions, time};
 use farshore_core::catalogue::{Actor, Operation, OperationReply, Refusal};
 
 impl Tx {
@@ -54,6 +54,7 @@ fn dispatch(tx: &mut Tx, actor: &Actor, operation: &Operation) -> Result<Operati
             return revisions::commit(tx, *session, snapshot, *checkpoint, *revision);
         }
         Operation::DropDuplicates { pack } => locations::drop_duplicates(tx, *pack)?,
+        Operation::ChangeMembers { versions, entries } => return members::change(tx, *versions, entries),
         // Skipping it would make this replica diverge from those that have the handler.
         _ => return Err(CatalogueError::Torn("an operation has no handler").into()),
     }

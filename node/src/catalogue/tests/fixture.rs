@@ -275,6 +275,12 @@ fn every_table_has_a_fixture_of_its_rows() {
     let mut clock = crate::catalogue::clock::Clock::default();
     clock.advance(1 << 40);
     clock.recovered = Some((7, 300));
+    book.row::<Members>("member", &NameKey("clients/a".into()), &"b".into());
+    book.row::<MemberHeads>(
+        "member head",
+        &IntentKey,
+        &MemberHead { version: 300, last_change: [1; 16], bytes: 2 },
+    );
     book.row::<Clocks>("clock", &IntentKey, &clock);
     book.row::<Graces>("used grace", &IntentKey, &[(NODE, 300)].into());
     book.row::<PolicySources>("chosen policy", &REPO, &PolicySource::Chosen);
@@ -571,6 +577,7 @@ fn operations() -> Vec<Operation> {
         revise(Revision::Dated { date_ms: 300, forget: Some(SNAPSHOT) }),
         revise(Revision::InPlace { expected: [7; 32] }),
         Operation::DropDuplicates { pack: PackNo(300) },
+        Operation::ChangeMembers { versions: Some((0, 300)), entries: [("a".into(), "b".into())].into() },
     ]
 }
 
@@ -597,6 +604,7 @@ fn every_operation_has_a_fixture_and_a_handler() {
         OperationReply::TimeDiffers { catalogue_ms: 300 },
         OperationReply::SnapshotCommitted { committed_ms: 300, under_target: 2 },
         OperationReply::PartsMissing { parts: vec![1] },
+        OperationReply::Outdated,
     ];
     let mut variants = operations();
     variants.dedup_by_key(|operation| std::mem::discriminant(operation));

@@ -274,3 +274,24 @@ fn a_later_upload_replaces_a_chunk_only_if_its_first_pack_is_lost() {
         assert_eq!(bench.view().has_duplicates(), holder.is_none());
     }
 }
+
+#[test]
+fn of_two_changes_to_one_version_of_the_members_one_wins() {
+    let bench = Bench::new(vec![]);
+    let change = |versions, key: &str, value: &str| {
+        bench.operate(
+            &ACTOR,
+            Operation::ChangeMembers { versions, entries: [(key.into(), value.into())].into() },
+        )
+    };
+    assert_eq!(change(Some((0, 1)), "ann", "1"), OperationReply::Done);
+    assert_eq!(change(Some((0, 1)), "bob", "1"), OperationReply::Outdated);
+    assert_eq!(change(None, "fact", "1"), OperationReply::Done);
+    assert_eq!(change(Some((0, 1)), "ann", "1"), OperationReply::Done, "a retry is no conflict");
+    assert_eq!(change(Some((1, 7)), "ann", ""), OperationReply::Done);
+    let huge = "x".repeat(farshore_core::limits::MEMBER_LIST_BYTES_MAX);
+    for refused in [change(Some((7, 7)), "a", "1"), change(None, "", "1"), change(Some((7, 8)), "a", &huge)] {
+        assert!(matches!(refused, OperationReply::Refused(Refusal::Malformed(_))));
+    }
+    assert_eq!(bench.view().members().unwrap(), (7, [("fact".into(), "1".into())].into()));
+}

@@ -1,0 +1,29 @@
+//! Calls the Members service.
+
+use super::rpc::rpc;
+use super::topology::Operator;
+use crate::error::Result;
+use farshore_core::id::NodeId;
+use farshore_core::limits::CATALOGUE_CALL_MS;
+use farshore_proto::__private::members_client as members;
+use farshore_proto::peers::Peers;
+use farshore_proto::wire::{ChangeMembersRequest, GetTrustReply, GetTrustRequest, ListMembersRequest};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+impl Operator {
+    pub(crate) async fn members(&self) -> Result<(u64, BTreeMap<String, String>)> {
+        let reply = rpc!(self, Short, members.list_members, ListMembersRequest::default()).await?;
+        Ok((reply.version, reply.entries))
+    }
+
+    pub(crate) async fn change_members(&self, request: ChangeMembersRequest) -> Result<bool> {
+        Ok(!rpc!(self, Short, members.change_members, request).await?.is_outdated)
+    }
+}
+
+pub(crate) async fn get_trust(peers: &Peers, node: NodeId) -> Option<GetTrustReply> {
+    let mut client = members(peers.channel(node)?);
+    let call = client.get_trust(GetTrustRequest::default());
+    Some(tokio::time::timeout(Duration::from_millis(CATALOGUE_CALL_MS), call).await.ok()?.ok()?.into_inner())
+}
