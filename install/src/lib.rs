@@ -48,10 +48,10 @@ pub mod __private {
     }
     #[cfg(unix)]
     pub mod machines {
-        pub use crate::machines::{clients, is_meant, remote, setup, trust};
+        pub use crate::machines::{clients, is_meant, list, lockout, remote, setup, trust};
     }
     pub mod membership {
-        pub use crate::membership::{grants, growth, invitation, joining, topology};
+        pub use crate::membership::{enrolments, grants, growth, invitation, joining, topology};
     }
     pub mod node {
         pub use crate::node::*;

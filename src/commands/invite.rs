@@ -5,7 +5,9 @@ use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
 use crate::input::{profile, secret};
 use crate::install::local::sheet;
-use crate::install::machines::clients::{Newcomer, Registry};
+use crate::install::machines::clients::{Namesake, Newcomer, Registry};
+use crate::install::machines::list::is_listed;
+use crate::install::membership::enrolments::Enrolment;
 use crate::install::membership::invitation::{self, Invitation, Welcome, endpoints, refuse_revoked};
 use crate::install::ssh::Login;
 use crate::monitor::http::is_loopback;
@@ -37,14 +39,22 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         .map(str::parse::<Login>)
         .transpose()
         .map_err(|why| Exit::failure(format!("--ssh: {why}")))?;
-    // A client's code needs no SSH.
-    let mut registry = match login.is_some() || args.operator {
-        true => Some(Registry::open(&dir, global).await?),
-        false => None,
-    };
+    // A client's code needs no SSH, unless another machine may have the name.
+    let needs_ssh = login.is_some() || args.operator || Box::pin(is_listed(&dir, name, global)).await?;
+    let mut registry = if needs_ssh { Some(Registry::open(&dir, global).await?) } else { None };
     let client = profile::connect(global).await?;
     refuse_revoked(&client, name).await?;
     refuse_taken(&client, args, global).await?;
+    let has_jobs = client.operator()?.jobs(None).await?.iter().any(|known| known.repo_name == name.as_str());
+    if let Some(registry) = &registry {
+        Box::pin(refuse_namesake(registry, login.as_ref(), has_jobs, args, global)).await?;
+    }
+    if has_jobs && registry.as_ref().is_none_or(|registry| !registry.roster.clients.contains_key(name)) {
+        warn(
+            global,
+            &format!("if another machine has joined as {name} before, a new CA will lock that one out"),
+        );
+    }
     let way = match &login {
         Some(login) => {
             let is_for_here = is_loopback(&format!("{}:22", login.host));
@@ -53,26 +63,18 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         }
         None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
     };
-    if let (Some(registry), Way::Ssh(newcomer, authority)) = (&registry, &way)
-        && client.operator()?.jobs(None).await?.iter().any(|known| known.repo_name == name.as_str())
-        && registry.changes_user(name, newcomer, args.sudo, authority.cluster()).await
-    {
-        return Err(Exit::failure(format!(
-            "another user of that machine has the jobs of {name}. Give --sudo as at its last invitation, or first \
-             run `farshore schedule remove JOB` as that user, or choose another name"
-        )));
-    }
     if let Some(registry) = registry.as_mut()
         && args.operator
     {
         Box::pin(appoint(way, registry, &client, args, global)).await?;
     } else {
-        let next = next_step(&way, args);
-        Box::pin(admit(way, &client, args, global)).await?;
-        if let Some((registry, login)) = registry.as_mut().zip(login) {
-            registry.add_client(name, &login, args.sudo);
-            registry.save().await.unwrap_or_else(|exit| warn(global, &exit.message));
-        }
+        let next = next_step(&way, has_jobs, args);
+        let list = async || {
+            let Some(registry) = registry.as_mut() else { return Ok(()) };
+            registry.set_client(name, login, args.sudo);
+            registry.save().await
+        };
+        Box::pin(admit(way, &client, list, args, global)).await?;
         sheet::update(global).await;
         print!("{next}");
     }
@@ -82,17 +84,48 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
     Ok(exit::OK)
 }
 
-fn next_step(way: &Way<'_>, args: &InviteMachineArgs) -> String {
+/// A name belongs to one machine, because renewals reach only one.
+async fn refuse_namesake(
+    registry: &Registry<'_>,
+    login: Option<&Login>,
+    has_jobs: bool,
+    args: &InviteMachineArgs,
+    global: &Global,
+) -> Result<(), Exit> {
+    let name = &args.name;
+    match registry.find_namesake(name, login, args.sudo).await {
+        Namesake::OtherUser if has_jobs && !args.replace => Err(Exit::failure(format!(
+            "another user of that machine has the jobs of {name}. Give --sudo as at its last invitation, or first \
+             run `farshore schedule remove JOB` as that user, or choose another name"
+        ))),
+        Namesake::Alive(login) if !args.replace => Err(Exit::failure(format!(
+            "{name} is the client at {login}, which still answers. Choose another name, or add --replace to move \
+             the name; a new CA then locks that machine out"
+        ))),
+        Namesake::Alive(login) | Namesake::Silent(login) => {
+            warn(
+                global,
+                &format!("{name} at {login} gets no further updates, and a new CA will lock it out"),
+            );
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn next_step(way: &Way<'_>, has_jobs: bool, args: &InviteMachineArgs) -> String {
     let Way::Ssh(newcomer, _) = way else { return String::new() };
     let limit = match newcomer.is_root() {
         true => "",
         false => "Its backups have only the files that this user can read. For all, invite it with --sudo.\n",
     };
     let sudo = if args.sudo { "sudo " } else { "" };
-    format!(
-        "{limit}Next, on that machine:\n  {sudo}{} schedule PATH --at daily --keep-daily 7\n",
-        newcomer.program()
-    )
+    let (which, arguments) = if has_jobs {
+        (", if it has lost its jobs", "recover")
+    } else {
+        ("", "PATH --at daily --keep-daily 7")
+    };
+    format!("{limit}Next, on that machine{which}:\n  {sudo}{} schedule {arguments}\n", newcomer.program())
 }
 
 async fn appoint(
@@ -107,9 +140,11 @@ async fn appoint(
         Way::Code(invitation) => &invitation.authority,
         Way::Ssh(newcomer, authority) => newcomer.check_operator(authority).await.map(|()| &*authority)?,
     };
+    let endpoints = endpoints(client).await?;
+    let enrolment = Enrolment::new(authority, &endpoints);
     let welcome = Welcome {
         operator: Some(registry.appointment(name, authority).await?),
-        endpoints: endpoints(client).await?.lines().map(String::from).collect(),
+        endpoints: endpoints.lines().map(String::from).collect(),
         repository: profile::repo_name(global)?.into(),
         key: Vec::new(),
     };
@@ -129,22 +164,35 @@ async fn appoint(
             newcomer.enrol(name, &authority, validity, welcome, global).await?;
         }
     }
+    enrolment.record(client, name, global).await;
     println!(
         "{name} is an operator, and has the CA key. Give them the passphrase, and SSH access to the machines."
     );
     Ok(())
 }
 
-async fn admit(way: Way<'_>, client: &Client, args: &InviteMachineArgs, global: &Global) -> Result<(), Exit> {
+/// `list` puts the machine on the roster. With SSH that comes first, so that of two operators only one goes on.
+async fn admit(
+    way: Way<'_>,
+    client: &Client,
+    list: impl AsyncFnOnce() -> Result<(), Exit>,
+    args: &InviteMachineArgs,
+    global: &Global,
+) -> Result<(), Exit> {
     let name = &args.name;
     let repository = open_or_create(client, name, global).await?;
-    let endpoints = endpoints(client).await?.lines().map(String::from).collect();
+    let endpoints = endpoints(client).await?;
+    let (Way::Code(Invitation { authority, .. }) | Way::Ssh(_, authority)) = &way;
+    let enrolment = Enrolment::new(authority, &endpoints);
+    let endpoints = endpoints.lines().map(String::from).collect();
     let (secret, key) = Secret::new_key_file(&OsEntropy);
     let note = secret::note(None, Some(name.to_string()));
     let slot = repository.add_key(&NewKey { secret, kdf: KdfParams::default(), note }).await?;
     let welcome = Welcome { endpoints, repository: name.to_string(), key: key.to_vec(), operator: None };
-    let grant =
-        async || Ok::<_, Exit>(client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?);
+    let grant = async || {
+        client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?;
+        list().await
+    };
     match way {
         Way::Code(invitation) => {
             if let Err(exit) = wait_for_guest(invitation, name, &welcome).await {
@@ -161,6 +209,7 @@ async fn admit(way: Way<'_>, client: &Client, args: &InviteMachineArgs, global: 
             newcomer.enrol(name, &authority, validity, welcome, global).await?;
         }
     }
+    enrolment.record(client, name, global).await;
     println!(
         "{name} has joined. It can use the repository {name}, and no other. Your passphrase opens that too:\n  \
          farshore -r {name} snapshots"

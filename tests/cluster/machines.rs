@@ -1,6 +1,7 @@
 //! Other machines, reached through a stand-in for `ssh`. Real hosts are in `tests/systemd/machines.py`.
 
-use crate::harness::{Dev, farshore, succeed, temp_dir};
+use crate::harness::{Dev, farshore, succeed, temp_dir, wait_for};
+use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -12,12 +13,13 @@ echo "$*" >>"$here/log"
 case "$*" in -G*) exit ;; *gone*) exit 255 ;; *root*) echo 'Please login as the user "ubuntu"'; exit 142 ;; esac
 for command; do :; done
 printf 'Welcome!\nLast login: today'
-exec env -i HOME="$here/home" PATH="$here:/usr/bin:/bin" sh -c "$command"
+case "$*" in *127.0.0.2*) home=other ;; *) home=home ;; esac
+exec env -i HOME="$here/$home" PATH="$here:/usr/bin:/bin" sh -c "$command"
 "#;
 
 fn with_ssh(work: &Path, args: &[&str]) -> Command {
     if !work.join("ssh").exists() {
-        fs::create_dir(work.join("home")).unwrap();
+        ["home", "other"].iter().for_each(|name| fs::create_dir(work.join(name)).unwrap());
         // A file that this process has had open for writing may be busy.
         succeed(
             Command::new("sh").args(["-c", r#"printf %s "$0" >ssh; chmod +x ssh"#, SSH]).current_dir(work),
@@ -54,7 +56,7 @@ fn a_client_is_invited_listed_and_renewed_through_ssh() {
 
     succeed(with_ssh(work, &["cluster", "renew"]).envs(dev.env()));
     back_up();
-    crate::harness::wait_for("every node has seen the new certificate", || {
+    wait_for("every node has seen the new certificate", || {
         back_up();
         !dev.ok(&["status"]).contains(warning)
     });
@@ -117,6 +119,47 @@ fn a_client_needs_no_further_role_is_watched_and_is_offboarded() {
         !status()["problems"].to_string().contains("web")
             && dev.ok(&["-r", "web", "snapshots"]).contains("2 snapshots")
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn operators_share_one_list_and_only_the_newest_ca_stays() {
+    let work = temp_dir();
+    let work = work.path();
+    let dev = Dev::start(&work.join("ann"));
+    dev.init();
+    fs::create_dir_all(work.join("bob")).unwrap();
+    succeed(Command::new("cp").args(["-r", "ann/pki", "ann/profile.toml", "bob"]).current_dir(work));
+    let run = |operator: &str, line: &str| {
+        let mut command = with_ssh(work, &Vec::from_iter(line.split(' ')));
+        let output = command.arg("--dir").arg(work.join(operator)).envs(dev.env()).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let expect = |operator, line, code, text| {
+        let (found, said) = run(operator, line);
+        assert!(found == code && said.contains(text), "{line}: {found}: {said}");
+    };
+    let reload =
+        || dev.nodes().iter().for_each(|node| dev.signal(node["name"].as_str().unwrap(), Signal::HUP));
+    expect("ann", "invite web --ssh me@localhost", 0, "has joined");
+    expect("bob", "invite web --ssh me@127.0.0.2", 1, "--replace");
+    expect("bob", "invite web --ssh me@127.0.0.2 --replace", 0, "will lock it out");
+    expect("ann", "invite web --ssh me@127.0.0.2", 0, "has joined");
+
+    dev.ok(&["cluster", "grant", "coded", "audit"]);
+    expect("ann", "cluster renew --authority", 0, "Updated through SSH: web");
+    reload();
+    expect("bob", "cluster renew", 0, "valid until");
+    expect("bob", "cluster renew --forget-old --accept-lockout", 1, "not known to be the newest");
+    expect("ann", "cluster renew", 0, "valid until");
+    reload();
+    expect("ann", "cluster renew --forget-old", 1, "would lock out coded.");
+    expect("ann", "cluster renew --forget-old --accept-lockout", 0, "until invited again: coded");
+    reload();
+    wait_for("every node was seen", || {
+        run("ann", "cluster renew --forget-old").1.contains("Only the new CA")
+    });
+    succeed(with_ssh(work, &["snapshots"]).env_clear().env("HOME", work.join("other")));
 }
 
 #[test]

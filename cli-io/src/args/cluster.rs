@@ -436,6 +436,9 @@ pub struct RenewArgs {
     /// Stop trusting the old CA
     #[arg(long, conflicts_with = "authority")]
     pub forget_old: bool,
+    /// Go on although a new CA locks out the machines that were named
+    #[arg(long, conflicts_with = "authority")]
+    pub accept_lockout: bool,
 }
 
 #[derive(Args, Debug)]

@@ -17,6 +17,9 @@ pub struct InviteMachineArgs {
     /// Make a second operator, who gets the CA key and can run `setup` and `invite`
     #[arg(long)]
     pub operator: bool,
+    /// Move the name to this machine, although the one that has it still answers
+    #[arg(long, conflicts_with = "operator")]
+    pub replace: bool,
     /// Directory of the cluster's CA key [default: that of the profile]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

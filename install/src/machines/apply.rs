@@ -3,8 +3,8 @@
 use super::plan::{Addition, Member, Plan};
 use super::remote::Request;
 use super::survey::Survey;
-use super::{clients, connect, restart, sync, trust};
-use crate::args::{Global, SetupArgs};
+use super::{clients, confirm, connect, list, lockout, restart, sync, trust};
+use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::local::sheet;
 use crate::node::bucket;
@@ -32,6 +32,8 @@ const POLL: Duration = Duration::from_secs(1);
 const VOTERS_WAIT: Duration = Duration::from_secs(60);
 /// Polls in a row without repair work, after which a removal is stuck.
 const STUCK_POLLS: u32 = 120;
+/// Polls after which a removal says again what it waits for.
+const REPORT_POLLS: u64 = 60;
 
 /// Returns an error to end with if a change of all machines has missed some.
 pub(super) async fn run(
@@ -40,9 +42,10 @@ pub(super) async fn run(
     plan: Plan,
     survey: &mut Survey<'_>,
     args: &SetupArgs,
-    global: &Global,
+    flags: &MachinesArgs,
 ) -> Result<Option<Exit>, Exit> {
-    record(dir, roster, &plan, |member| !member.has_moved())?;
+    let global = survey.global;
+    record(dir, roster, &plan, |member| !member.has_moved(), global).await?;
     if !dir.join("profile.toml").exists() && !roster.is_founded {
         let authority = setup::write_authority(dir, ClusterId(random(&OsEntropy)), "")?;
         let endpoints = plan.additions.iter().map(|new| new.advertise.clone()).collect();
@@ -52,8 +55,9 @@ pub(super) async fn run(
         trust::update_node(dir, &member.installed, survey.session(&member.address.login)?).await?;
     }
     restart::all(dir, &plan, survey).await?;
-    record(dir, roster, &plan, |_| true)?;
+    record(dir, roster, &plan, |_| true, global).await?;
     if !plan.additions.is_empty() {
+        Box::pin(lockout::warn_of_distrust(dir, roster, global)).await?;
         for name in trust::update_clients(dir, roster, global).await? {
             warn(
                 global,
@@ -69,6 +73,12 @@ pub(super) async fn run(
         wait_for_voters(&client, global).await?;
     }
     test_notifications(roster, &plan, survey, !args.notify.is_empty()).await?;
+    if !plan.removals.is_empty() || plan.members.iter().any(Member::has_moved) {
+        let is_stranding = clients::redirect(dir, roster, &client, &plan.removals, global).await?;
+        if is_stranding && !plan.removals.is_empty() {
+            confirm(flags).await.map_err(|exit| Exit::code(exit.code, "no node was removed"))?;
+        }
+    }
     remove_nodes(&plan, &client, survey, args.accept_loss).await?;
     publish(dir, roster, &client, survey).await?;
     let changes_all = survey.is_upgrade || !args.notify.is_empty() || !args.settings.is_empty();
@@ -91,14 +101,16 @@ pub(super) async fn revive(
     for member in &plan.members {
         restart::start(member, plan, survey, true).await?;
     }
-    record(dir, roster, plan, |_| true)?;
+    put_nodes(roster, plan, |_| true)?;
+    roster.count_change();
+    roster.save(dir)?;
     sync::set_endpoints(dir, roster)?;
     for member in &plan.members {
         let wait = Request::Start { dir: member.installed.dir.clone(), is_restart: false, skips_wait: false };
         survey.session(&member.address.login)?.ask(wait).await?;
     }
-    if plan.members.iter().all(Member::has_moved) {
-        warn(survey.global, "a client that knows only the old addresses finds no node now; invite it again");
+    if plan.members.iter().any(Member::has_moved) {
+        clients::redirect(dir, roster, &connect(dir, survey.global).await?, &[], survey.global).await?;
     }
     survey.refresh().await;
     Ok(())
@@ -121,9 +133,22 @@ fn missed_nodes(plan: &Plan, roster: &Roster, global: &Global) -> Vec<String> {
     missed
 }
 
-/// Saves the roster before any machine changes, so that a repeated command knows them. A move is recorded only
-/// afterwards, because that command recognises it by the old address.
-fn record(dir: &Path, roster: &mut Roster, plan: &Plan, is_ready: fn(&&Member) -> bool) -> Result<(), Exit> {
+/// Commits the roster before any machine changes, so that a repeated command knows them, and so that of two
+/// operators only one goes on. A move is recorded only afterwards, because that command recognises it by the old
+/// address.
+async fn record(
+    dir: &Path,
+    roster: &mut Roster,
+    plan: &Plan,
+    is_ready: fn(&&Member) -> bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    put_nodes(roster, plan, is_ready)?;
+    files::own_dir(dir)?;
+    Box::pin(list::commit(dir, roster, global)).await
+}
+
+fn put_nodes(roster: &mut Roster, plan: &Plan, is_ready: fn(&&Member) -> bool) -> Result<(), Exit> {
     for member in plan.members.iter().filter(is_ready) {
         let node = RosterNode::new(
             member.config.name.clone(),
@@ -138,8 +163,7 @@ fn record(dir: &Path, roster: &mut Roster, plan: &Plan, is_ready: fn(&&Member) -
         let store = store.as_ref().map(bucket::address);
         roster.put(RosterNode { address: Some(address.clone()), store, is_pending: true, ..node });
     }
-    files::own_dir(dir)?;
-    roster.save(dir)
+    Ok(())
 }
 
 /// The first node founds the cluster alone. The others join it as they would later.
@@ -253,7 +277,7 @@ async fn remove_nodes(
             global,
             &format!("Moving the shards of {names}; backups go on. If you stop this, repeat it later."),
         );
-        wait_until_removed(client, &ids, accepts_loss).await.map_err(|exit| {
+        wait_until_removed(client, &ids, accepts_loss, global).await.map_err(|exit| {
             Exit::code(exit.code, format!("{names} cannot be removed yet: {}", exit.message))
         })?;
         print_info(global, &format!("Removed {names}."));
@@ -262,12 +286,24 @@ async fn remove_nodes(
         if !plan.additions.iter().any(|new| plan.is_replaced_on(old, &new.address.login)) {
             survey.session(&old.address.login)?.ask(Request::Uninstall(old.installed.dir.clone())).await?;
         }
-        print_info(global, &format!("Once `farshore check` passes, you can delete {}.", old.address));
+        print_info(
+            global,
+            &format!(
+                "Once `farshore -r NAME check` passes for every repository, you can delete {}.",
+                old.address
+            ),
+        );
     }
     Ok(())
 }
 
-async fn wait_until_removed(client: &Client, ids: &[NodeId], accepts_loss: bool) -> Result<(), Exit> {
+async fn wait_until_removed(
+    client: &Client,
+    ids: &[NodeId],
+    accepts_loss: bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    let mut reports = (0..).map(|polls| polls % REPORT_POLLS == REPORT_POLLS / 4);
     let mut idle_polls = 0;
     let mut last = None;
     loop {
@@ -280,6 +316,17 @@ async fn wait_until_removed(client: &Client, ids: &[NodeId], accepts_loss: bool)
         let progress = Some((status.packs, status.repair.rebuilt, status.repair.links.clone()));
         idle_polls = if status.repair.pending() == 0 && last == progress { idle_polls + 1 } else { 0 };
         last = progress;
+        if reports.next() == Some(true) {
+            let leaving = status.nodes.iter().filter(|known| ids.contains(&known.node.id));
+            let states = Vec::from_iter(
+                leaving.map(|known| format!("{} is {}", known.node.name, known.node.state.as_str())),
+            );
+            let cause = refusal.as_ref().map_or(
+                format!("{} to move or repair", count(status.repair.pending(), "pack")),
+                ToString::to_string,
+            );
+            print_info(global, &format!("Waiting: {}; {cause}", states.join(", ")));
+        }
         match refusal {
             _ if idle_polls < STUCK_POLLS => {}
             _ if status.unreadable > 0 && !accepts_loss => {

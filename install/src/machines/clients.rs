@@ -6,15 +6,18 @@ use super::survey::Survey;
 use super::{route, sync};
 use crate::args::Global;
 use crate::exit::Exit;
-use crate::membership::invitation::{Appointment, Welcome};
-use crate::node::roster::{self, Roster};
+use crate::membership::enrolments::{self, Enrolment};
+use crate::membership::invitation::{Appointment, Welcome, rotate_randomly};
+use crate::node::roster::{self, Roster, cluster_of};
 use crate::output::terminal::{print_info, warn};
 use crate::ssh::Login;
+use farshore_client::Client;
 use farshore_core::id::ClusterId;
-use farshore_core::topology::Name;
+use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::pki::{Authority, Validity};
-use farshore_proto::tls::{Caller, identify_pem};
 use farshore_sdk::provision::directory::UP_FILE;
+use futures_util::future::OptionFuture;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// A machine that is about to become a client.
@@ -111,6 +114,62 @@ async fn upgrade(roster: &Roster, name: &Name, cluster: ClusterId, global: &Glob
     Ok(())
 }
 
+/// Gives the clients the addresses of the nodes that stay, and names those that may then know none. Returns whether
+/// there are such.
+pub(super) async fn redirect(
+    dir: &Path,
+    roster: &Roster,
+    client: &Client,
+    leaving: &[NodeRecord],
+    global: &Global,
+) -> Result<bool, Exit> {
+    let staying = enrolments::staying(client, |node| leaving.iter().any(|old| old.id == node.id)).await?;
+    let mut all = enrolments::of_others(client, &dir.join("profile.toml")).await?;
+    let cluster = client.topology().await?.cluster;
+    let mut updated = BTreeMap::new();
+    for (name, known) in
+        all.iter_mut().filter(|(name, _)| roster.clients.contains_key(*name) && !staying.is_empty())
+    {
+        if !known.endpoints.is_empty() && known.endpoints.iter().all(|addr| staying.contains(addr)) {
+            continue;
+        }
+        let endpoints = rotate_randomly(staying.clone(), client.host().entropy.as_ref());
+        let request = Request::SetEndpoints {
+            cluster: cluster.to_string(),
+            name: name.clone(),
+            endpoints: endpoints.clone(),
+        };
+        let update = async {
+            let mut session = reach(roster, name, false, global).await?;
+            session.ask(request).await?;
+            session.close().await;
+            Ok::<_, Exit>(())
+        };
+        match update.await {
+            Ok(()) => {
+                *known = Enrolment { endpoints, ..known.clone() };
+                updated.insert(name.clone(), known.clone());
+            }
+            Err(exit) => warn(global, &format!("client {name}: {}", exit.message)),
+        }
+    }
+    enrolments::record(client, updated).await?;
+    Ok(enrolments::warn_of(&all, &staying, global))
+}
+
+/// Where the client of a name is today.
+#[non_exhaustive]
+pub enum Namesake {
+    /// Nowhere that SSH knows, or where it is invited to.
+    None,
+    /// With another user of the same machine.
+    OtherUser,
+    /// On another machine, which has answered.
+    Alive(Login),
+    /// Elsewhere, and SSH has not reached it.
+    Silent(Login),
+}
+
 /// The newest roster, and connections to the machines that keep its copies.
 pub struct Registry<'a> {
     dir: &'a Path,
@@ -125,32 +184,40 @@ impl<'a> Registry<'a> {
         Ok(Registry { dir, roster: Box::pin(sync::gather(dir, &[], &mut survey)).await?, survey })
     }
 
-    /// Whether `--sudo` would move a client to another user of its machine. Renewals reach only one user, so the
-    /// jobs of the other would be locked out.
-    pub async fn changes_user(
-        &self,
-        name: &Name,
-        new: &Newcomer,
-        uses_sudo: bool,
-        cluster: ClusterId,
-    ) -> bool {
-        let Some(login) = self.roster.clients.get(name) else { return false };
-        if self.roster.sudo_clients.contains(name) == uses_sudo
-            || route::resolve(login).await.host != route::resolve(&new.0.login).await.host
+    /// Looks for the client that has this name already. Renewals reach only one user of one machine, so any other
+    /// would be locked out.
+    pub async fn find_namesake(&self, name: &Name, new: Option<&Login>, uses_sudo: bool) -> Namesake {
+        let Some((login, cluster)) = self.roster.clients.get(name).zip(cluster_of(self.dir)) else {
+            return Namesake::None;
+        };
+        let old = route::resolve(login).await;
+        let new = OptionFuture::from(new.map(route::resolve)).await;
+        let beside = new.filter(|new| Login { user: old.user.clone(), ..new.clone() } == old);
+        let user =
+            |route: &Login, uses_sudo| if uses_sudo { Some("root".into()) } else { route.user.clone() };
+        if beside
+            .as_ref()
+            .is_some_and(|new| user(new, uses_sudo) == user(&old, self.roster.sudo_clients.contains(name)))
         {
-            return false;
+            return Namesake::None;
         }
-        let Ok(mut old) = reach(&self.roster, name, false, self.survey.global).await else { return false };
+        let Ok(mut session) = reach(&self.roster, name, false, self.survey.global).await else {
+            return Namesake::Silent(login.clone());
+        };
         let read = Request::ReadCertificate { cluster: cluster.to_string(), name: name.clone() };
-        let is_other = old.is_root != new.is_root() && old.call::<String>(read).await.is_ok();
-        old.close().await;
-        is_other
+        let is_enrolled = session.call::<String>(read).await.is_ok();
+        session.close().await;
+        match (is_enrolled, beside) {
+            (false, _) => Namesake::None,
+            (true, Some(_)) => Namesake::OtherUser,
+            (true, None) => Namesake::Alive(login.clone()),
+        }
     }
 
     /// Records how a client is reached, for upgrades, renewals and recoveries.
-    pub fn add_client(&mut self, name: &Name, login: &Login, uses_sudo: bool) {
-        self.roster.routes.remove(login);
-        self.roster.set_client(name, Some(login.clone()), uses_sudo);
+    pub fn set_client(&mut self, name: &Name, login: Option<Login>, uses_sudo: bool) {
+        self.roster.routes.retain(|known, _| Some(known) != login.as_ref());
+        self.roster.set_client(name, login, uses_sudo);
     }
 
     /// What a new operator needs.
@@ -165,20 +232,16 @@ impl<'a> Registry<'a> {
         Ok(Appointment {
             name: name.clone(),
             ca_key_pem: authority.ca_key_pem(),
-            roster: self.roster.portable().text()?,
+            roster: self.roster.unversioned_text()?,
         })
     }
 
     /// The name of this operator.
     pub fn own_name(&self) -> Result<Name, Exit> {
-        let own = farshore_client::local::profile(&self.dir.join("profile.toml"))?;
-        match identify_pem(&own.cert, own.cluster).map_err(Exit::failure)? {
-            Caller::Client(name) => name.parse().map_err(Exit::failure),
-            other => Err(Exit::failure(format!("the operator's profile has the certificate of {other}"))),
-        }
+        enrolments::name_in(&self.dir.join("profile.toml"))
     }
 
-    /// Saves the roster here and on the nodes' machines, if the cluster has one.
+    /// Commits the roster, and saves it here and on the nodes' machines, if the cluster has one.
     pub async fn save(&mut self) -> Result<(), Exit> {
         if !self.dir.join(roster::FILE).exists() && self.roster.clients.is_empty() {
             return Ok(());

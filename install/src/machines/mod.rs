@@ -5,6 +5,7 @@
 //! program does the work, in `remote`.
 
 pub mod clients;
+pub mod lockout;
 pub mod trust;
 
 mod apply;
@@ -14,6 +15,8 @@ mod restart;
 mod strays;
 mod survey;
 mod sync;
+
+pub mod list;
 
 pub mod remote;
 mod route;
@@ -58,7 +61,7 @@ pub fn is_meant(args: &SetupArgs, flags: &MachinesArgs) -> Result<bool, Exit> {
 /// How `setup` has left the cluster.
 #[non_exhaustive]
 pub struct Outcome {
-    /// False after a dry run, and if an unfinished cluster was only taken back.
+    /// False after a dry run, if an unfinished cluster was only taken back, and if a recovery finds no quorum.
     pub is_running: bool,
     /// Names the machines that were missed. The command fails with it once all else is done.
     pub shortfall: Option<Exit>,
@@ -91,7 +94,10 @@ pub fn setup<'a>(
         survey.close().await;
         match (outcome, recover::incomplete(&missed)) {
             (outcome, None) => outcome,
-            (Ok(outcome), shortfall) => Ok(Outcome { shortfall, ..outcome }),
+            (Ok(Outcome { is_running, shortfall }), Some(missed)) => {
+                let before = shortfall.map(|exit| exit.message + "\n").unwrap_or_default();
+                Ok(Outcome { is_running, shortfall: Some(Exit::code(missed.code, before + &missed.message)) })
+            }
             (Err(exit), Some(cause)) => {
                 Err(Exit::code(cause.code, format!("{}. {}", exit.message, cause.message)))
             }
@@ -117,6 +123,9 @@ async fn converge(
         }
         apply::revive(dir, &mut roster, &plan, survey).await?;
     }
+    if args.recover && list::reach(dir, global).await.is_none() {
+        return Ok(Outcome { shortfall: Some(Exit::code(exit::UNAVAILABLE, recover::NO_QUORUM)), ..stopped });
+    }
     let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
     let plan = Plan::new(dir, &roster, given, &args.remove, survey, client.as_ref()).await?;
     if !approve(&plan.describe(survey, client.as_ref()).await?, flags, global).await? {
@@ -129,7 +138,7 @@ async fn converge(
         }
         return Ok(stopped);
     }
-    let shortfall = apply::run(dir, &mut roster, plan, survey, args, global).await?;
+    let shortfall = apply::run(dir, &mut roster, plan, survey, args, flags).await?;
     Ok(Outcome { is_running: true, shortfall })
 }
 
@@ -162,6 +171,7 @@ fn check_settings(args: &SetupArgs) -> Result<(), Exit> {
 
 /// Takes over `--notify` and `--set`.
 fn configure(roster: &mut Roster, args: &SetupArgs) -> Result<(), Exit> {
+    let before = (roster.notify.clone(), roster.settings.clone());
     if !args.notify.is_empty() {
         let targets = Target::from_arguments(&args.notify)?;
         roster.notify = Some(Target::to_saved(&targets));
@@ -176,6 +186,9 @@ fn configure(roster: &mut Roster, args: &SetupArgs) -> Result<(), Exit> {
             ));
         }
         roster.settings.insert(setting.0.trim().into(), setting.1.trim().into());
+    }
+    if (&before.0, &before.1) != (&roster.notify, &roster.settings) {
+        roster.renew_settings_id();
     }
     Ok(())
 }

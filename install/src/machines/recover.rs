@@ -5,20 +5,29 @@
 use super::confirm;
 use super::remote::Request;
 use super::survey::Survey;
-use super::trust::Holders;
+use super::sync;
+use super::trust::{Holders, is_signed_by};
 use crate::args::{Global, MachinesArgs};
 use crate::exit::{self, Exit};
+use crate::membership::enrolments::own_key_id;
 use crate::node::enrol::authority;
 use crate::node::installed::Installed;
 use crate::node::roster::{Roster, RosterNode};
 use crate::output::terminal::print_info;
 use crate::ssh::GivenNode;
 use farshore_client::local::profile;
+use farshore_core::id::ClusterId;
+use farshore_proto::__private::{generation, key_id, newest_authority};
 use farshore_proto::pki::pem_blocks;
+use farshore_proto::profile::Profile;
 use farshore_sdk::files;
 use farshore_sdk::provision::setup::{self, OPERATOR};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
+
+pub(super) const NO_QUORUM: &str = "this computer has its profile again, but the cluster has no quorum.
+Next: start the other nodes if you can, and repeat this command. If they are lost, follow docs/cluster/lost-quorum.md.
+Meanwhile, `farshore --stale -r NAME restore --all --target DIRECTORY` reads what the surviving nodes hold.";
 
 /// Also returns the names of the machines that SSH has missed, although they may be alive.
 pub(super) async fn run<'a>(
@@ -48,32 +57,39 @@ pub(super) async fn run<'a>(
             dir.display()
         )));
     }
-    let mut roster = gather_roster(dir, &found, &survey)?;
+    let mut roster = gather_roster(dir, cluster, &found, &mut survey).await?;
     let logins = Vec::from_iter(roster.logins().iter().map(ToString::to_string)).join(", ");
     print_info(global, &format!("Plan\n  make a new CA, and have it trusted beside the old one on {logins}"));
     confirm(flags).await?;
     files::own_dir(dir)?;
-    roster.save(dir)?;
-    // An interrupted recovery has its CA already.
-    if !own.exists() || authority(dir).is_err() {
-        let old = BTreeSet::from_iter(found.iter().flat_map(|(_, node)| pem_blocks(&node.ca_pem)));
-        let authority = setup::write_authority(
-            dir,
-            cluster,
-            &String::from_iter(old.into_iter().flat_map(|pem| [pem, "\n"])),
-        )?;
+    write_authority(dir, cluster, &roster, &survey)?;
+    if !own.exists() || !is_signed_by(&authority(dir)?, &profile(&own)?.cert) {
         let admin =
             roster.any_operator().unwrap_or(config.admins.first().map_or(OPERATOR, |name| name.as_str()));
-        setup::write_profile(
-            dir,
-            &authority,
-            admin,
-            roster.nodes.iter().map(|node| node.advertise.clone()).collect(),
-        )?;
+        let endpoints = roster.nodes.iter().map(|node| node.advertise.clone()).collect();
+        setup::write_profile(dir, &authority(dir)?, admin, endpoints)?;
     }
-    let mut holders = Holders::reach_with(survey, roster.clone(), cluster.to_string()).await;
-    holders.check_current(dir)?;
-    holders.update(dir, None).await?;
+    files::update(
+        &own,
+        &Profile { ca_cert: authority(dir)?.ca_cert_pem().into(), ..profile(&own)? }.to_toml(),
+        true,
+    )?;
+    roster.count_change();
+    roster.save(dir)?;
+    // The catalogue answers only once the nodes trust the new CA, and may then name further machines.
+    let mut holders = loop {
+        let mut holders = Holders::reach_with(survey, roster.clone(), cluster.to_string()).await;
+        holders.check_current(dir)?;
+        holders.distribute(dir, None).await?;
+        holders.roster = Box::pin(sync::gather(dir, &[], &mut holders.survey)).await?;
+        if holders.roster.logins() == roster.logins() {
+            break holders;
+        }
+        roster = holders.roster.clone();
+        survey = holders.into_survey().await;
+        survey.refresh().await;
+    };
+    holders.share(dir).await?;
     print_info(
         global,
         "Machines that joined with a code do not trust the new CA. Invite them again before you add a node.",
@@ -101,14 +117,37 @@ pub(super) fn incomplete(names: &[String]) -> Option<Exit> {
     (!names.is_empty()).then(|| Exit::code(exit::UNAVAILABLE, text))
 }
 
-/// The copies on the machines together, with the addresses that were given.
-fn gather_roster(dir: &Path, found: &[(&GivenNode, Installed)], survey: &Survey<'_>) -> Result<Roster, Exit> {
-    let mut roster = Roster::load(dir)?;
-    for text in
-        found.iter().filter_map(|(given, _)| survey.machine(&given.address.login)?.found.roster.as_ref())
+/// Gives the directory the CAs that the nodes trust, and the key of a newer one. An interrupted recovery has that
+/// already.
+fn write_authority(dir: &Path, cluster: ClusterId, roster: &Roster, survey: &Survey<'_>) -> Result<(), Exit> {
+    let nodes = roster.addresses().filter_map(|(_, address)| survey.node_at(address));
+    let mut trusted =
+        BTreeMap::from_iter(nodes.flat_map(|node| pem_blocks(&node.ca_pem)).map(|pem| (key_id(pem), pem)));
+    let own = authority(dir).ok().filter(|own| own.cluster() == cluster);
+    let own =
+        own.as_ref().and_then(|own| pem_blocks(own.ca_cert_pem()).find(|pem| key_id(pem) == own_key_id(own)));
+    let join = |all: &BTreeMap<_, &str>| String::from_iter(all.values().flat_map(|pem| [*pem, "\n"]));
+    let all = join(&trusted);
+    if let Some(own) = own
+        && (trusted.remove(&key_id(own)).is_some() || generation(own) > generation(&all))
+        && let with_own = format!("{own}\n{}", join(&trusted))
+        && newest_authority(&with_own) == Some(own)
     {
-        let copy = Roster::parse(text).map_err(|why| Exit::failure(format!("a machine's roster: {why}")))?;
-        roster.merge(&copy, true);
+        return files::update(&dir.join("pki/ca.pem"), &with_own, false);
+    }
+    setup::write_authority(dir, cluster, &all).map(drop)
+}
+
+/// The newest copy on the machines, with the addresses that were given.
+async fn gather_roster(
+    dir: &Path,
+    cluster: ClusterId,
+    found: &[(&GivenNode, Installed)],
+    survey: &mut Survey<'_>,
+) -> Result<Roster, Exit> {
+    let mut roster = Roster::load(dir)?;
+    for copy in sync::copies(cluster, survey)? {
+        roster.take_newer(copy);
     }
     for (given, node) in found {
         let config = node.parsed()?;
@@ -116,6 +155,10 @@ fn gather_roster(dir: &Path, found: &[(&GivenNode, Installed)], survey: &Survey<
         let address = Some(given.address.clone());
         roster.put(RosterNode { address, ..RosterNode::new(config.name, config.region, advertise) });
     }
+    for (_, address) in roster.addresses() {
+        survey.try_visit(&address.login).await;
+    }
+    sync::drop_foreign_nodes(&mut roster, cluster, survey);
     roster.is_founded = true;
     Ok(roster)
 }

@@ -1,9 +1,9 @@
 //! Nodes that an earlier `setup` began and did not finish. They hold no backups, so they are taken back, and made
 //! again if they are still wanted.
 
-use super::connect;
 use super::remote::Request;
 use super::survey::Survey;
+use super::{connect, list};
 use crate::exit::{self, Exit};
 use crate::node::discard::remove_all;
 use crate::node::installed::Installed;
@@ -113,7 +113,7 @@ pub(super) async fn take_back(
             }
         }
         roster.nodes.retain(|known| known.name != *name);
-        roster.save(dir)?;
+        Box::pin(list::commit(dir, roster, global)).await?;
     }
     Ok(is_clean)
 }

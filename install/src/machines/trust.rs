@@ -3,12 +3,12 @@
 use super::remote::Request;
 use super::session::Session;
 use super::survey::Survey;
-use super::{clients, sync};
+use super::{clients, list, sync};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::node::enrol::authority;
 use crate::node::installed::Installed;
-use crate::node::roster::Roster;
+use crate::node::roster::{self, Roster};
 use crate::output::terminal::{print_info, warn};
 use crate::ssh::NodeAddress;
 use farshore_core::topology::Name;
@@ -22,7 +22,7 @@ fn keys(ca_pem: &str) -> BTreeSet<Vec<u8>> {
     pem_blocks(ca_pem).filter_map(|block| public_key_of(block).ok()).collect()
 }
 
-fn trusted(dir: &Path) -> Result<String, Exit> {
+pub(super) fn trusted(dir: &Path) -> Result<String, Exit> {
     read_pem(&dir.join("pki/ca.pem"))
 }
 
@@ -62,7 +62,7 @@ enum Place {
 /// The machines of a roster.
 pub struct Holders<'a> {
     pub roster: Roster,
-    survey: Survey<'a>,
+    pub(super) survey: Survey<'a>,
     reached: Vec<Holder>,
     /// The names of those that did not answer.
     pub(super) missed: Vec<String>,
@@ -140,8 +140,17 @@ impl<'a> Holders<'a> {
         }
     }
 
-    /// Gives each machine the CA certificates, and with a `validity` a new certificate for its key.
+    /// Commits the directory's CA certificates, and then takes them to the machines.
     pub async fn update(&mut self, dir: &Path, validity: Option<Validity>) -> Result<(), Exit> {
+        if dir.join(roster::FILE).exists() {
+            Box::pin(list::commit(dir, &mut self.roster, self.survey.global)).await?;
+        }
+        self.distribute(dir, validity).await?;
+        self.share(dir).await
+    }
+
+    /// Gives each machine the CA certificates, and with a `validity` a new certificate for its key.
+    pub(super) async fn distribute(&mut self, dir: &Path, validity: Option<Validity>) -> Result<(), Exit> {
         let authority = authority(dir)?;
         let cluster = authority.cluster().to_string();
         let ca_pem = authority.ca_cert_pem();
@@ -172,6 +181,10 @@ impl<'a> Holders<'a> {
                 }
             }
         }
+        Ok(())
+    }
+
+    pub(super) async fn share(&mut self, dir: &Path) -> Result<(), Exit> {
         if !self.reached.is_empty() {
             sync::share(dir, &mut self.roster, &[], &mut self.survey).await?;
             let names = Vec::from_iter(self.reached.iter().map(|holder| holder.name.as_str())).join(", ");
@@ -233,7 +246,7 @@ async fn reach_client(roster: &Roster, name: &Name, cluster: &str, global: &Glob
     Ok(Holder { name: name.clone(), cert_pem, place: Place::Client(session.into()) })
 }
 
-fn is_signed_by(authority: &Authority, cert_pem: &str) -> bool {
+pub(super) fn is_signed_by(authority: &Authority, cert_pem: &str) -> bool {
     let cluster = authority.cluster();
     let ca_pem = authority.ca_cert_pem().into();
     let held = Credentials { cluster, ca_pem, cert_pem: cert_pem.into(), key_pem: String::new() };

@@ -188,13 +188,13 @@ fn is_revocation(entry: &AuditEntry, name: &Name) -> bool {
 pub async fn endpoints(client: &Client) -> Result<String, Exit> {
     let nodes = client.topology().await?.nodes;
     let up = nodes.iter().filter(|node| node.state != NodeState::Retired);
-    let addrs = up.map(|node| node.addr.as_str()).collect();
+    let addrs = Vec::from_iter(up.map(|node| node.addr.as_str()));
     Ok(rotate_randomly(addrs, client.host().entropy.as_ref()).join("\n"))
 }
 
 /// Rotates the list by a random amount. A client stays with the first node that answers, so a fleet
 /// with identical lists would overload one node.
-fn rotate_randomly<'a>(mut addrs: Vec<&'a str>, entropy: &dyn Entropy) -> Vec<&'a str> {
+pub(crate) fn rotate_randomly<T>(mut addrs: Vec<T>, entropy: &dyn Entropy) -> Vec<T> {
     let first = entropy.below(addrs.len() as u64) as usize;
     addrs.rotate_left(first);
     addrs
@@ -210,7 +210,7 @@ mod tests {
     fn new_clients_do_not_all_begin_with_the_same_node() {
         let first = |_| rotate_randomly(vec!["a", "b", "c"], &real::OsEntropy)[0];
         assert_eq!((0..200).map(first).collect::<BTreeSet<_>>().len(), 3);
-        assert!(rotate_randomly(vec![], &real::OsEntropy).is_empty());
+        assert!(rotate_randomly::<&str>(vec![], &real::OsEntropy).is_empty());
     }
 
     #[test]

@@ -69,7 +69,7 @@ async fn appoint(
     let dir = operator_dir(new.cluster)?;
     let profile = dir.join("profile.toml");
     let mut roster = Roster::load(&dir)?;
-    roster.merge(&Roster::parse(&appointment.roster).map_err(Exit::failure)?, true);
+    roster.replace(Roster::parse(&appointment.roster).map_err(Exit::failure)?);
     files::own_dir(&dir.join("pki"))?;
     files::write(&dir.join("pki/ca.pem"), &new.ca_cert, false)?;
     files::write(&dir.join("pki/ca.key"), &appointment.ca_key_pem, true)?;

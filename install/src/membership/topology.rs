@@ -1,5 +1,6 @@
 //! Membership changes: draining and removing nodes. Every change is planned before it is applied.
 
+use super::enrolments::warn_of_stranded;
 use crate::args::{DrainArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::nodes::find;
@@ -86,6 +87,9 @@ pub async fn change_now(
     // With `--recode`, the leader reports the remaining objections when the change is applied.
     if !plan.refused.is_empty() && !recode {
         return Err(Exit::failure(plan.refused.join("; ")));
+    }
+    if !matches!(change, Change::Keep(_)) {
+        warn_of_stranded(client, |node| node.id == change.node(), global).await?;
     }
     let epoch = operator.apply(plan.epoch, Some(&[change]), accept_loss, recode).await?;
     let node = client.topology().await?.name_of(change.node());

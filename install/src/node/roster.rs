@@ -1,10 +1,14 @@
-//! `machines.toml`: the other machines of a cluster, and how the operator reaches them.
+//! `machines.toml`: a copy of the catalogue's list of machines, operators and CAs, with how SSH reaches each machine.
 
-mod merge;
+mod copies;
+mod entries;
 
 use crate::exit::Exit;
 use crate::ssh::{Login, NodeAddress};
+use farshore_core::host::{random, real::OsEntropy};
+use farshore_core::id::ClusterId;
 use farshore_core::topology::{Name, Region};
+use farshore_proto::pki::cluster_of_authority;
 use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::files::parse_toml;
@@ -16,11 +20,26 @@ use std::path::Path;
 pub const FILE: &str = "machines.toml";
 const VERSION: u32 = 1;
 
-/// The contents of `machines.toml`. Each node's machine has a copy, for a recovery and for other operators.
+/// The contents of `machines.toml`. Each node's machine has a copy, which serves when the catalogue cannot.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roster {
+    /// That of the file's format.
     version: u32,
+    /// `None` in the copies of earlier releases.
+    cluster: Option<String>,
+    /// The version in the catalogue that it is a copy of, or 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) list_version: u64,
+    /// Counts the changes that the catalogue has not got.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) uncommitted: u64,
+    /// Stands for `notify` and `settings` in the catalogue, because they may hold secrets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) settings_id: u32,
+    /// Whether no copy with those was at hand, so that each node keeps its own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) lacks_settings: bool,
     /// False until all first nodes have run. No node may found the cluster after that.
     pub is_founded: bool,
     /// The default repository.
@@ -43,12 +62,24 @@ pub struct Roster {
     /// Where the logins lead by this computer's configuration of `ssh`.
     #[serde(default)]
     pub(crate) routes: BTreeMap<Login, Login>,
-    /// How often each entry has changed, which includes its removal.
-    #[serde(default)]
+    /// How often an earlier release has changed or removed each entry.
+    #[serde(default, skip_serializing)]
     revisions: BTreeMap<String, u64>,
-    /// The entries that `revisions` has counted.
+    /// Its entries when its changes were last counted.
     #[serde(skip)]
-    counted: merge::Entries,
+    counted: entries::Entries,
+    /// The newest copy that this command has taken or made.
+    #[serde(skip)]
+    pub(crate) seen: copies::Stamp,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The cluster of a directory.
+pub(crate) fn cluster_of(dir: &Path) -> Option<ClusterId> {
+    cluster_of_authority(&files::read_pem(&dir.join("pki/ca.pem")).ok()?).ok()
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -86,16 +117,21 @@ impl Roster {
     pub fn load(dir: &Path) -> Result<Self, Exit> {
         let path = dir.join(FILE);
         if !path.exists() {
-            let is_founded = dir.join("pki").exists() || dir.join("profile.toml").exists();
-            return Ok(Roster { version: VERSION, is_founded, ..Roster::default() });
+            return Ok(Roster::empty(dir.join("pki").exists() || dir.join("profile.toml").exists()));
         }
         Self::parse(&files::read(&path)?).map_err(|why| Exit::failure(format!("{}: {why}", path.display())))
     }
 
+    fn empty(is_founded: bool) -> Self {
+        Roster { version: VERSION, is_founded, ..Roster::default() }
+    }
+
     pub fn parse(text: &str) -> Result<Self, String> {
         match parse_toml::<Roster>(text)? {
-            roster if roster.version == VERSION => {
-                Ok(Roster { counted: roster.portable().entries(), ..roster })
+            mut roster if roster.version == VERSION => {
+                roster.uncommitted =
+                    roster.revisions.values().fold(roster.uncommitted, |sum, one| sum.saturating_add(*one));
+                Ok(Roster { counted: roster.entries(), seen: roster.stamp(), ..roster })
             }
             roster => Err(format!("it has version {}, from a later release", roster.version)),
         }
@@ -105,8 +141,21 @@ impl Roster {
         Ok(format!("# Written by `farshore setup`.\n{}", toml::to_string(self).map_err(Exit::failure)?))
     }
 
+    /// The text for a new operator, whose program may be of an earlier release.
+    pub(crate) fn unversioned_text(&self) -> Result<String, Exit> {
+        let plain = Roster { cluster: None, list_version: 0, uncommitted: 0, ..self.portable() };
+        Roster { settings_id: 0, lacks_settings: false, ..plain }.text()
+    }
+
+    /// Notes that `notify` or `settings` has changed.
+    pub(crate) fn renew_settings_id(&mut self) {
+        self.settings_id = u32::from_le_bytes(random(&OsEntropy));
+        self.lacks_settings = false;
+    }
+
+    /// Writes this computer's copy. Only a commit makes a change last.
     pub fn save(&mut self, dir: &Path) -> Result<(), Exit> {
-        self.count_changes();
+        self.cluster = cluster_of(dir).map(|cluster| cluster.to_string());
         files::update(&dir.join(FILE), &self.text()?, true)
     }
 

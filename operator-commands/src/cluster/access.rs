@@ -85,7 +85,7 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     let (count, behind) = client.operator()?.revoke(&name, repo).await?;
     // An administrator that has revoked itself may no longer list the clients.
     if client.operator()?.clients().await.is_ok_and(|all| all.iter().all(|known| known.name != name)) {
-        forget_machine(&name, global)?;
+        warn_of_operator(&name, global)?;
     }
     let topology = client.topology().await?;
     let behind: Vec<String> = behind.into_iter().map(|node| topology.name_of(node)).collect();
@@ -106,15 +106,13 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Takes a client off the roster, so that `cluster renew` does not wait for a machine that is gone.
-fn forget_machine(name: &Name, global: &Global) -> Result<(), Exit> {
+/// A revoked operator could still make itself another administrator.
+fn warn_of_operator(name: &Name, global: &Global) -> Result<(), Exit> {
     let Some(dir) = local_cluster::with_authority(global.profile()) else { return Ok(()) };
-    let mut roster = Roster::load(&dir)?;
-    let is_operator = roster.operators.get_mut(name).is_some_and(std::mem::take);
-    if is_operator {
+    if Roster::load(&dir)?.operators.get(name) == Some(&true) {
         warn(global, &format!("{name} still has the CA key; finish with: farshore cluster offboard {name}"));
     }
-    if roster.clients.remove(name).is_some() || is_operator { roster.save(&dir) } else { Ok(()) }
+    Ok(())
 }
 
 /// `farshore cluster clients`.

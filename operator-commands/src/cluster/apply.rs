@@ -3,6 +3,7 @@
 use crate::args::{ApplyArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
+use crate::install::membership::enrolments::warn_of_stranded;
 use crate::output::json;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -21,6 +22,7 @@ enum Output {
 pub async fn run(args: &ApplyArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let epoch = client.operator()?.apply(args.epoch, None, args.accept_loss, false).await?;
+    warn_of_stranded(&client, |_| false, global).await?;
     if global.json {
         json::print(&Output::TopologyApplied { epoch });
     } else if !global.quiet {

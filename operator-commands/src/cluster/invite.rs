@@ -5,6 +5,7 @@ use crate::args::{Global, InviteArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
 use crate::install::local::sheet;
+use crate::install::membership::enrolments::Enrolment;
 use crate::install::membership::grants::{FIRST_GRANT, scope};
 use crate::install::membership::growth::{self, VOIDS_SHEET};
 use crate::install::membership::invitation::{Invitation, endpoints, refuse_revoked};
@@ -30,8 +31,12 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
         (None, Some(name)) => {
             refuse_revoked(&client, name).await?;
             let guest = Guest::Client(name.clone());
-            let who = open.await?.admit(&guest, "cluster join", &endpoints(&client).await?).await?;
+            let invitation = open.await?;
+            let endpoints = endpoints(&client).await?;
+            let enrolment = Enrolment::new(&invitation.authority, &endpoints);
+            let who = invitation.admit(&guest, "cluster join", &endpoints).await?;
             println!("{who} has joined; the code is used up");
+            enrolment.record(&client, name, global).await;
             grant(&client, name, args, global).await?;
         }
         (None, None) => {

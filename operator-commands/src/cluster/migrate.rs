@@ -3,6 +3,7 @@
 use crate::args::{Global, MigrateArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
+use crate::install::membership::enrolments::warn_of_stranded;
 use crate::monitor::report::json::{Link, Migration};
 use crate::monitor::report::migration::describe;
 
@@ -118,6 +119,7 @@ async fn begin(
     if !plan.refused.is_empty() {
         return Err(Exit::failure(plan.refused.join("; ")));
     }
+    warn_of_stranded(client, |node| node.region == *from, global).await?;
     operator.migrate(plan.epoch, from, to, args.cold).await?;
     print_plan(&plan, from, to, args, global);
     Ok(())

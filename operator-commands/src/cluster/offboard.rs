@@ -105,8 +105,14 @@ async fn replace_authority(name: &Name, others: &[String], global: &Global) -> R
         return Ok(());
     }
     for (authority, forget_old) in [(true, false), (false, false), (false, true)] {
-        let args =
-            RenewArgs { dir: None, days: CERTIFICATE_DAYS, endpoints: Vec::new(), authority, forget_old };
+        let args = RenewArgs {
+            dir: None,
+            days: CERTIFICATE_DAYS,
+            endpoints: Vec::new(),
+            authority,
+            forget_old,
+            accept_lockout: false,
+        };
         let step = Box::pin(renew::step(&args, global)).await.and_then(|(_, complete)| complete);
         step.map_err(|exit| Exit::code(exit.code, format!("{risk}: {}", exit.message)))?;
     }

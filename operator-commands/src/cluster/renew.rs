@@ -2,12 +2,15 @@
 
 use crate::args::{Global, RenewArgs};
 use crate::exit::{self, Exit};
+use crate::input::prompt;
+use crate::install::machines::lockout::{self, Forgetting};
 use crate::install::machines::trust::Holders;
 use crate::install::node::enrol::authority;
 use crate::install::node::roster::Roster;
 use farshore_core::host::{WallClock, real};
 use farshore_core::topology::Name;
 use farshore_core::units::rfc3339;
+use farshore_proto::__private::newest_authority;
 use farshore_proto::pki::{Authority, Validity, cluster_of_authority, pem_blocks, public_key_of};
 use farshore_proto::profile::{Profile, UP_DIR_KEY, up_dir};
 use farshore_proto::tls::{Caller, Credentials, days_left, identify_pem};
@@ -40,28 +43,47 @@ pub(super) async fn step(args: &RenewArgs, global: &Global) -> Result<(String, R
     let trusted = read_pem(&dir.join("pki/ca.pem"))?;
     let roster = holders.roster.clone();
     let mut advice = String::new();
+    let copied = Vec::from_iter(
+        node_dirs(&dir)?.into_iter().filter_map(|path| path.file_name()?.to_str()?.parse::<Name>().ok()),
+    );
+    let forgetting = Forgetting { dir: &dir, roster: &roster, copied: &copied, global };
     match (args.authority, args.forget_old) {
-        (_, true) => holders.check_signed_by(&signing_authority(&dir, &trusted)?)?,
+        (_, true) => {
+            let authority = signing_authority(&dir, &trusted)?;
+            holders.check_signed_by(&authority)?;
+            keep_one_authority(&dir, &trusted)?;
+            Box::pin(forgetting.check(&authority, args.accept_lockout)).await?;
+        }
         // A machine that has missed the new CA would refuse the new certificates.
         (false, _) if pem_blocks(&trusted).count() > 1 => {
-            holders.check_current(&dir).and_then(|()| holders.check_complete())?
+            holders.check_current(&dir).and_then(|()| holders.check_complete())?;
+            let locks_out = Box::pin(lockout::warn_of_distrust(&dir, &roster, global)).await?;
+            if locks_out
+                && !args.accept_lockout
+                && prompt::is_possible()
+                && !prompt::confirm("Go on?", false).await?
+            {
+                return Err(Exit::code(exit::INTERRUPTED, "nothing was changed"));
+            }
         }
         _ => holders.check_current(&dir)?,
     }
     let validity = renew_files(&dir, args, &trusted)?;
     holders.update(&dir, validity).await?;
-    let complete = holders.check_complete();
+    let mut complete = holders.check_complete();
     holders.close().await;
-    let copied =
-        node_dirs(&dir)?.into_iter().filter_map(|path| path.file_name()?.to_str()?.parse::<Name>().ok());
+    if args.forget_old {
+        complete = complete.and(Box::pin(forgetting.observe()).await);
+    }
     let is_reached = |name: &Name| roster.addresses().any(|(node, _)| node.name == *name);
-    if copied.into_iter().any(|name| !is_reached(&name))
-        && up_dir(&read(&dir.join("profile.toml"))?).is_none()
-    {
+    if copied.iter().any(|name| !is_reached(name)) && up_dir(&read(&dir.join("profile.toml"))?).is_none() {
         let files = if validity.is_some() { "node.pem and ca.pem" } else { "ca.pem" };
         advice += &format!("Copy each {files} in {} to its machine.\n", dir.join("nodes").display());
     }
     advice += "Running nodes reload their certificates within a minute.\n";
+    if args.forget_old {
+        return Ok((advice, complete));
+    }
     advice += "Other operators, and machines that joined with a code, need a new invitation.\n";
     advice.extend(
         args.authority.then_some("Once all machines trust both CAs, run `farshore cluster renew`.\n"),
@@ -104,7 +126,7 @@ fn renew_files(dir: &Path, args: &RenewArgs, trusted: &str) -> Result<Option<Val
             println!("The new certificates are valid until {}.", &rfc3339(validity.not_after_ms)[..10])
         }
         None if args.authority => println!("A new CA is trusted beside the old one."),
-        None => println!("Only the new CA is trusted."),
+        None => {}
     }
     Ok(validity)
 }
@@ -121,11 +143,11 @@ fn add_authority(dir: &Path, trusted: &str) -> Result<Authority, Exit> {
     setup::write_authority(dir, cluster, trusted)
 }
 
-/// The CA whose key we have, alone. An interrupted rotation may not have written the newest key.
+/// The CA whose key we have, alone, if it is the newest.
 fn signing_authority(dir: &Path, trusted: &str) -> Result<Authority, Exit> {
     let key = read_pem(&dir.join("pki/ca.key"))?;
-    let signs = pem_blocks(trusted).find_map(|pem| Authority::load(&format!("{pem}\n"), &key).ok());
-    signs.ok_or_else(|| Exit::failure("no certificate in pki/ca.pem matches pki/ca.key"))
+    let newest = newest_authority(trusted).and_then(|pem| Authority::load(&format!("{pem}\n"), &key).ok());
+    newest.ok_or_else(|| lockout::not_newest("pki/ca.pem"))
 }
 
 fn keep_one_authority(dir: &Path, trusted: &str) -> Result<Authority, Exit> {
@@ -245,7 +267,7 @@ mod tests {
         forget_old: bool,
     ) -> Result<(), Exit> {
         let endpoints = endpoints.iter().map(|addr| addr.to_string()).collect();
-        let args = RenewArgs { dir: None, days, endpoints, authority, forget_old };
+        let args = RenewArgs { dir: None, days, endpoints, authority, forget_old, accept_lockout: false };
         renew_files(dir, &args, &read(&dir.join("pki/ca.pem"))?).map(drop)
     }
 
@@ -312,9 +334,9 @@ mod tests {
         let old = read(&key).unwrap();
         renewed(true, false);
         write(&key, &old, true).unwrap();
-        for (authority, forget_old) in
-            [(false, false), (false, true), (true, false), (false, false), (false, true)]
-        {
+        renewed(false, false);
+        assert!(renew(dir.path(), 10, &[], false, true).is_err(), "that would keep the old CA");
+        for (authority, forget_old) in [(true, false), (false, false), (false, true)] {
             renewed(authority, forget_old);
         }
         assert_eq!(read(&trusted).unwrap().matches("BEGIN").count(), 1);

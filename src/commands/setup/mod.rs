@@ -80,11 +80,13 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     } else if has_machines {
         let outcome = machines::setup(&args, flags, global).await?;
         shortfall = outcome.shortfall;
-        if !outcome.is_running {
-            return Ok(exit::OK);
-        }
         // A recovery or another operator may have brought the default.
         repository = Roster::load(&args.dir)?.repository.filter(|_| !global.repo_typed).unwrap_or(repository);
+        if !outcome.is_running {
+            let Some(no_quorum) = shortfall else { return Ok(exit::OK) };
+            make_default(&args.dir.canonicalize().map_err(Exit::failure)?, &repository, global)?;
+            return Err(no_quorum);
+        }
         args.dir.canonicalize().map_err(Exit::failure)?
     } else {
         set_up_stores(&args, flags, &mut repository, &approval, global).await?
@@ -114,7 +116,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             ),
         );
     }
-    save_repository(&dir, &repository)?;
+    Box::pin(save_repository(&dir, &repository, global)).await?;
     let mut own = Global { repo: Some(repository.clone()), is_default_profile: true, ..own };
     let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
     sheet::write(&dir)?;
@@ -255,13 +257,15 @@ fn adds_store(args: &SetupArgs, state: &State) -> bool {
         .any(|store| state.stores.iter().all(|member| member.store.location != store.location))
 }
 
-fn save_repository(dir: &Path, repository: &str) -> Result<(), Exit> {
+async fn save_repository(dir: &Path, repository: &str, global: &Global) -> Result<(), Exit> {
     if on_demand::is_enabled(dir) {
         return Settings { repository: repository.into(), ..Settings::load(dir)? }.save(dir);
     }
     let mut roster = Roster::load(dir)?;
-    roster.repository = Some(repository.into());
-    roster.save(dir)
+    if roster.repository.replace(repository.into()).as_deref() == Some(repository) {
+        return Ok(());
+    }
+    machines::list::commit(dir, &mut roster, global).await
 }
 
 /// The repository to make the default. A recovered or adopted cluster may have others than `usual`.

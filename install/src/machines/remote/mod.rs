@@ -14,6 +14,7 @@ use crate::node::installed::{Installed, NodeFiles};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Begins each line of the protocol, because a login shell may print lines of its own.
@@ -107,11 +108,19 @@ pub(super) enum Request {
         ca_pem: String,
         cert_pem: String,
     },
+    /// Replaces the nodes in the profile of an enrolled client.
+    SetEndpoints {
+        cluster: String,
+        name: Name,
+        endpoints: Vec<String>,
+    },
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Inspection {
     pub nodes: Vec<Installed>,
-    /// This machine's copy of `machines.toml`.
+    /// The one copy of `machines.toml` that an earlier release keeps.
     pub roster: Option<String>,
+    /// This machine's copies by their clusters. `None` from an earlier release.
+    pub rosters: Option<BTreeMap<String, String>>,
 }

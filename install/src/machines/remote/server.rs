@@ -8,7 +8,7 @@ use crate::membership::joining;
 use crate::monitor::notify::{Message, Target, send};
 use crate::node::discard::discard;
 use crate::node::installed::{self, NodeFiles, write_for_node};
-use crate::node::roster;
+use crate::node::roster::{self, Roster};
 use crate::node::systemd::{self, Unit};
 use crate::output::json::to_value;
 use farshore_client::local::profile;
@@ -102,7 +102,7 @@ impl Server<'_> {
                 Some(Unit::of(&dir)).filter(Unit::is_active).map_or(Ok(()), |unit| unit.control("reload"))?;
             }
             Request::Uninstall(dir) => installed::uninstall(&dir)?,
-            Request::SaveRoster(text) => write_for_node(&roster_path(), &text)?,
+            Request::SaveRoster(text) => save_roster(&text)?,
             Request::InstallProgram => {
                 self.staged.install().map_err(|e| Exit::failure(format!("cannot install: {e}")))?
             }
@@ -127,6 +127,10 @@ impl Server<'_> {
                     true,
                 )?;
             }
+            Request::SetEndpoints { cluster, name, endpoints } => {
+                let path = profile_path(&cluster, &name)?;
+                files::write(&path, &Profile { endpoints, ..profile(&path)? }.to_toml(), true)?;
+            }
         }
         Ok(Value::Null)
     }
@@ -141,12 +145,27 @@ impl Server<'_> {
 
 fn inspect() -> Result<Inspection, Exit> {
     systemd::check()?;
-    let roster = roster_path().exists().then(|| files::read(&roster_path())).transpose()?;
-    Ok(Inspection { nodes: installed::list()?, roster })
+    let read = |path: PathBuf| path.exists().then(|| files::read(&path)).transpose();
+    let mut rosters = BTreeMap::new();
+    for entry in fs::read_dir(CONFIG_DIR).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if let Some(cluster) = name.strip_prefix("machines-").and_then(|rest| rest.strip_suffix(".toml")) {
+            rosters.insert(cluster.into(), files::read(&entry.path())?);
+        }
+    }
+    let roster = read(Path::new(CONFIG_DIR).join(roster::FILE))?;
+    Ok(Inspection { nodes: installed::list()?, roster, rosters: Some(rosters) })
 }
 
-fn roster_path() -> PathBuf {
-    Path::new(CONFIG_DIR).join(roster::FILE)
+/// Each cluster has its own copy. That of an earlier release is kept current, so that no such program relies on an
+/// old one.
+fn save_roster(text: &str) -> Result<(), Exit> {
+    let cluster_in = |text: &str| Roster::parse(text).ok()?.cluster();
+    let single = Path::new(CONFIG_DIR).join(roster::FILE);
+    let Some(cluster) = cluster_in(text) else { return write_for_node(&single, text) };
+    write_for_node(&Path::new(CONFIG_DIR).join(format!("machines-{}.toml", parse_cluster(&cluster)?)), text)?;
+    let is_own = files::read(&single).is_ok_and(|old| cluster_in(&old).is_none_or(|its| its == cluster));
+    if is_own { write_for_node(&single, text) } else { Ok(()) }
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, Exit> {

@@ -1,0 +1,132 @@
+//! What each client was last given: the CA that has signed its certificate, and the CAs and nodes in its profile. It
+//! shows which clients a change would lock out. A client without a record counts as locked out.
+
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::output::json::to_value;
+use crate::output::terminal::warn;
+use farshore_client::__private::MemberList;
+use farshore_client::Client;
+use farshore_core::topology::{Name, NodeRecord, NodeState};
+use farshore_proto::__private::key_id;
+use farshore_proto::pki::{Authority, pem_blocks};
+use farshore_proto::tls::{Caller, identify_pem};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const PREFIX: &str = "enrolments/";
+/// A client that knows further nodes is at worst named without need.
+const ENDPOINTS_MAX: usize = 6;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Enrolment {
+    /// The [id](own_key_id) of the CA.
+    pub(crate) signer: Option<String>,
+    /// The ids of the CAs that it trusts.
+    pub(crate) trusted: Vec<String>,
+    pub(crate) endpoints: Vec<String>,
+}
+
+impl Enrolment {
+    pub fn new(authority: &Authority, endpoints: &str) -> Self {
+        Enrolment {
+            signer: own_key_id(authority),
+            trusted: pem_blocks(authority.ca_cert_pem()).filter_map(key_id).collect(),
+            endpoints: endpoints.lines().map(String::from).collect(),
+        }
+    }
+
+    /// Records it for a client that has just joined. That has worked, so a failure only warns.
+    pub async fn record(self, client: &Client, name: &Name, global: &Global) {
+        if let Err(exit) = record(client, [(name.clone(), self)].into()).await {
+            warn(
+                global,
+                &format!("the list of members does not show that {name} has joined: {}", exit.message),
+            );
+        }
+    }
+}
+
+/// The id of the CA that signs.
+pub(crate) fn own_key_id(authority: &Authority) -> Option<String> {
+    let key = authority.ca_key_pem();
+    pem_blocks(authority.ca_cert_pem()).find(|block| Authority::load(block, &key).is_ok()).and_then(key_id)
+}
+
+/// The client whose profile this is.
+pub(crate) fn name_in(profile: &Path) -> Result<Name, Exit> {
+    let own = farshore_client::local::profile(profile)?;
+    match identify_pem(&own.cert, own.cluster).map_err(Exit::failure)? {
+        Caller::Client(name) => name.parse().map_err(Exit::failure),
+        other => Err(Exit::failure(format!("the operator's profile has the certificate of {other}"))),
+    }
+}
+
+/// Each client that has access, except the one with this `profile`.
+pub(crate) async fn of_others(client: &Client, profile: &Path) -> Result<BTreeMap<Name, Enrolment>, Exit> {
+    let entries = MemberList::read(client).await?.map(|list| list.entries).unwrap_or_default();
+    let decode = |(key, text): (&String, &String)| {
+        Some((key.strip_prefix(PREFIX)?.parse().ok()?, serde_json::from_str(text).unwrap_or_default()))
+    };
+    let mut all: BTreeMap<Name, Enrolment> = entries.iter().filter_map(decode).collect();
+    let granted = client.operator()?.clients().await?;
+    // Without grants, every certificate has access.
+    if !granted.is_empty() {
+        all = granted
+            .into_iter()
+            .map(|one| (one.name.clone(), all.remove(&one.name).unwrap_or_default()))
+            .collect();
+    }
+    all.remove(&name_in(profile)?);
+    Ok(all)
+}
+
+pub(crate) async fn record(client: &Client, all: BTreeMap<Name, Enrolment>) -> Result<(), Exit> {
+    let encode = |(name, mut one): (Name, Enrolment)| {
+        one.endpoints.truncate(ENDPOINTS_MAX);
+        (format!("{PREFIX}{name}"), to_value(&one).to_string())
+    };
+    if !all.is_empty()
+        && let Some(list) = MemberList::read(client).await?
+    {
+        list.change(None, all.into_iter().map(encode).collect()).await?;
+    }
+    Ok(())
+}
+
+/// The addresses of the nodes that will go on serving.
+pub(crate) async fn staying(
+    client: &Client,
+    leaves: impl Fn(&NodeRecord) -> bool,
+) -> Result<Vec<String>, Exit> {
+    let is_going =
+        |node: &NodeRecord| matches!(node.state, NodeState::Lost | NodeState::Draining | NodeState::Retired);
+    let nodes = client.topology().await?.nodes.into_iter();
+    Ok(nodes.filter(|node| !is_going(node) && !leaves(node)).map(|node| node.addr).collect())
+}
+
+/// Names the clients that may know none of the nodes which stay, and returns whether there are any.
+pub(crate) fn warn_of(all: &BTreeMap<Name, Enrolment>, staying: &[String], global: &Global) -> bool {
+    let stranded = all.iter().filter(|(_, one)| !one.endpoints.iter().any(|addr| staying.contains(addr)));
+    let names = Vec::from_iter(stranded.map(|(name, _)| name.as_str())).join(", ");
+    if !names.is_empty() {
+        let advice =
+            format!("Invite each again, or write into its profile: endpoints = {}", to_value(&staying));
+        warn(global, &format!("these clients may know none of the nodes that stay: {names}. {advice}"));
+    }
+    !names.is_empty()
+}
+
+/// Names the clients that would be stranded without the nodes that leave.
+pub async fn warn_of_stranded(
+    client: &Client,
+    leaves: impl Fn(&NodeRecord) -> bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    let Some(profile) = global.profile() else { return Ok(()) };
+    warn_of(&of_others(client, profile).await?, &staying(client, leaves).await?, global);
+    Ok(())
+}
