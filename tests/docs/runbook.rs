@@ -81,6 +81,7 @@ impl Scenario {
             .replace("/tmp/", &format!("{here}/")) // first, because the paths below may be in /tmp
             .replace("/etc/farshore", self.node(node).to_str().unwrap())
             .replace("/usr/local/bin", &format!("{here}/bin"))
+            .replace("-r NAME ", "")
             .replace("CLUSTER_ID", cluster);
         let program = Path::new(env!("CARGO_BIN_EXE_farshore")).parent().unwrap().display();
         let mut shell = Command::new("bash");
