@@ -17,6 +17,7 @@ from pathlib import Path
 import object_stores
 from harness.runner import wait_for
 from hosts import GATEWAY, Network, say
+from members import model, released_copies, sequences, worst_day
 from mistakes import interrupted, outages, wrong_paths
 from object_stores import KEYS, in_azure, in_s3
 
@@ -161,7 +162,8 @@ def team(network, program, _):
     reader, _ = network.boot("nas2", "b2")
     reader.install(program)
     reader.run("cat >a.env", user="admin", stdin=KEYS)
-    reader.operate(re.sub(r" +--store 'az:.*\n", "", sheet[sheet.index("  mkdir nas") :]).replace("-r main", "-r web2"))
+    steps = sheet[sheet.index("  mkdir nas") : sheet.index("Without the program")]
+    reader.operate(re.sub(r" +--store 'az:.*\n", "", steps).replace("-r main", "-r web2"))
     assert reader.run(f"cd restored; {LISTING}", user="admin") == clients[1].run(f"cd /; {LISTING}")
     second.operate(f"farshore setup 'gcp/eu=node://admin@b2.example.org/var/lib/farshore?{in_s3('b2')}' --remove azure/eu")
     second.operate("farshore setup --upgrade")
@@ -254,7 +256,7 @@ def upgrade(network, program, released):
     codes = re.findall(r"^exit (\d+)", backups.result(), re.MULTILINE)
     say(f"{len(codes)} backups ran; {codes.count('14')} were degraded")
     assert len(codes) > 3 and set(codes) <= {"0", "14"}, backups.result()
-    assert "feature level 12" in before and "feature level 12" not in laptop.operate("farshore cluster status --wait 3m")
+    assert "feature level 13" in before and "feature level 13" not in laptop.operate("farshore cluster status --wait 3m")
     assert "unknown" not in laptop.operate("farshore -r web1 check --read-data && farshore status")
     assert web1.run("farshore --version", user="admin") == laptop.run("farshore --version")
 
@@ -269,6 +271,7 @@ def main(work, image, program, released, *names):
     network, failed = Network(Path(work), image), []
     object_stores.start(network.work)
     cases = [cluster, team, wrong_paths, interrupted, outages, join, grown, upgrade]
+    cases += [sequences, released_copies, worst_day, model]
     for case in [case for case in cases if not names or case.__name__ in names]:
         try:
             case(network, program, released)
