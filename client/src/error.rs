@@ -30,7 +30,8 @@ pub enum Error {
     /// The cluster does not accept our certificate, or we do not accept theirs, or the profile is
     /// unusable.
     #[error(
-        "credentials do not work: {0}; check that the profile belongs to this cluster and is not revoked"
+        "credentials do not work: {0}; check that the profile belongs to this cluster, is not revoked, \
+         and has been renewed since a change of the CA"
     )]
     Credential(String),
     /// The write session could not be opened, or ended during the backup.

@@ -15,6 +15,7 @@ use crate::output::json;
 use crate::output::terminal::warn;
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
+use farshore_client::snapshots::Filter;
 use farshore_client::{Client, CreateOptions, Error, Repository, Secret};
 use farshore_core::catalogue::Role;
 use farshore_core::host::real::OsEntropy;
@@ -44,18 +45,12 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
     let mut registry = if needs_ssh { Some(Registry::open(&dir, global).await?) } else { None };
     let client = profile::connect(global).await?;
     refuse_revoked(&client, name).await?;
-    refuse_taken(&client, args, global).await?;
+    let is_granted = refuse_taken(&client, args, global).await?;
     let has_jobs = client.operator()?.jobs(None).await?.iter().any(|known| known.repo_name == name.as_str());
     if let Some(registry) = &registry {
         Box::pin(refuse_namesake(registry, login.as_ref(), has_jobs, args, global)).await?;
     }
-    if has_jobs && registry.as_ref().is_none_or(|registry| !registry.roster.clients.contains_key(name)) {
-        warn(
-            global,
-            &format!("if another machine has joined as {name} before, a new CA will lock that one out"),
-        );
-    }
-    let way = match &login {
+    let mut way = match &login {
         Some(login) => {
             let is_for_here = is_loopback(&format!("{}:22", login.host));
             let authority = invitation::check(&dir, is_for_here, &client, global).await?;
@@ -63,6 +58,25 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         }
         None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
     };
+    // One that has joined with a code cannot be asked whether it is alive.
+    let is_listed = registry.as_ref().is_some_and(|registry| registry.roster.clients.contains_key(name));
+    let displaces = match &mut way {
+        _ if !is_granted || is_listed || args.operator => false,
+        Way::Ssh(newcomer, authority) => !newcomer.has_name(name, authority).await,
+        Way::Code(_) => {
+            warn(
+                global,
+                &format!("unless this is the machine that is {name} today, a new CA will lock that one out"),
+            );
+            false
+        }
+    };
+    if displaces {
+        warn(
+            global,
+            &format!("if another machine has joined as {name} before, a new CA will lock that one out"),
+        );
+    }
     if let Some(registry) = registry.as_mut()
         && args.operator
     {
@@ -74,7 +88,7 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
             registry.set_client(name, login, args.sudo);
             registry.save().await
         };
-        Box::pin(admit(way, &client, list, args, global)).await?;
+        Box::pin(admit(way, &client, list, displaces, args, global)).await?;
         sheet::update(global).await;
         print!("{next}");
     }
@@ -164,7 +178,7 @@ async fn appoint(
             newcomer.enrol(name, &authority, validity, welcome, global).await?;
         }
     }
-    enrolment.record(client, name, global).await;
+    enrolment.record(client, name, false, global).await;
     println!(
         "{name} is an operator, and has the CA key. Give them the passphrase, and SSH access to the machines."
     );
@@ -176,11 +190,14 @@ async fn admit(
     way: Way<'_>,
     client: &Client,
     list: impl AsyncFnOnce() -> Result<(), Exit>,
+    displaces: bool,
     args: &InviteMachineArgs,
     global: &Global,
 ) -> Result<(), Exit> {
     let name = &args.name;
     let repository = open_or_create(client, name, global).await?;
+    // An invitation that has failed leaves a grant too, but no backup.
+    let displaces = displaces && !repository.snapshots(&Filter::default()).await?.is_empty();
     let endpoints = endpoints(client).await?;
     let (Way::Code(Invitation { authority, .. }) | Way::Ssh(_, authority)) = &way;
     let enrolment = Enrolment::new(authority, &endpoints);
@@ -209,7 +226,7 @@ async fn admit(
             newcomer.enrol(name, &authority, validity, welcome, global).await?;
         }
     }
-    enrolment.record(client, name, global).await;
+    enrolment.record(client, name, displaces, global).await;
     println!(
         "{name} has joined. It can use the repository {name}, and no other. Your passphrase opens that too:\n  \
          farshore -r {name} snapshots"
@@ -227,17 +244,18 @@ async fn wait_for_guest(invitation: Invitation<'_>, name: &Name, welcome: &Welco
     }
 }
 
-/// A certificate has all the roles of its name.
-async fn refuse_taken(client: &Client, args: &InviteMachineArgs, global: &Global) -> Result<(), Exit> {
+/// A certificate has all the roles of its name. Returns whether the name has any.
+async fn refuse_taken(client: &Client, args: &InviteMachineArgs, global: &Global) -> Result<bool, Exit> {
     let name = &args.name;
     let clients = client.operator()?.clients().await?;
     if clients.is_empty() {
         return Err(Exit::failure("this cluster has no roles yet; see docs/cluster/clients.md"));
     }
     let mut namesakes = clients.iter().filter(|known| known.name == *name);
+    let is_granted = namesakes.clone().next().is_some();
     if args.operator {
         return match namesakes.all(|known| known.grants.cluster == Some(Role::Admin)) {
-            true => Ok(()),
+            true => Ok(is_granted),
             false => Err(Exit::failure(format!(
                 "the client {name} would become an administrator too; choose another name"
             ))),
@@ -251,7 +269,7 @@ async fn refuse_taken(client: &Client, args: &InviteMachineArgs, global: &Global
             "the name {name} would give access to other backups; choose another"
         )));
     }
-    Ok(())
+    Ok(is_granted)
 }
 
 /// The secret is first tried on this machine's repository, so that a typo cannot become the new one's.

@@ -147,13 +147,18 @@ fn operators_share_one_list_and_only_the_newest_ca_stays() {
     expect("ann", "invite web --ssh me@127.0.0.2", 0, "has joined");
 
     dev.ok(&["cluster", "grant", "coded", "audit"]);
-    expect("ann", "cluster renew --authority", 0, "Updated through SSH: web");
+    dev.ok(&["-r", "taken", "init"]);
+    dev.ok(&["-r", "taken", "backup", work.join("log").to_str().unwrap()]);
+    dev.ok(&["cluster", "grant", "taken", "backup", "--repo", "taken"]);
+    expect("ann", "invite taken --ssh me@localhost", 0, "if another machine has joined");
+    expect("ann", "cluster renew --authority", 0, "Updated through SSH: taken, web");
     reload();
-    expect("bob", "cluster renew", 0, "valid until");
+    expect("bob", "cluster renew", 1, "not known to be the newest");
     expect("bob", "cluster renew --forget-old --accept-lockout", 1, "not known to be the newest");
-    expect("ann", "cluster renew", 0, "valid until");
+    expect("ann", "cluster renew", 1, "would lock out coded, the earlier machine named taken.");
+    expect("ann", "cluster renew --accept-lockout", 0, "valid until");
     reload();
-    expect("ann", "cluster renew --forget-old", 1, "would lock out coded.");
+    expect("ann", "cluster renew --forget-old", 1, "would lock out coded, the earlier");
     expect("ann", "cluster renew --forget-old --accept-lockout", 0, "until invited again: coded");
     reload();
     wait_for("every node was seen", || {

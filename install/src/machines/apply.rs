@@ -57,7 +57,13 @@ pub(super) async fn run(
     restart::all(dir, &plan, survey).await?;
     record(dir, roster, &plan, |_| true, global).await?;
     if !plan.additions.is_empty() {
-        Box::pin(lockout::warn_of_distrust(dir, roster, global)).await?;
+        let names = Box::pin(lockout::distrusting(dir, roster, global)).await?.join(", ");
+        if !names.is_empty() {
+            warn(
+                global,
+                &format!("a new node will lock out {names}, until each is invited again for the new CA"),
+            );
+        }
         for name in trust::update_clients(dir, roster, global).await? {
             warn(
                 global,

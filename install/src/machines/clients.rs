@@ -6,7 +6,7 @@ use super::survey::Survey;
 use super::{route, sync};
 use crate::args::Global;
 use crate::exit::Exit;
-use crate::membership::enrolments::{self, Enrolment};
+use crate::membership::enrolments;
 use crate::membership::invitation::{Appointment, Welcome, rotate_randomly};
 use crate::node::roster::{self, Roster, cluster_of};
 use crate::output::terminal::{print_info, warn};
@@ -36,6 +36,12 @@ impl Newcomer {
     /// How a command of `ssh` names the program there. Such a command's `PATH` lacks `~/.local/bin`.
     pub fn program(&self) -> &'static str {
         if self.0.is_root || self.0.foreign_program.is_some() { "farshore" } else { ".local/bin/farshore" }
+    }
+
+    /// Whether it is enrolled under this name already.
+    pub async fn has_name(&mut self, name: &Name, authority: &Authority) -> bool {
+        let read = Request::ReadCertificate { cluster: authority.cluster().to_string(), name: name.clone() };
+        self.0.call::<String>(read).await.is_ok()
     }
 
     /// Refuses a user who has another cluster, or a program that knows no operators.
@@ -147,7 +153,7 @@ pub(super) async fn redirect(
         };
         match update.await {
             Ok(()) => {
-                *known = Enrolment { endpoints, ..known.clone() };
+                known.endpoints = endpoints;
                 updated.insert(name.clone(), known.clone());
             }
             Err(exit) => warn(global, &format!("client {name}: {}", exit.message)),

@@ -87,5 +87,7 @@ pub async fn commit(dir: &Path, roster: &mut Roster, global: &Global) -> Result<
 }
 
 pub(super) fn outdated() -> Exit {
-    Exit::failure("another operator has changed the cluster's members meanwhile; repeat this command")
+    Exit::failure(
+        "another operator has changed the cluster meanwhile; repeat this command if you still want it",
+    )
 }

@@ -20,27 +20,55 @@ const POLL: Duration = Duration::from_millis(500);
 /// How often a node that SSH has updated is asked whether it has reloaded.
 const POLLS_MAX: u32 = 20;
 
-/// Names the clients that would refuse a node's certificate from this operator's CA, and returns whether there are
-/// any. One without a record is taken to trust only the first CA.
-pub async fn warn_of_distrust(dir: &Path, roster: &Roster, global: &Global) -> Result<bool, Exit> {
+/// The generation of the CA that signs.
+fn own_generation(authority: &Authority) -> u32 {
+    let own = own_key_id(authority);
+    pem_blocks(authority.ca_cert_pem()).filter(|pem| key_id(pem) == own).map(generation).max().unwrap_or(0)
+}
+
+/// The clients that would refuse a node's certificate from this operator's CA. One without a record is taken to
+/// trust only the first CA.
+pub(super) async fn distrusting(dir: &Path, roster: &Roster, global: &Global) -> Result<Vec<String>, Exit> {
     let authority = authority(dir)?;
-    let all = Vec::from_iter(pem_blocks(authority.ca_cert_pem()));
+    if pem_blocks(authority.ca_cert_pem()).count() == 1 || own_generation(&authority) == 0 {
+        return Ok(Vec::new());
+    }
+    let Some((client, _)) = list::reach(dir, global).await else { return Ok(Vec::new()) };
     let own = own_key_id(&authority).unwrap_or_default();
-    let is_first = all.iter().any(|pem| key_id(pem).as_ref() == Some(&own) && generation(pem) == 0);
-    if all.len() == 1 || is_first {
-        return Ok(false);
+    let mut clients = enrolments::beyond_ssh(&client, dir, roster).await?;
+    clients.retain(|_, known| !known.trusted.contains(&own));
+    Ok(clients.into_keys().collect())
+}
+
+/// Refuses new certificates from an older CA, and those that lock clients out without the operator's word.
+pub async fn check_renewal(
+    dir: &Path,
+    roster: &Roster,
+    accepts_lockout: bool,
+    global: &Global,
+) -> Result<(), Exit> {
+    let authority = authority(dir)?;
+    if own_generation(&authority) < generation(authority.ca_cert_pem()) {
+        return Err(not_newest("pki/ca.pem"));
     }
-    let Some((client, _)) = list::reach(dir, global).await else { return Ok(false) };
-    let mut clients = enrolments::of_others(&client, &dir.join("profile.toml")).await?;
-    clients.retain(|name, known| !known.trusted.contains(&own) && !roster.clients.contains_key(name));
-    let names = Vec::from_iter(clients.keys().map(Name::as_str)).join(", ");
-    if !names.is_empty() {
-        warn(
-            global,
-            &format!("a node's certificate from the new CA locks out {names}, until each is invited again"),
-        );
+    require_word(
+        "certificates from the new CA",
+        &distrusting(dir, roster, global).await?,
+        accepts_lockout,
+        global,
+    )
+}
+
+fn require_word(cause: &str, names: &[String], accepts_lockout: bool, global: &Global) -> Result<(), Exit> {
+    match names.join(", ") {
+        names if names.is_empty() => {}
+        names if accepts_lockout => warn(global, &format!("locked out until invited again: {names}")),
+        names => {
+            let advice = "Invite each again, or add --accept-lockout";
+            return Err(Exit::failure(format!("{cause} would lock out {names}. {advice}")));
+        }
     }
-    Ok(!names.is_empty())
+    Ok(())
 }
 
 /// A `cluster renew --forget-old`.
@@ -52,11 +80,11 @@ pub struct Forgetting<'a> {
     pub global: &'a Global,
 }
 
-/// The refusal to keep a CA that may not be the newest of those that `holder` trusts.
+/// The refusal of a CA that may not be the newest of those that `holder` trusts.
 pub fn not_newest(holder: &str) -> Exit {
     Exit::failure(format!(
-        "your CA is not known to be the newest in {holder}, so it must not be the one that stays. Have the operator \
-         with the newest run this, or begin again with `farshore cluster renew --authority`"
+        "your CA is not known to be the newest in {holder}. Have the operator with the newest run this, or begin \
+         again with `farshore cluster renew --authority`"
     ))
 }
 
@@ -91,23 +119,17 @@ impl Forgetting<'_> {
                         names.push(format!("node {}", node.name));
                     }
                 }
-                let mut clients = enrolments::of_others(&client, &self.dir.join("profile.toml")).await?;
-                clients.retain(|name, known| known.signer != own && !self.roster.clients.contains_key(name));
-                names.extend(clients.into_keys().map(String::from));
+                let clients = enrolments::beyond_ssh(&client, self.dir, self.roster).await?;
+                names.extend(
+                    clients.into_iter().filter(|(_, known)| known.signer != own).map(|(name, _)| name),
+                );
             }
         }
         // With one CA left, this repeats a command that had the operator's word.
-        if names.is_empty() || pem_blocks(&trusted(self.dir)?).count() == 1 {
+        if pem_blocks(&trusted(self.dir)?).count() == 1 {
             return Ok(());
         }
-        let names = names.join(", ");
-        if !accepts_lockout {
-            return Err(Exit::failure(format!(
-                "forgetting the old CA would lock out {names}. Invite each again, or add --accept-lockout"
-            )));
-        }
-        warn(self.global, &format!("locked out until invited again: {names}"));
-        Ok(())
+        require_word("forgetting the old CA", &names, accepts_lockout, self.global)
     }
 
     /// Says which nodes were seen to trust only the new CA. Fails if one that SSH has updated was not.

@@ -92,7 +92,8 @@ pub(super) async fn run<'a>(
     holders.share(dir).await?;
     print_info(
         global,
-        "Machines that joined with a code do not trust the new CA. Invite them again before you add a node.",
+        "Machines that joined with a code do not trust the new CA. Invite them again before you add a node.\n\
+         The old CA works until you finish the rotation; see docs/cluster/certificates.md.",
     );
     let mut missed = holders.missed.clone();
     let mut survey = holders.into_survey().await;

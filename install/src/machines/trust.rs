@@ -6,6 +6,7 @@ use super::survey::Survey;
 use super::{clients, list, sync};
 use crate::args::Global;
 use crate::exit::{self, Exit};
+use crate::membership::enrolments::name_in;
 use crate::node::enrol::authority;
 use crate::node::installed::Installed;
 use crate::node::roster::{self, Roster};
@@ -73,6 +74,11 @@ impl<'a> Holders<'a> {
     pub async fn reach(dir: &Path, cluster: String, global: &'a Global) -> Result<Self, Exit> {
         let mut survey = Survey::new(false, global);
         let roster = sync::gather(dir, &[], &mut survey).await?;
+        if let Ok(own) = name_in(&dir.join("profile.toml"))
+            && roster.operators.get(&own) == Some(&false)
+        {
+            return Err(Exit::failure(format!("{own} is no longer an operator of this cluster")));
+        }
         Ok(Self::reach_with(survey, roster, cluster).await)
     }
 

@@ -3,6 +3,7 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::node::roster::Roster;
 use crate::output::json::to_value;
 use crate::output::terminal::warn;
 use farshore_client::__private::MemberList;
@@ -11,6 +12,7 @@ use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::__private::key_id;
 use farshore_proto::pki::{Authority, pem_blocks};
 use farshore_proto::tls::{Caller, identify_pem};
+use farshore_sdk::files::read_pem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,6 +30,9 @@ pub struct Enrolment {
     /// The ids of the CAs that it trusts.
     pub(crate) trusted: Vec<String>,
     pub(crate) endpoints: Vec<String>,
+    /// A machine that had the name before, and may be alive. SSH does not reach it, so nothing can ask it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namesake: Option<Box<Enrolment>>,
 }
 
 impl Enrolment {
@@ -36,12 +41,25 @@ impl Enrolment {
             signer: own_key_id(authority),
             trusted: pem_blocks(authority.ca_cert_pem()).filter_map(key_id).collect(),
             endpoints: endpoints.lines().map(String::from).collect(),
+            namesake: None,
         }
     }
 
-    /// Records it for a client that has just joined. That has worked, so a failure only warns.
-    pub async fn record(self, client: &Client, name: &Name, global: &Global) {
-        if let Err(exit) = record(client, [(name.clone(), self)].into()).await {
+    /// Records it for a client that has just joined, and that `displaces` another machine or not. That has worked,
+    /// so a failure only warns.
+    pub async fn record(mut self, client: &Client, name: &Name, displaces: bool, global: &Global) {
+        let replace = async {
+            let old = read(client).await?.remove(name);
+            self.namesake = match old {
+                Some(old) if displaces => Some(Enrolment { namesake: None, ..old }.into()),
+                None if displaces => {
+                    Some(Enrolment { signer: self.signer.clone(), ..Enrolment::default() }.into())
+                }
+                old => old.and_then(|old| old.namesake),
+            };
+            record(client, [(name.clone(), self)].into()).await
+        };
+        if let Err(exit) = replace.await {
             warn(
                 global,
                 &format!("the list of members does not show that {name} has joined: {}", exit.message),
@@ -65,13 +83,33 @@ pub(crate) fn name_in(profile: &Path) -> Result<Name, Exit> {
     }
 }
 
-/// Each client that has access, except the one with this `profile`.
-pub(crate) async fn of_others(client: &Client, profile: &Path) -> Result<BTreeMap<Name, Enrolment>, Exit> {
+async fn read(client: &Client) -> Result<BTreeMap<Name, Enrolment>, Exit> {
     let entries = MemberList::read(client).await?.map(|list| list.entries).unwrap_or_default();
     let decode = |(key, text): (&String, &String)| {
         Some((key.strip_prefix(PREFIX)?.parse().ok()?, serde_json::from_str(text).unwrap_or_default()))
     };
-    let mut all: BTreeMap<Name, Enrolment> = entries.iter().filter_map(decode).collect();
+    Ok(entries.iter().filter_map(decode).collect())
+}
+
+/// The machines that a new CA would not reach, by how a message names them. `dir` holds the operator's profile.
+pub async fn beyond_ssh(
+    client: &Client,
+    dir: &Path,
+    roster: &Roster,
+) -> Result<BTreeMap<String, Enrolment>, Exit> {
+    let trusted = Vec::from_iter(pem_blocks(&read_pem(&dir.join("pki/ca.pem"))?).map(key_id));
+    let mut found = BTreeMap::new();
+    for (name, mut known) in of_others(client, &dir.join("profile.toml")).await? {
+        let namesake = known.namesake.take().filter(|other| trusted.contains(&other.signer));
+        found.extend(namesake.map(|other| (format!("the earlier machine named {name}"), *other)));
+        found.extend((!roster.clients.contains_key(&name)).then(|| (name.into(), known)));
+    }
+    Ok(found)
+}
+
+/// Each client that has access, except the one with this `profile`.
+pub(crate) async fn of_others(client: &Client, profile: &Path) -> Result<BTreeMap<Name, Enrolment>, Exit> {
+    let mut all = read(client).await?;
     let granted = client.operator()?.clients().await?;
     // Without grants, every certificate has access.
     if !granted.is_empty() {

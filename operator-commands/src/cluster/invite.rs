@@ -36,7 +36,7 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
             let enrolment = Enrolment::new(&invitation.authority, &endpoints);
             let who = invitation.admit(&guest, "cluster join", &endpoints).await?;
             println!("{who} has joined; the code is used up");
-            enrolment.record(&client, name, global).await;
+            enrolment.record(&client, name, false, global).await;
             grant(&client, name, args, global).await?;
         }
         (None, None) => {

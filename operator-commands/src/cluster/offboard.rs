@@ -6,6 +6,8 @@ use crate::exit::{self, Exit};
 use crate::input::profile::connect;
 use crate::install::local::sheet;
 use crate::install::machines::clients::Registry;
+use crate::install::membership::enrolments;
+use crate::install::node::roster::Roster;
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_client::Client;
@@ -13,6 +15,7 @@ use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::{JobReport, Reach, Right};
 use farshore_core::topology::{Name, NodeState};
 use farshore_sdk::local_cluster;
+use std::path::Path;
 
 const CERTIFICATE_DAYS: u64 = 3_653;
 
@@ -30,7 +33,7 @@ pub async fn run(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     registry.roster.set_client(&name, None, false);
     registry.roster.operators.entry(name.clone()).and_modify(|is_current| *is_current = false);
     registry.save().await?;
-    let others = beyond_ssh(&client, &registry).await?;
+    let others = beyond_ssh(&client, &dir, &registry.roster).await?;
     registry.close().await;
     sheet::update(global).await;
     if is_operator {
@@ -69,10 +72,7 @@ async fn revoke(client: &Client, name: &Name, is_listed: bool, global: &Global) 
         operator.report_job(known.repo, &known.job.name, JobReport::Gone).await?;
     }
     let jobs = count(jobs.len() as u64, "job");
-    print_info(
-        global,
-        &format!("{name} has no access any more. Stopped watching {jobs}; all snapshots stay."),
-    );
+    print_info(global, &format!("{name} has no role any more. Stopped watching {jobs}; all snapshots stay."));
     let topology = client.topology().await?;
     for node in behind {
         warn(global, &format!("node {} may serve it shards until it catches up", topology.name_of(node)));
@@ -81,15 +81,12 @@ async fn revoke(client: &Client, name: &Name, is_listed: bool, global: &Global) 
 }
 
 /// The clients and nodes that a new CA would lock out.
-async fn beyond_ssh(client: &Client, registry: &Registry<'_>) -> Result<Vec<String>, Exit> {
-    let own = registry.own_name()?;
-    let roster = &registry.roster;
-    let clients = client.operator()?.clients().await?.into_iter().map(|known| known.name);
-    let clients = clients.filter(|name| *name != own && !roster.clients.contains_key(name));
+async fn beyond_ssh(client: &Client, dir: &Path, roster: &Roster) -> Result<Vec<String>, Exit> {
+    let clients = enrolments::beyond_ssh(client, dir, roster).await?.into_keys();
     let nodes = client.topology().await?.nodes.into_iter().filter(|node| node.state != NodeState::Retired);
     let nodes =
         nodes.map(|node| node.name).filter(|name| roster.addresses().all(|(known, _)| known.name != *name));
-    Ok(clients.chain(nodes).map(String::from).collect())
+    Ok(clients.chain(nodes.map(String::from)).collect())
 }
 
 async fn replace_authority(name: &Name, others: &[String], global: &Global) -> Result<(), Exit> {

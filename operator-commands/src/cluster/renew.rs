@@ -2,7 +2,6 @@
 
 use crate::args::{Global, RenewArgs};
 use crate::exit::{self, Exit};
-use crate::input::prompt;
 use crate::install::machines::lockout::{self, Forgetting};
 use crate::install::machines::trust::Holders;
 use crate::install::node::enrol::authority;
@@ -57,14 +56,7 @@ pub(super) async fn step(args: &RenewArgs, global: &Global) -> Result<(String, R
         // A machine that has missed the new CA would refuse the new certificates.
         (false, _) if pem_blocks(&trusted).count() > 1 => {
             holders.check_current(&dir).and_then(|()| holders.check_complete())?;
-            let locks_out = Box::pin(lockout::warn_of_distrust(&dir, &roster, global)).await?;
-            if locks_out
-                && !args.accept_lockout
-                && prompt::is_possible()
-                && !prompt::confirm("Go on?", false).await?
-            {
-                return Err(Exit::code(exit::INTERRUPTED, "nothing was changed"));
-            }
+            Box::pin(lockout::check_renewal(&dir, &roster, args.accept_lockout, global)).await?;
         }
         _ => holders.check_current(&dir)?,
     }
