@@ -88,17 +88,22 @@ def compare_edits(options, name, share, run_bytes, flags):
 
 
 def compare_unchanged(options, name):
+    """Only one cluster runs at a time. Of two, the one that started first was a tenth slower, with either build."""
     source = data.source(options, name)
+    builds = list(options.builds().values())
     samples = {}
+    stored = [0, 0]
     for run in range(options.runs):
-        with both_builds(options, name) as (own, tools):
-            # The builds take turns in going first.
-            for number in [run % 2, 1 - run % 2]:
+        for number in [run % 2, 1 - run % 2]:
+            work = options.work / "turn"
+            work.mkdir()
+            with contextlib.closing(FarshoreUp(builds[number], work)) as tool:
                 warm(source)
                 for step in ["first", "unchanged"]:
                     os.sync()
-                    samples.setdefault((step, number), []).append(tools[number].backup(source))
-            stored = [size(*(own.parents[1] / build / "repository" / one for one in STORES)) for build in options.builds()]
+                    samples.setdefault((step, number), []).append(tool.backup(source))
+            stored[number] = size(*(work / "repository" / store for store in STORES))
+            shutil.rmtree(work)
     row = {"data": name, "stored bytes": f"{stored[0] / stored[1]:.4f}"}
     for step in ["first", "unchanged"]:
         ours, theirs = (median(samples[step, number]) for number in range(2))
