@@ -168,6 +168,25 @@ fn operators_share_one_list_and_only_the_newest_ca_stays() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_silent_cluster_does_not_show_that_a_new_ca_locks_nobody_out() {
+    let work = temp_dir();
+    let dev = Dev::start(&work.path().join("dev"));
+    dev.stop();
+    let renew = |flags: &[&str]| {
+        let mut command = farshore();
+        command.args(["cluster", "renew", "--dir"]).arg(work.path().join("dev")).args(flags);
+        command.output().unwrap()
+    };
+    assert!(renew(&["--authority"]).status.success());
+    let refused = renew(&[]);
+    assert!(
+        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("does not answer")
+    );
+    assert!(renew(&["--accept-lockout"]).status.success());
+}
+
+#[test]
 fn setup_names_the_cause_and_creates_nothing() {
     let work = temp_dir();
     let dir = work.path().join("cluster");

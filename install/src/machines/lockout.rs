@@ -19,6 +19,8 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(500);
 /// How often a node that SSH has updated is asked whether it has reloaded.
 const POLLS_MAX: u32 = 20;
+/// Stands for the clients that only the catalogue could name.
+const UNKNOWN: &str = "any machine that joined with a code, because the cluster does not answer";
 
 /// The generation of the CA that signs.
 fn own_generation(authority: &Authority) -> u32 {
@@ -33,7 +35,7 @@ pub(super) async fn distrusting(dir: &Path, roster: &Roster, global: &Global) ->
     if pem_blocks(authority.ca_cert_pem()).count() == 1 || own_generation(&authority) == 0 {
         return Ok(Vec::new());
     }
-    let Some((client, _)) = list::reach(dir, global).await else { return Ok(Vec::new()) };
+    let Some((client, _)) = list::reach(dir, global).await else { return Ok(vec![UNKNOWN.into()]) };
     let own = own_key_id(&authority).unwrap_or_default();
     let mut clients = enrolments::beyond_ssh(&client, dir, roster).await?;
     clients.retain(|_, known| !known.trusted.contains(&own));
@@ -103,9 +105,7 @@ impl Forgetting<'_> {
                 let text = "the cluster has no quorum or refuses your profile, and must record this; see farshore status";
                 return Err(Exit::code(exit::UNAVAILABLE, text));
             }
-            None => {
-                names.push("any machine that joined with a code, because the cluster does not answer".into())
-            }
+            None => names.push(UNKNOWN.into()),
             Some((client, _)) => {
                 for (node, used) in trust_of_nodes(&client).await? {
                     if used
