@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use sync::{Syncs, System};
@@ -58,6 +58,8 @@ pub struct RealDisk(Arc<Syncs<Root>>);
 
 struct Root {
     path: PathBuf,
+    /// Whether this process has seen the directory.
+    has_existed: AtomicBool,
     devices: Devices,
     threads: Arc<Semaphore>,
     /// Bytes appended to open files and not synced.
@@ -82,7 +84,7 @@ const CATALOGUE_GROWTH: u64 = 2;
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl RealDisk {
-    /// Uses the files below `root`, which is created with the first file.
+    /// Uses the files below `root`, which is created with the first file, and never again.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self::with_rounds(root, true)
     }
@@ -90,8 +92,10 @@ impl RealDisk {
     /// Like [`RealDisk::new`]. With `rounds` off, every file and directory is synced individually,
     /// which is useful for benchmarks.
     pub fn with_rounds(root: impl Into<PathBuf>, rounds: bool) -> Self {
+        let path = root.into();
         let root = Root {
-            path: root.into(),
+            has_existed: path.exists().into(),
+            path,
             devices: Devices::new(rounds),
             threads: Arc::new(Semaphore::new(DISK_THREADS_MAX)),
             unsynced: AtomicU64::new(0),
@@ -155,7 +159,7 @@ impl Root {
 
     /// Space on the shards' disk, or on the data directory's disk if that one is nearly full.
     fn space(&self) -> io::Result<Space> {
-        std::fs::create_dir_all(&self.path)?;
+        self.make_dir(&self.path)?;
         let own = space_at(&self.path)?;
         let own = Space { free: own.free.saturating_sub(self.catalogue_reserve()?), ..own };
         let device = std::fs::metadata(&self.path)?.dev();
@@ -218,9 +222,27 @@ impl Root {
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Creates a directory and its parents. A root that was moved or deleted is not created again, because its path
+    /// may be meant for a successor.
+    fn make_dir(&self, dir: &Path) -> io::Result<()> {
+        if !self.has_existed.load(Ordering::Relaxed) {
+            std::fs::create_dir_all(&self.path)?;
+            self.has_existed.store(true, Ordering::Relaxed);
+        }
+        if dir == self.path || dir.is_dir() {
+            return Ok(());
+        }
+        self.make_parent(dir)?;
+        std::fs::create_dir(dir).or_else(|why| if dir.is_dir() { Ok(()) } else { Err(why) })
+    }
+
+    fn make_parent(&self, path: &Path) -> io::Result<()> {
+        path.parent().map_or(Ok(()), |dir| self.make_dir(dir))
+    }
+
     /// Creates a file and prepares its file system for sync rounds.
     fn create(&self, path: &Path) -> io::Result<File> {
-        make_parent(path)?;
+        self.make_parent(path)?;
         let file = File::create(path)?;
         if let Some(dir) = path.parent() {
             self.devices.prepare(file.metadata()?.dev(), dir);
@@ -241,7 +263,7 @@ impl Root {
 
     fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.file(name)?;
-        make_parent(&path)?;
+        self.make_parent(&path)?;
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         file.write_all_at(bytes, offset)?;
         self.count_sync();
@@ -321,10 +343,6 @@ fn check_name(name: &str) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::InvalidInput, format!("{name:?} is not a name below the root")))
 }
 
-fn make_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), std::fs::create_dir_all)
-}
-
 /// Maps "not found" to `Ok(None)`.
 fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
@@ -397,8 +415,8 @@ impl Disk for RealDisk {
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let from = self.root().file(from)?;
         let to = self.root().file(to)?;
-        let rename = move |_: &Root| {
-            make_parent(&to)?;
+        let rename = move |root: &Root| {
+            root.make_parent(&to)?;
             std::fs::rename(from, to)
         };
         self.blocking(rename).await
@@ -524,6 +542,19 @@ mod tests {
         let catalogue_reserve = disk.root().catalogue_reserve().unwrap();
         assert!((2 << 20..3 << 20).contains(&catalogue_reserve), "{catalogue_reserve}");
         assert_eq!(RealDisk::new(dir.path().join("elsewhere")).root().catalogue_reserve().unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_root_that_was_moved_is_not_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(dir.path().join("cluster/data"));
+        disk.write_slot("a/b/slot", 0, b"x").await.unwrap();
+        std::fs::rename(dir.path().join("cluster"), dir.path().join("old")).unwrap();
+        assert!(disk.space().await.is_err() && disk.create("a/file").await.is_err());
+        assert!(
+            disk.write_slot("slot", 0, b"x").await.is_err() && disk.rename("a/b/slot", "c/d").await.is_err()
+        );
+        assert!(!dir.path().join("cluster").exists());
     }
 
     /// Free space must come from the shards' disk. `/proc` stands in for one that has none.
