@@ -47,8 +47,8 @@ pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 /// How long the claim of a new pack lasts unless it is renewed, in garbage collection intervals.
 pub const STORE_TIMEOUT_PASSES: u32 = 5;
 
-/// How often re-encoding checks a rate budget.
-const BUDGET_POLL: Duration = Duration::from_millis(200);
+/// How often a wait checks a rate budget, or the heartbeats.
+const POLL: Duration = Duration::from_millis(200);
 
 /// Compacts packs on behalf of one round of garbage collection.
 pub(crate) struct Compactor<'a> {
@@ -221,6 +221,9 @@ impl Compactor<'_> {
             claims.hold(self.ctx, self.ctx.timing.collect_every * STORE_TIMEOUT_PASSES, upload).await?;
         if let Some(why) = self.find_weakness(&repo.policy, &nodes, scheme, &scattered) {
             claim::abandon(self.ctx, id, &scattered.shards).await?;
+            if self.is_due_to_refusal(&scattered).await {
+                return Ok(0);
+            }
             let cause = scattered.failed.last().map(|(_, error)| format!(": {error}")).unwrap_or_default();
             return Err(WorkFailed(format!("{why}{cause}")));
         }
@@ -231,6 +234,21 @@ impl Compactor<'_> {
             Reply::PacksCommitted { .. } => Ok(emptied),
             reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
         }
+    }
+
+    /// Whether the next heartbeats show that the nodes which failed take no writes. Their stores report that and
+    /// retest it, so it is no failure of compaction, whose pause would outlast the refusal.
+    async fn is_due_to_refusal(&self, scattered: &Scattered) -> bool {
+        let failed = || scattered.failed.iter();
+        if failed().next().is_none() || failed().any(|(_, why)| !matches!(why, ShardError::Refused(..))) {
+            return false;
+        }
+        let is_heard = || failed().all(|(node, _)| self.health.is_unwritable(*node));
+        let until = Instant::now() + 2 * self.ctx.timing.heartbeat;
+        while !is_heard() && Instant::now() < until {
+            tokio::time::sleep(POLL).await;
+        }
+        is_heard()
     }
 
     /// Why a new pack must not replace the old ones, if it must not.
@@ -268,7 +286,7 @@ impl Compactor<'_> {
             if !exceeded.is_short() || Instant::now() >= until || self.requests.has_waiting() {
                 return false;
             }
-            tokio::time::sleep(BUDGET_POLL).await;
+            tokio::time::sleep(POLL).await;
         }
         self.repairs.record_recoding(traffic);
         true
