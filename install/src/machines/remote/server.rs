@@ -147,7 +147,11 @@ fn inspect() -> Result<Inspection, Exit> {
     systemd::check()?;
     let read = |path: PathBuf| path.exists().then(|| files::read(&path)).transpose();
     let mut rosters = BTreeMap::new();
-    for entry in fs::read_dir(CONFIG_DIR).into_iter().flatten().flatten() {
+    let entries = match fs::read_dir(CONFIG_DIR) {
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.and_then(Iterator::collect),
+    };
+    for entry in entries.map_err(|why| Exit::failure(format!("cannot list {CONFIG_DIR}: {why}")))? {
         let name = entry.file_name().to_string_lossy().into_owned();
         if let Some(cluster) = name.strip_prefix("machines-").and_then(|rest| rest.strip_suffix(".toml")) {
             rosters.insert(cluster.into(), files::read(&entry.path())?);
