@@ -141,24 +141,23 @@ impl Forgetting<'_> {
         };
         let mut open = Vec::new();
         for _ in 0..POLLS_MAX {
-            open.clear();
-            for (node, used) in trust_of_nodes(&client).await? {
-                // An earlier release cannot be asked, but SSH has replaced its file and had it reloaded.
-                let is_done = used.map_or(list.is_none() && self.has_login(&node.name), |used| {
-                    pem_blocks(&used.ca_pem).all(|pem| key_id(pem) == own)
-                });
-                open.extend((!is_done).then_some(node.name));
-            }
+            let mut nodes = trust_of_nodes(&client).await?;
+            nodes.retain(|(_, used)| {
+                used.as_ref().is_none_or(|used| pem_blocks(&used.ca_pem).any(|pem| key_id(pem) != own))
+            });
+            open = Vec::from_iter(nodes.into_iter().map(|(node, _)| node.name));
             if self.fail_for(&open).is_ok() {
                 break;
             }
             sleep(POLL).await;
         }
+        let advice = match list {
+            Some(_) => "Once they have pki/ca.pem, repeat this",
+            None => "A node of an earlier release cannot be asked; upgrade it, and repeat this",
+        };
         match Vec::from_iter(open.iter().map(Name::as_str)).join(", ") {
             names if names.is_empty() => println!("Only the new CA is trusted."),
-            names => println!(
-                "These nodes may still trust the old CA: {names}. Once they have pki/ca.pem, repeat this."
-            ),
+            names => println!("These nodes may still trust the old CA: {names}. {advice}."),
         }
         self.fail_for(&open)
     }
