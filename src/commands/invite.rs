@@ -47,9 +47,11 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
     refuse_revoked(&client, name).await?;
     let is_granted = refuse_taken(&client, args, global).await?;
     let has_jobs = client.operator()?.jobs(None).await?.iter().any(|known| known.repo_name == name.as_str());
-    if let Some(registry) = &registry {
-        Box::pin(refuse_namesake(registry, login.as_ref(), has_jobs, args, global)).await?;
-    }
+    let namesake = match &registry {
+        Some(registry) => Box::pin(registry.find_namesake(&client, name, login.as_ref(), args.sudo)).await?,
+        None => Namesake::Unknown,
+    };
+    refuse_namesake(&namesake, has_jobs, args, global)?;
     let mut way = match &login {
         Some(login) => {
             let is_for_here = is_loopback(&format!("{}:22", login.host));
@@ -59,14 +61,13 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
         None => Way::Code(Invitation::open(&dir, &args.invitation, &client, global).await?),
     };
     // One that has joined with a code cannot be asked whether it is alive.
-    let is_listed = registry.as_ref().is_some_and(|registry| registry.roster.clients.contains_key(name));
     let displaces = match &mut way {
-        _ if !is_granted || is_listed || args.operator => false,
+        _ if !is_granted || !matches!(namesake, Namesake::Unknown) => false,
         Way::Ssh(newcomer, authority) => !newcomer.has_name(name, authority).await,
         Way::Code(_) => {
             warn(
                 global,
-                &format!("unless this is the machine that is {name} today, a new CA will lock that one out"),
+                &format!("if {name} is on another machine today, a new CA will lock that machine out"),
             );
             false
         }
@@ -80,7 +81,7 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
     if let Some(registry) = registry.as_mut()
         && args.operator
     {
-        Box::pin(appoint(way, registry, &client, args, global)).await?;
+        Box::pin(appoint(way, registry, &client, displaces, args, global)).await?;
     } else {
         let next = next_step(&way, has_jobs, args);
         let list = async || {
@@ -99,16 +100,15 @@ pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> 
 }
 
 /// A name belongs to one machine, because renewals reach only one.
-async fn refuse_namesake(
-    registry: &Registry<'_>,
-    login: Option<&Login>,
+fn refuse_namesake(
+    namesake: &Namesake,
     has_jobs: bool,
     args: &InviteMachineArgs,
     global: &Global,
 ) -> Result<(), Exit> {
     let name = &args.name;
-    match registry.find_namesake(name, login, args.sudo).await {
-        Namesake::OtherUser if has_jobs && !args.replace => Err(Exit::failure(format!(
+    match namesake {
+        Namesake::OtherUser(_) if has_jobs && !args.replace => Err(Exit::failure(format!(
             "another user of that machine has the jobs of {name}. Give --sudo as at its last invitation, or first \
              run `farshore schedule remove JOB` as that user, or choose another name"
         ))),
@@ -121,6 +121,11 @@ async fn refuse_namesake(
                 global,
                 &format!("{name} at {login} gets no further updates, and a new CA will lock it out"),
             );
+            Ok(())
+        }
+        Namesake::OtherUser(login) => {
+            let text = format!("another user of {} has {name} now, and a new CA will lock that one out", login.host);
+            warn(global, &text);
             Ok(())
         }
         _ => Ok(()),
@@ -146,10 +151,12 @@ async fn appoint(
     mut way: Way<'_>,
     registry: &mut Registry<'_>,
     client: &Client,
+    displaces: bool,
     args: &InviteMachineArgs,
     global: &Global,
 ) -> Result<(), Exit> {
     let name = &args.name;
+    let login = if let Way::Ssh(newcomer, _) = &way { Some(newcomer.route().await) } else { None };
     let authority = match &mut way {
         Way::Code(invitation) => &invitation.authority,
         Way::Ssh(newcomer, authority) => newcomer.check_operator(authority).await.map(|()| &*authority)?,
@@ -178,7 +185,7 @@ async fn appoint(
             newcomer.enrol(name, &authority, validity, welcome, global).await?;
         }
     }
-    enrolment.record(client, name, false, global).await;
+    enrolment.at(login).record(client, name, displaces, global).await;
     println!(
         "{name} is an operator, and has the CA key. Give them the passphrase, and SSH access to the machines."
     );

@@ -214,6 +214,23 @@ def sequences(network, program, _):
     team.hosts["web1"].run("rm -r .local .config /usr/local/bin/farshore")
     assert "schedule recover" in team.invite(bob, "web1", "web1")
 
+    said = team.do(ann, "invite web1 --ssh admin@web1.example.org", codes=(1,))
+    assert "another user of that machine has the jobs" in said
+    assert "another user of web2" in team.do(ann, "invite web2 --ssh admin@web2.example.org")
+    team.invite(ann, "web2", "web2")
+    team.invite_by_code(ann)
+    second = re.search(r"op\d+", team.do(ann, "cluster clients"))[0]
+    assert "--replace" in team.do(ann, f"invite {second} --operator --ssh admin@web3.example.org", codes=(1,))
+
+    say("either operator can go on with a rotation")
+    team.do(ann, "cluster renew --authority")
+    assert "lock" not in team.do(ann, f"invite {second} --operator --ssh admin@laptop2.example.org")
+    team.invite_by_code(ann)
+    team.do(bob, "cluster renew")
+    assert "lock out operator" in team.do(bob, "cluster renew --forget-old", codes=(1,))
+    team.do(ann, "cluster renew")
+    team.do(bob, "cluster renew --forget-old")
+
     say("a machine is in two clusters, and a laptop is stolen")
     other = team.second_cluster("b2")
     team.lose(ann)

@@ -18,7 +18,7 @@ pub struct InviteMachineArgs {
     #[arg(long)]
     pub operator: bool,
     /// Move the name to this machine, although the one that has it still answers
-    #[arg(long, conflicts_with = "operator")]
+    #[arg(long)]
     pub replace: bool,
     /// Directory of the cluster's CA key [default: that of the profile]
     #[arg(long, value_name = "DIR")]

@@ -28,6 +28,11 @@ impl Newcomer {
         Session::open(login, account(uses_sudo), false, global).await.map(Newcomer)
     }
 
+    /// Its login, without this computer's aliases.
+    pub async fn route(&self) -> Login {
+        route::resolve(&self.0.login).await
+    }
+
     /// Whether its backups can read every file.
     pub fn is_root(&self) -> bool {
         self.0.is_root
@@ -166,10 +171,12 @@ pub(super) async fn redirect(
 /// Where the client of a name is today.
 #[non_exhaustive]
 pub enum Namesake {
-    /// Nowhere that SSH knows, or where it is invited to.
+    /// Nowhere that SSH knows.
+    Unknown,
+    /// Where it is invited to, or no longer where it was.
     None,
     /// With another user of the same machine.
-    OtherUser,
+    OtherUser(Login),
     /// On another machine, which has answered.
     Alive(Login),
     /// Elsewhere, and SSH has not reached it.
@@ -192,32 +199,40 @@ impl<'a> Registry<'a> {
 
     /// Looks for the client that has this name already. Renewals reach only one user of one machine, so any other
     /// would be locked out.
-    pub async fn find_namesake(&self, name: &Name, new: Option<&Login>, uses_sudo: bool) -> Namesake {
-        let Some((login, cluster)) = self.roster.clients.get(name).zip(cluster_of(self.dir)) else {
-            return Namesake::None;
+    pub async fn find_namesake(
+        &self,
+        client: &Client,
+        name: &Name,
+        new: Option<&Login>,
+        uses_sudo: bool,
+    ) -> Result<Namesake, Exit> {
+        let mut login = self.roster.clients.get(name).cloned();
+        if self.roster.operators.contains_key(name) {
+            login = enrolments::read(client).await?.remove(name).and_then(|known| known.login);
+        }
+        let Some((login, cluster)) = login.as_ref().zip(cluster_of(self.dir)) else {
+            return Ok(Namesake::Unknown);
         };
+        let had_sudo = self.roster.sudo_clients.contains(name);
         let old = route::resolve(login).await;
         let new = OptionFuture::from(new.map(route::resolve)).await;
         let beside = new.filter(|new| Login { user: old.user.clone(), ..new.clone() } == old);
         let user =
             |route: &Login, uses_sudo| if uses_sudo { Some("root".into()) } else { route.user.clone() };
-        if beside
-            .as_ref()
-            .is_some_and(|new| user(new, uses_sudo) == user(&old, self.roster.sudo_clients.contains(name)))
-        {
-            return Namesake::None;
+        if beside.as_ref().is_some_and(|new| user(new, uses_sudo) == user(&old, had_sudo)) {
+            return Ok(Namesake::None);
         }
-        let Ok(mut session) = reach(&self.roster, name, false, self.survey.global).await else {
-            return Namesake::Silent(login.clone());
+        let Ok(mut session) = Session::open(login, account(had_sudo), false, self.survey.global).await else {
+            return Ok(Namesake::Silent(login.clone()));
         };
         let read = Request::ReadCertificate { cluster: cluster.to_string(), name: name.clone() };
         let is_enrolled = session.call::<String>(read).await.is_ok();
         session.close().await;
-        match (is_enrolled, beside) {
+        Ok(match (is_enrolled, beside) {
             (false, _) => Namesake::None,
-            (true, Some(_)) => Namesake::OtherUser,
+            (true, Some(_)) => Namesake::OtherUser(login.clone()),
             (true, None) => Namesake::Alive(login.clone()),
-        }
+        })
     }
 
     /// Records how a client is reached, for upgrades, renewals and recoveries.

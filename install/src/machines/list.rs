@@ -6,6 +6,7 @@
 use super::connect;
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::membership::enrolments;
 use crate::node::roster::Roster;
 use farshore_client::__private::MemberList;
 use farshore_client::Client;
@@ -68,7 +69,8 @@ pub async fn commit(dir: &Path, roster: &mut Roster, global: &Global) -> Result<
         roster.renew_settings_id();
     }
     roster.count_change();
-    if let Some((_, Some(list))) = reach_for(dir, roster, global).await {
+    if let Some((client, Some(list))) = reach_for(dir, roster, global).await {
+        enrolments::record_own(&client, &list, &dir.join("profile.toml")).await?;
         // A catalogue that was recovered can be older than the copies.
         let is_current = list.version > 0 && roster.stamp() == (list.version, 0);
         if list.version > roster.list_version {

@@ -152,7 +152,7 @@ impl Forgetting<'_> {
             sleep(POLL).await;
         }
         let advice = match list {
-            Some(_) => "Once they have pki/ca.pem, repeat this",
+            Some(_) => "Repeat this once they are running and have pki/ca.pem",
             None => "A node of an earlier release cannot be asked; upgrade it, and repeat this",
         };
         match Vec::from_iter(open.iter().map(Name::as_str)).join(", ") {

@@ -6,12 +6,13 @@ use crate::exit::Exit;
 use crate::node::roster::Roster;
 use crate::output::json::to_value;
 use crate::output::terminal::warn;
+use crate::ssh::Login;
 use farshore_client::__private::MemberList;
 use farshore_client::Client;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::__private::key_id;
 use farshore_proto::pki::{Authority, pem_blocks};
-use farshore_proto::tls::{Caller, identify_pem};
+use farshore_proto::tls::{Caller, Credentials, Expiry, identify_pem};
 use farshore_sdk::files::read_pem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ const PREFIX: &str = "enrolments/";
 /// A client that knows further nodes is at worst named without need.
 const ENDPOINTS_MAX: usize = 6;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Enrolment {
@@ -33,6 +34,9 @@ pub struct Enrolment {
     /// A machine that had the name before, and may be alive. SSH does not reach it, so nothing can ask it.
     #[serde(skip_serializing_if = "Option::is_none")]
     namesake: Option<Box<Enrolment>>,
+    /// Where SSH has found an operator. The roster has that of the other clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) login: Option<Login>,
 }
 
 impl Enrolment {
@@ -42,7 +46,13 @@ impl Enrolment {
             trusted: pem_blocks(authority.ca_cert_pem()).filter_map(key_id).collect(),
             endpoints: endpoints.lines().map(String::from).collect(),
             namesake: None,
+            login: None,
         }
+    }
+
+    /// The same for an operator who is invited through SSH.
+    pub fn at(self, login: Option<Login>) -> Self {
+        Enrolment { login, ..self }
     }
 
     /// Records it for a client that has just joined, and that `displaces` another machine or not. That has worked,
@@ -83,12 +93,33 @@ pub(crate) fn name_in(profile: &Path) -> Result<Name, Exit> {
     }
 }
 
-async fn read(client: &Client) -> Result<BTreeMap<Name, Enrolment>, Exit> {
-    let entries = MemberList::read(client).await?.map(|list| list.entries).unwrap_or_default();
+pub(crate) async fn read(client: &Client) -> Result<BTreeMap<Name, Enrolment>, Exit> {
+    Ok(MemberList::read(client).await?.as_ref().map(decode).unwrap_or_default())
+}
+
+fn decode(list: &MemberList) -> BTreeMap<Name, Enrolment> {
     let decode = |(key, text): (&String, &String)| {
         Some((key.strip_prefix(PREFIX)?.parse().ok()?, serde_json::from_str(text).unwrap_or_default()))
     };
-    Ok(entries.iter().filter_map(decode).collect())
+    list.entries.iter().filter_map(decode).collect()
+}
+
+/// Records what an operator's `profile` holds now. Operators change their own, so no invitation shows that.
+pub(crate) async fn record_own(client: &Client, list: &MemberList, profile: &Path) -> Result<(), Exit> {
+    let name = name_in(profile)?;
+    let mut own = farshore_client::local::profile(profile)?;
+    own.endpoints.truncate(ENDPOINTS_MAX);
+    let signs = |block: &&str| {
+        matches!(Expiry::of(&Credentials { ca_pem: format!("{block}\n"), ..own.credentials() }), Ok(Some(_)))
+    };
+    let old = decode(list).remove(&name).unwrap_or_default();
+    let new = Enrolment {
+        signer: pem_blocks(&own.ca_cert).find(signs).and_then(key_id),
+        trusted: pem_blocks(&own.ca_cert).filter_map(key_id).collect(),
+        endpoints: own.endpoints.clone(),
+        ..old.clone()
+    };
+    if new == old { Ok(()) } else { record(client, [(name, new)].into()).await }
 }
 
 /// The machines that a new CA would not reach, by how a message names them. `dir` holds the operator's profile.

@@ -73,10 +73,14 @@ pub(super) async fn step(args: &RenewArgs, global: &Global) -> Result<(String, R
         advice += &format!("Copy each {files} in {} to its machine.\n", dir.join("nodes").display());
     }
     advice += "Running nodes reload their certificates within a minute.\n";
-    if args.forget_old {
-        return Ok((advice, complete));
+    let was_rotating = pem_blocks(&trusted).count() > 1;
+    if args.forget_old && !was_rotating {
+        advice += "No rotation was under way. One begins with `farshore cluster renew --authority`.\n";
     }
-    advice += "Other operators, and machines that joined with a code, need a new invitation.\n";
+    // Later in a rotation, the checks above have named those that lack one.
+    if args.authority || !args.forget_old && !was_rotating {
+        advice += "Other operators, and machines that joined with a code, need a new invitation.\n";
+    }
     advice.extend(
         args.authority.then_some("Once all machines trust both CAs, run `farshore cluster renew`.\n"),
     );

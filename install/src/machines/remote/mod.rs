@@ -97,7 +97,7 @@ pub(super) enum Request {
         cert_pem: String,
         welcome: Welcome,
     },
-    /// Answers with the certificate of an enrolled client.
+    /// Answers with the certificate of an enrolled client or operator.
     ReadCertificate {
         cluster: String,
         name: Name,

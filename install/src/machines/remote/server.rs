@@ -4,6 +4,7 @@ use super::{Inspection, MARK, Release, Request, STAGED};
 use crate::args::{CONFIG_DIR, Global};
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
+use crate::membership::enrolments::name_in;
 use crate::membership::joining;
 use crate::monitor::notify::{Message, Target, send};
 use crate::node::discard::discard;
@@ -117,7 +118,9 @@ impl Server<'_> {
                 joining::finish(&profile, &welcome, self.global).await?;
             }
             Request::ReadCertificate { cluster, name } => {
-                return Ok(profile(&profile_path(&cluster, &name)?)?.cert.into());
+                let of_operator = joining::operator_dir(parse_cluster(&cluster)?).map(|dir| dir.join("profile.toml"));
+                let of_operator = of_operator.ok().filter(|path| name_in(path).is_ok_and(|own| own == name));
+                return Ok(profile(&of_operator.unwrap_or(profile_path(&cluster, &name)?))?.cert.into());
             }
             Request::UpdateProfile { cluster, name, ca_pem, cert_pem } => {
                 let path = profile_path(&cluster, &name)?;
