@@ -165,13 +165,18 @@ pub fn check_service_dir(dir: &Path) -> Result<u64, Exit> {
 /// configuration. That file comes last, so that an interrupted installation leaves no node.
 pub fn install(mut files: NodeFiles) -> Result<PathBuf, Exit> {
     let mut config = NodeConfig::parse(&files.config)?;
-    let Config { name, data_dir, zone, http, .. } = config.check()?;
+    let Config { name, cluster, data_dir, zone, http, .. } = config.check()?;
     let others = list()?;
     let user = systemd::user()?;
     check_service_dir(&data_dir)?;
     let is_first = !Path::new(CONFIG_DIR).join(CONFIG).exists();
-    let dir = if is_first { CONFIG_DIR.into() } else { Path::new(CONFIG_DIR).join(name.as_str()) };
-    if others.iter().any(|other| other.dir == dir) {
+    let is_taken = |dir: &Path| others.iter().any(|other| other.dir == dir);
+    let mut dir = if is_first { CONFIG_DIR.into() } else { Path::new(CONFIG_DIR).join(name.as_str()) };
+    // A node of another cluster may have the same name.
+    if others.iter().any(|other| other.dir == dir && other.parsed().is_ok_and(|its| its.cluster != cluster)) {
+        dir = Path::new(CONFIG_DIR).join(format!("{name}-{}", cluster.short()));
+    }
+    if is_taken(&dir) {
         return Err(Exit::failure(format!("{} has a node already", dir.display())));
     }
     for path in [Path::new(CONFIG_DIR), &dir, &data_dir] {
