@@ -71,6 +71,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map([
             ".farshore.v1.ListStoreReply",
             ".farshore.v1.ListMembersReply",
+            ".farshore.v1.ListMachinesReply",
             ".farshore.v1.ChangeMembersRequest",
         ])
         .service_generator(Box::new(Services))

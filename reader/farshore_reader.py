@@ -43,7 +43,7 @@ except ImportError as missing:
     sys.exit(f"{missing}; run: python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 "
              f"cryptography zstandard\nthen start again with: ./reader/bin/python3 -I {sys.argv[0]} ...")
 
-FORMAT = "c32aa44e758691d1"  # checksum of the types and test vectors that this file follows
+FORMAT = "a7ba27168c8c85e9"  # checksum of the types and test vectors that this file follows
 LEVEL_MAX = 15
 CONFIG_MAX = 4
 BLOCK, PAGE, CHUNK_MAX, DATA, TREE, INLINE, LIST, SLICE = 65536, 4096, 8 << 20, 1, 2, 0, 1, 2
@@ -359,7 +359,7 @@ class Catalogue:
         known((version := request.number(1)) in (1, 2), f"version {version} of a request")
         timestamp = request.varint()
         _actor = request.blob() if request.variant(2, "Actor") else request.varint()
-        number = request.variant(32, "Command") if version == 1 else request.variant(10, "Operation")
+        number = request.variant(32, "Command") if version == 1 else request.variant(11, "Operation")
         if number == 7:  # CommitSnapshot, CommitRevision
             _session, snapshot = request.take(16), Snapshot(request)
             if snapshot.repo in self.repos:

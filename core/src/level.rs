@@ -41,7 +41,7 @@ pub const LEVEL_DUPLICATES: u32 = 12;
 pub const LEVEL_LINEAGE: u32 = 13;
 /// A job's snapshot is unconfirmed until the job reports its success.
 pub const LEVEL_CONFIRMED_RUNS: u32 = 14;
-/// The catalogue holds the list of machines, operators and trusted CAs.
+/// The catalogue holds the list of machines, operators and trusted CAs, and the findings of the machines' jobs.
 pub const LEVEL_MEMBERS: u32 = 15;
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL: u32 = LEVEL_MEMBERS;

@@ -89,6 +89,12 @@ pub mod __private {
     /// Starts the id of a session that saves a stream. That cannot be read again, so it gets a longer lease.
     pub const STREAM_SESSION_PREFIX: &[u8] = b"\xffstm";
 
+    /// Starts the keys of the fleet's settings in the list of members.
+    pub const FLEET_PREFIX: &str = "fleet/";
+
+    /// How long a source counts as encrypted or collapsed. Later backups cannot tell that it still is.
+    pub const SUSPICION_HOLD_MS: u64 = 3 * crate::units::DAY_MS;
+
     /// Listed in place of a job's exit code if all its good snapshots are gone.
     pub const BACKUPS_GONE: u8 = 251;
     /// The same if none of them can be read now.

@@ -89,13 +89,27 @@ pub const WEB_HEADER_MS: u64 = 10_000;
 /// Longest life of an HTTP connection.
 pub const WEB_REQUEST_MS: u64 = 120_000;
 /// Most jobs that a cluster knows.
-pub const JOBS_MAX: usize = 10_000;
+pub const JOBS_MAX: usize = 20_000;
+/// The same below feature level 15.
+pub const JOBS_FORMER_MAX: usize = 10_000;
+/// Most health codes that a machine reports for one job.
+pub const JOB_CODES_MAX: usize = 16;
+/// Longest of those codes, and longest name of a failure's cause.
+pub const JOB_WORD_BYTES_MAX: usize = 32;
+/// Largest sealed details of a job.
+pub const JOB_DETAILS_BYTES_MAX: usize = 16 << 10;
 /// Most jobs per repository.
 pub const JOBS_PER_REPO_MAX: usize = 1_000;
 /// Longest lease that an agent can hold on a job without renewing it.
 pub const JOB_RUN_MS_MAX: u64 = 3_600_000;
+/// Most machines that can be invited.
+pub const MACHINES_MAX: usize = 10_000;
 /// Most clients that have grants.
-pub const CLIENTS_MAX: usize = 1_000;
+pub const CLIENTS_MAX: usize = 11_000;
+/// The same below feature level 15.
+pub const CLIENTS_FORMER_MAX: usize = 1_000;
+/// Of either limit, this many are kept for cluster-wide grants, so that no repository's administrator can use it up.
+pub const CLIENTS_RESERVED: usize = 500;
 /// Most per-repository grants of one client. A cluster-wide grant covers all repositories.
 pub const CLIENT_REPOS_MAX: usize = 1_000;
 /// Denied calls that a node records per client within [`DENIALS_WINDOW_MS`]. Further ones are only

@@ -15,7 +15,7 @@ use crate::erasure::Scheme;
 use crate::id::{NodeId, PackNo, RepoId, SessionId, SnapshotId};
 use crate::level::{LEVEL_DUPLICATES, LEVEL_MEMBERS, LEVEL_OPERATIONS, LEVEL_REWRITE};
 use crate::policy::Policy;
-use crate::topology::Region;
+use crate::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,9 @@ pub enum Operation {
     /// Sets `entries` in the list of members, where an empty value removes one. With `versions`, the list must
     /// have the first, and gets the second.
     ChangeMembers { versions: Option<(u64, u64)>, entries: BTreeMap<String, String> },
+    /// Replaces what a job's machine knows: its health `codes`, the `cause` of its last failure as one word, and
+    /// the sealed `details`.
+    ReportFindings { repo: RepoId, job: Name, codes: Vec<String>, cause: String, details: Vec<u8> },
 }
 
 /// How a snapshot changes a repository's past. Stored by position: only append variants.
@@ -84,7 +87,7 @@ impl Operation {
             | AdaptPolicy { .. } => LEVEL_OPERATIONS,
             CommitRevision { .. } => LEVEL_REWRITE,
             DropDuplicates { .. } => LEVEL_DUPLICATES,
-            ChangeMembers { .. } => LEVEL_MEMBERS,
+            ChangeMembers { .. } | ReportFindings { .. } => LEVEL_MEMBERS,
         }
     }
 
@@ -93,6 +96,7 @@ impl Operation {
         match self {
             ConfirmTime { .. } | ChangeMembers { .. } => Some((Right::Operate, Reach::Cluster)),
             UseDefaultPolicy { repo, .. } => Some((Right::Govern, Reach::Repo(*repo))),
+            ReportFindings { repo, .. } => Some((Right::Add, Reach::Repo(*repo))),
             CommitRevision { snapshot, .. } => Some((Right::Govern, Reach::Repo(snapshot.repo))),
             Tick
             | CorrectTime { .. }
@@ -117,7 +121,11 @@ impl Operation {
             | AdaptPolicy { .. }
             | CommitRevision { .. } => true,
             ChangeMembers { versions, .. } => versions.is_some(),
-            Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => false,
+            Tick
+            | RecordGrace { .. }
+            | ClassifyPolicy { .. }
+            | DropDuplicates { .. }
+            | ReportFindings { .. } => false,
         }
     }
 
@@ -145,7 +153,11 @@ impl Operation {
             ChangeMembers { versions, entries } => Event::new("change-members")
                 .with("version", &versions.as_ref()?.1)
                 .with("entries", &entries.len()),
-            Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => return None,
+            Tick
+            | RecordGrace { .. }
+            | ClassifyPolicy { .. }
+            | DropDuplicates { .. }
+            | ReportFindings { .. } => return None,
         })
     }
 }

@@ -5,7 +5,9 @@
 use super::error::CatalogueError;
 use super::read::Read;
 use super::tables::*;
-use farshore_core::catalogue::{Actor, Command, Grants, Lock, LockMode, Reach, Refusal, RepoChange, Right};
+use farshore_core::catalogue::{
+    Actor, Command, Grants, Lock, LockMode, Reach, Refusal, RepoChange, RepoRecord, Right, Role,
+};
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_ADMIN_LOCKS;
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
@@ -18,6 +20,13 @@ pub(super) fn grants_of(rows: &impl Read, state: &State, client: &Name) -> Resul
         return Ok(Grants::admin());
     }
     Ok(rows.get::<Clients>(&NameKey(client.to_string()))?.unwrap_or_default())
+}
+
+/// The role of the client that has a repository's name. It makes that repository a machine's.
+pub(super) fn role_of_machine(rows: &impl Read, repo: &RepoRecord) -> Result<Option<Role>, CatalogueError> {
+    Ok(rows
+        .get::<Clients>(&NameKey(repo.name.to_string()))?
+        .and_then(|grants| grants.repos.get(&repo.id).copied()))
 }
 
 /// Returns the refusal if the client lacks the right.

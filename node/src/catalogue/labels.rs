@@ -4,7 +4,7 @@ use super::error::CatalogueError;
 use super::live::LiveSet;
 use super::read::{Read, clock_of};
 use super::stored_live;
-use super::tables::{LiveSets, Trash};
+use super::tables::{Jobs, LiveSets, Span, Trash};
 use super::view::View;
 use farshore_core::__private::{
     BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job, is_unconfirmed, settle,
@@ -44,7 +44,7 @@ impl View {
     }
 
     pub(crate) fn jobs_of(&self, repo: RepoId) -> Result<Vec<JobRecord>, CatalogueError> {
-        Ok(self.jobs()?.into_iter().filter(|(of, _)| *of == repo).map(|(_, job)| job).collect())
+        Ok(self.scan_all::<Jobs>(Span::within(&repo))?.into_iter().map(|(_, job)| job).collect())
     }
 
     /// The wanted snapshots of a repository or of its trash, with their dates and without checkpoints.
@@ -107,6 +107,15 @@ impl View {
         let good = |is_trash| self.labels(repo, is_trash, |row| !has_failed(&row.label.tags));
         let series = |row: &Candidate| Lineage::of(&row.tags).job.ok_or(row.group);
         let mut trash = good(true)?;
+        // Most were forgotten by retention, and their job's last snapshot shows that without a listing.
+        for job in if trash.is_empty() { Vec::new() } else { self.jobs_of(repo)? } {
+            let last = job.saved.map(|saved| self.snapshot_row(repo, saved.snapshot)).transpose()?.flatten();
+            if let Some(last) = last.filter(|last| !has_failed(&last.label.tags) && !is_unconfirmed(last)) {
+                let own = series(&unmarked_candidate(&last));
+                let date_ms = self.date_of(&last)?;
+                trash.retain(|row| series(row) != own || row.committed_ms > date_ms);
+            }
+        }
         if trash.is_empty() {
             return Ok(None);
         }

@@ -94,6 +94,10 @@ pub(crate) fn check_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -
         62 => check::<Duplicates>(key, version, payload),
         63 => check::<Members>(key, version, payload),
         64 => check::<MemberHeads>(key, version, payload),
+        65 => check::<Findings>(key, version, payload),
+        66 => check::<JobDetails>(key, version, payload),
+        67 => check::<LastEncrypted>(key, version, payload),
+        68 => check::<Admissions>(key, version, payload),
         _ => Err(CatalogueError::BadRow { table, what: "no such table" }),
     }
 }

@@ -16,6 +16,8 @@ mod size;
 
 pub(crate) mod history;
 
+mod machines;
+
 mod exposure;
 mod labels;
 

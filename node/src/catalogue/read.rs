@@ -11,6 +11,7 @@ use crate::kv::record::{Records, Row};
 use farshore_core::catalogue::AuditHead;
 use farshore_core::host::kv::{KvRead, Table};
 use farshore_core::id::ChunkId;
+use farshore_core::limits::PAGE_ROWS_MAX;
 
 /// Version and payload of a row.
 pub(crate) type Payload = (u8, Vec<u8>);
@@ -40,6 +41,19 @@ pub(crate) trait Read {
         rows.iter()
             .map(|row| Ok((decode_key::<R>(&row.key)?, decode::<R>(row.version, &row.payload)?)))
             .collect()
+    }
+    /// All keys and values of a span. A view limits each single scan.
+    fn scan_all<R: Rows>(&self, mut span: Span) -> Result<Found<R>, CatalogueError> {
+        let mut all = Vec::new();
+        loop {
+            let rows = self.scan::<R>(&span, PAGE_ROWS_MAX)?;
+            let is_last = rows.len() < PAGE_ROWS_MAX;
+            all.extend(rows);
+            match all.last() {
+                Some((last, _)) if !is_last => span = span.beyond(last),
+                _ => return Ok(all),
+            }
+        }
     }
 }
 

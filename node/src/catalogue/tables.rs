@@ -144,7 +144,7 @@ tables! {
     Clients = 52, NameKey => Grants, since LEVEL_ACCESS;
     /// Job status reported by agents.
     Jobs = 53, JobKey => JobRecord, since LEVEL_ACCESS;
-    /// Quotas and usage by repository. No row: unlimited, and usage is not tracked.
+    /// Quotas and usage by repository. No row: unlimited, and usage is not tracked. A machine's always is.
     Quotas = 54, RepoId => QuotaUse, since LEVEL_ACCESS;
     /// Parts of live sets. Snapshots share equal ones.
     LiveParts = 55, (RepoId, LivePartId) => Vec<u8>, since LEVEL_LIVE_PARTS;
@@ -166,12 +166,20 @@ tables! {
     Members = 63, NameKey => String, since LEVEL_MEMBERS;
     /// The version and the size of that list. No row: it is empty.
     MemberHeads = 64, IntentKey => MemberHead, since LEVEL_MEMBERS;
+    /// What the machine of a job has reported. No row: nothing is wrong there, or it has not said.
+    Findings = 65, JobKey => JobFindings, since LEVEL_MEMBERS;
+    /// The sealed details of that report, and the job's last runs.
+    JobDetails = 66, JobKey => Vec<u8>, since LEVEL_MEMBERS;
+    /// The last snapshot of a repository that was committed as looking encrypted. It may be gone.
+    LastEncrypted = 67, RepoId => SnapshotId, since LEVEL_MEMBERS;
+    /// When the client of a repository's name first got a role in it, in catalogue time.
+    Admissions = 68, RepoId => u64, since LEVEL_MEMBERS;
 }
 
 /// Every table of the catalogue, ascending. Tables 16 to 31 belong to the Raft log.
-pub(crate) const TABLES: [Table; 48] = [
+pub(crate) const TABLES: [Table; 52] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44,
-    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64,
+    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68,
 ];
 
 /// Where a repository's durability policy comes from.
@@ -190,6 +198,13 @@ pub(crate) struct MemberHead {
     /// The checksum of the change that has made this version, by which its retry is recognised.
     pub last_change: [u8; 16],
     pub bytes: u64,
+}
+
+/// The part of a machine's report that nodes can read.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct JobFindings {
+    pub codes: Vec<String>,
+    pub cause: String,
 }
 
 /// The state hash and the log index it applies to.

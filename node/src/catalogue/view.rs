@@ -19,8 +19,8 @@ use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, ShardId, SnapshotId, StripeId,
 };
 use farshore_core::limits::{
-    CLIENTS_MAX, EXPORT_ROWS_MAX, MIGRATIONS_MAX, NODES_MAX, PAGE_BYTES_MAX, PAGE_ROWS_MAX,
-    STRIPE_SHARDS_MAX, VERIFICATIONS_MAX,
+    EXPORT_ROWS_MAX, MIGRATIONS_MAX, NODES_MAX, PAGE_BYTES_MAX, PAGE_ROWS_MAX, STRIPE_SHARDS_MAX,
+    VERIFICATIONS_MAX,
 };
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Intent, Name, NodeRecord};
@@ -456,7 +456,7 @@ impl View {
     pub fn settings(&self, repo: RepoId) -> Result<RepoSettings, CatalogueError> {
         Ok(self.get::<Settings>(&repo)?.unwrap_or_default())
     }
-    /// A repository's quota and usage, if it has a quota.
+    /// A repository's quota and usage, if it has a quota or is a machine's.
     pub fn quota(&self, repo: RepoId) -> Result<Option<QuotaUse>, CatalogueError> {
         self.get::<Quotas>(&repo)
     }
@@ -542,26 +542,23 @@ impl View {
 
     /// Every client with a grant, by name. If there is none, every client is an administrator.
     pub fn clients(&self) -> Result<Vec<(Name, Grants)>, CatalogueError> {
-        let rows = self.scan::<Clients>(&Span::all(), CLIENTS_MAX)?;
+        let rows = self.scan_all::<Clients>(Span::all())?;
         let named = |(key, grants): (NameKey, Grants)| Some((key.0.parse().ok()?, grants));
         Ok(rows.into_iter().filter_map(named).collect())
+    }
+    /// Whether any client has a grant.
+    pub(crate) fn has_grants(&self) -> bool {
+        self.state.rows_of(Clients::TABLE) > 0
     }
     /// The version and the entries of the list of members.
     pub(crate) fn members(&self) -> Result<(u64, BTreeMap<String, String>), CatalogueError> {
         let version = self.get::<MemberHeads>(&IntentKey)?.unwrap_or_default().version;
-        let rows = self.scan::<Members>(&Span::all(), self.state.rows_of(Members::TABLE) as usize)?;
+        let rows = self.scan_all::<Members>(Span::all())?;
         Ok((version, rows.into_iter().map(|(key, value)| (key.0, value)).collect()))
     }
     /// Every job, by repository and name.
     pub fn jobs(&self) -> Result<Vec<(RepoId, JobRecord)>, CatalogueError> {
-        let mut jobs = Vec::new();
-        let mut span = Span::all();
-        loop {
-            let rows = self.scan::<Jobs>(&span, PAGE_ROWS_MAX)?;
-            let Some((last, _)) = rows.last() else { return Ok(jobs) };
-            span = span.beyond(last);
-            jobs.extend(rows.into_iter().map(|(key, job)| (key.repo, job)));
-        }
+        Ok(self.scan_all::<Jobs>(Span::all())?.into_iter().map(|(key, job)| (key.repo, job)).collect())
     }
     /// Returns the refusal if the client lacks the right.
     pub fn lacks(

@@ -39,7 +39,7 @@ impl AccessService {
         let role = request.role.parse().map_err(|e: BadRole| ApiError::Invalid(e.to_string()))?;
         let repo = opt_repo(&request.repo)?;
         self.ctx.consensus.read_index().await?;
-        let first = self.ctx.view().and_then(|view| view.clients()).map_err(internal)?.is_empty();
+        let first = !self.ctx.view().map_err(internal)?.has_grants();
         self.gate.submit(&self.ctx, caller, Command::Grant { client, repo, role }).await?;
         Ok(GrantReply { first })
     }

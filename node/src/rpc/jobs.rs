@@ -47,10 +47,11 @@ pub fn list(
     // Catalogue time stops while nothing is committed, which is just when jobs become overdue.
     let now = view.time_ms().max(ctx.consensus.time_ms().unwrap_or(0));
     let mut known = Vec::new();
-    for (id, job) in view.jobs().map_err(internal)? {
-        if repo.is_some_and(|repo| repo != id) {
-            continue;
-        }
+    let jobs = match repo {
+        Some(repo) => view.jobs_of(repo).map(|jobs| jobs.into_iter().map(|job| (repo, job)).collect()),
+        None => view.jobs(),
+    };
+    for (id, job) in jobs.map_err(internal)? {
         let repo_name = view.repo(id).map_err(internal)?.map_or_else(String::new, |repo| repo.name.into());
         let mut job = view.with_last_good(id, job, None).map_err(internal)?;
         // An absent store has findings of its own, and makes no job late.
@@ -64,7 +65,7 @@ pub fn list(
     Ok(known)
 }
 
-/// Maximum number of late or failed jobs listed in a status.
+/// Maximum number of late or failed jobs listed in a status. A caller that counts them lists all jobs.
 const LATE_NAMED: usize = 50;
 
 /// The overdue jobs, most overdue first.

@@ -1,10 +1,12 @@
-//! The Members service: the list of the cluster's machines, and what this node trusts.
+//! The Members service: the list of the cluster's machines, their state, and what this node trusts.
 
 use super::auth::Gate;
 use super::export_wait::{Change, wait_for_export};
-use super::{answer, internal};
+use super::{answer, internal, machines};
+use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use farshore_core::catalogue::{Operation, OperationReply, Reach};
+use farshore_core::id::RepoId;
 use farshore_proto::__private::credentials_in_use;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
@@ -19,11 +21,23 @@ pub(super) struct MembersService {
 }
 
 impl MembersService {
-    async fn list(&self) -> Result<wire::ListMembersReply, ApiError> {
+    async fn current_view(&self) -> Result<View, ApiError> {
         self.ctx.consensus.read_index().await?;
+        self.ctx.view().map_err(internal)
+    }
+
+    async fn list(&self) -> Result<wire::ListMembersReply, ApiError> {
         let mut reply = wire::ListMembersReply::default();
-        (reply.version, reply.entries) = self.ctx.view().and_then(|view| view.members()).map_err(internal)?;
+        (reply.version, reply.entries) = self.current_view().await?.members().map_err(internal)?;
         Ok(reply)
+    }
+
+    async fn report(&self, caller: Caller, request: wire::ReportFindingsRequest) -> Result<(), ApiError> {
+        let wire::JobFindings { repo, job, codes, cause, .. } = request.findings.unwrap_or_default();
+        let repo = RepoId::from_slice(&repo)?;
+        let details = request.details.into();
+        let operation = Operation::ReportFindings { repo, job: job.parse()?, codes, cause, details };
+        self.gate.operate(&self.ctx, caller, operation).await.map(drop)
     }
 
     async fn change(
@@ -59,6 +73,46 @@ impl members_server::Members for MembersService {
     ) -> Result<Response<wire::ChangeMembersReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         answer(self.change(caller, request.into_inner()).await)
+    }
+
+    async fn list_machines(
+        &self,
+        request: Request<wire::ListMachinesRequest>,
+    ) -> Result<Response<wire::ListMachinesReply>, Status> {
+        self.gate.allow(&request, Reach::Cluster).await?;
+        let view = self.current_view().await?;
+        let now_ms = view.time_ms().max(self.ctx.consensus.time_ms().unwrap_or(0));
+        answer(machines::list(&view, request.get_ref(), now_ms))
+    }
+
+    async fn preview_settings(
+        &self,
+        request: Request<wire::PreviewSettingsRequest>,
+    ) -> Result<Response<wire::PreviewSettingsReply>, Status> {
+        let repo = RepoId::from_slice(&request.get_ref().repo).map_err(ApiError::from)?;
+        self.gate.allow(&request, Reach::Repo(repo)).await?;
+        answer(machines::preview(&self.current_view().await?, repo, request.into_inner()).await)
+    }
+
+    async fn report_findings(
+        &self,
+        request: Request<wire::ReportFindingsRequest>,
+    ) -> Result<Response<wire::ReportFindingsReply>, Status> {
+        let caller = self.gate.allow(&request, Reach::Anywhere).await?;
+        answer(self.report(caller, request.into_inner()).await.map(|()| Default::default()))
+    }
+
+    async fn get_job_details(
+        &self,
+        request: Request<wire::GetJobDetailsRequest>,
+    ) -> Result<Response<wire::GetJobDetailsReply>, Status> {
+        let repo = RepoId::from_slice(&request.get_ref().repo).map_err(ApiError::from)?;
+        self.gate.allow(&request, Reach::Repo(repo)).await?;
+        let details =
+            self.current_view().await?.job_details(repo, request.into_inner().job).map_err(internal)?;
+        let mut reply = wire::GetJobDetailsReply::default();
+        reply.details = details.unwrap_or_default().into();
+        answer(Ok(reply))
     }
 
     async fn get_trust(

@@ -3,6 +3,8 @@
 
 mod members;
 
+mod machines;
+
 mod rewrite;
 
 pub mod admin;

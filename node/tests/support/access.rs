@@ -232,6 +232,24 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(members.change_members(wire::ChangeMembersRequest::default()).await)
         }
         "Members/GetTrust" => refused(members.get_trust(wire::GetTrustRequest::default()).await),
+        "Members/ListMachines" => refused(members.list_machines(wire::ListMachinesRequest::default()).await),
+        "Members/PreviewSettings" => {
+            let mut request = wire::PreviewSettingsRequest::default();
+            request.repo = repo;
+            refused(members.preview_settings(request).await)
+        }
+        "Members/ReportFindings" => {
+            let mut request = wire::ReportFindingsRequest::default();
+            let findings = request.findings.insert(Default::default());
+            findings.repo = repo;
+            findings.job = "unknown".into();
+            refused(members.report_findings(request).await)
+        }
+        "Members/GetJobDetails" => {
+            let mut request = wire::GetJobDetailsRequest::default();
+            request.repo = repo;
+            refused(members.get_job_details(request).await)
+        }
         "Rewrite/CompactAll" => refused(rewrite.compact_all(erasure).await),
         "Rewrite/FindRemnants" => refused(rewrite.find_remnants(erasure).await),
         "Observer/GetFacts" => refused(observer.get_facts(wire::GetFactsRequest::default()).await),

@@ -1,14 +1,20 @@
-//! `ReportJob`: the status that agents report for their jobs.
+//! `ReportJob` and `ReportFindings`: the status that agents report for their jobs.
 
+use super::super::grants;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::Outcome;
+use super::{Outcome, Stop};
 use farshore_core::__private::confirm;
-use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved, Refusal, Reply};
+use farshore_core::catalogue::{
+    Actor, Command, JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved, Refusal, Reply,
+};
 use farshore_core::id::RepoId;
-use farshore_core::level::LEVEL_CONFIRMED_RUNS;
-use farshore_core::limits::{JOB_RUN_MS_MAX, JOBS_MAX, JOBS_PER_REPO_MAX};
+use farshore_core::level::{LEVEL_CONFIRMED_RUNS, LEVEL_MEMBERS};
+use farshore_core::limits::{
+    JOB_CODES_MAX, JOB_DETAILS_BYTES_MAX, JOB_RUN_MS_MAX, JOB_WORD_BYTES_MAX, JOBS_FORMER_MAX, JOBS_MAX,
+    JOBS_PER_REPO_MAX,
+};
 use farshore_core::topology::Name;
 
 pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport) -> Outcome {
@@ -21,11 +27,14 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
     if *report == JobReport::Gone {
         if known.is_some() {
             tx.remove::<Jobs>(&key)?;
+            store::<Findings>(tx, &key, None)?;
+            store::<JobDetails>(tx, &key, None)?;
         }
         return Ok(Reply::Done);
     }
-    if known.is_none() && tx.state.rows_of(Jobs::TABLE) >= JOBS_MAX as u64 {
-        let what = format!("a cluster knows at most {JOBS_MAX} jobs; `farshore agent forget` removes one");
+    let limit = if tx.state.level >= LEVEL_MEMBERS { JOBS_MAX } else { JOBS_FORMER_MAX };
+    if known.is_none() && tx.state.rows_of(Jobs::TABLE) >= limit as u64 {
+        let what = format!("a cluster knows at most {limit} jobs; `farshore agent forget` removes one");
         return Err(Refusal::Malformed(what).into());
     }
     // The per-repository limit keeps one tenant from exhausting the table.
@@ -66,4 +75,44 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
     }
     tx.put::<Jobs>(&key, &job)?;
     Ok(Reply::Done)
+}
+
+/// It needs the same rights as the report of a run.
+pub(super) fn report_findings(
+    tx: &mut Tx,
+    actor: &Actor,
+    (repo, job): (RepoId, &Name),
+    findings: JobFindings,
+    details: &Vec<u8>,
+) -> Result<(), Stop> {
+    let like = Command::ReportJob { repo, job: job.clone(), report: JobReport::Gone };
+    if let Some(refusal) = grants::refused(tx, &tx.state, actor, &like)? {
+        return Err(refusal.into());
+    }
+    let key = JobKey { repo, name: job.to_string() };
+    if !tx.has::<Jobs>(&key)? {
+        return Err(Refusal::Malformed(format!("the cluster knows no job {job}")).into());
+    }
+    let is_word = |word: &String| {
+        word.len() <= JOB_WORD_BYTES_MAX
+            && word.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_')
+    };
+    let are_words = findings.codes.iter().chain([&findings.cause]).all(is_word);
+    if !are_words || findings.codes.len() > JOB_CODES_MAX || details.len() > JOB_DETAILS_BYTES_MAX {
+        return Err(Refusal::Malformed(
+            "the findings of a job are too large, or are not single words".into(),
+        )
+        .into());
+    }
+    store::<Findings>(tx, &key, (findings != JobFindings::default()).then_some(&findings))?;
+    store::<JobDetails>(tx, &key, (!details.is_empty()).then_some(details))
+}
+
+fn store<R: Rows>(tx: &mut Tx, key: &R::Key, value: Option<&R::Value>) -> Result<(), Stop> {
+    match value {
+        Some(value) => tx.put::<R>(key, value)?,
+        None if tx.has::<R>(key)? => tx.remove::<R>(key)?,
+        None => {}
+    }
+    Ok(())
 }

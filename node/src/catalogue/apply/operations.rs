@@ -4,7 +4,7 @@ use super::super::error::CatalogueError;
 use super::super::grants;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Stop, audit, level, locations, members, policies, revisions, time};
+use super::{Stop, audit, jobs, level, locations, members, policies, revisions, time};
 use farshore_core::catalogue::{Actor, Operation, OperationReply, Refusal};
 
 impl Tx {
@@ -55,6 +55,10 @@ fn dispatch(tx: &mut Tx, actor: &Actor, operation: &Operation) -> Result<Operati
         }
         Operation::DropDuplicates { pack } => locations::drop_duplicates(tx, *pack)?,
         Operation::ChangeMembers { versions, entries } => return members::change(tx, *versions, entries),
+        Operation::ReportFindings { repo, job, codes, cause, details } => {
+            let findings = JobFindings { codes: codes.clone(), cause: cause.clone() };
+            jobs::report_findings(tx, actor, (*repo, job), findings, details)?;
+        }
         // Skipping it would make this replica diverge from those that have the handler.
         _ => return Err(CatalogueError::Torn("an operation has no handler").into()),
     }

@@ -3,12 +3,14 @@
 //! chooses the erasure scheme.
 
 use super::super::error::CatalogueError;
+use super::super::grants::role_of_machine;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::{Outcome, Stop};
 use farshore_core::catalogue::{OverQuota, PackRecord, Quota, QuotaUse, Refusal, Reply, RepoRecord};
 use farshore_core::id::RepoId;
+use farshore_core::level::LEVEL_MEMBERS;
 use farshore_core::limits::SESSIONS_OPEN_MAX;
 use farshore_core::units::DAY_MS;
 
@@ -22,7 +24,7 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
         return Err(Refusal::NoRepo.into());
     }
     let known = tx.get::<Quotas>(&repo)?;
-    if quota.is_none() {
+    if quota.is_none() && !is_machine(tx, repo)? {
         if known.is_some() {
             tx.remove::<Quotas>(&repo)?;
         }
@@ -36,8 +38,22 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// Computes usage from scratch. The cost grows with the repository, but is paid only when a quota
-/// is first set.
+/// Counts a machine's usage from now on, also without a quota.
+pub(super) fn track_machine(tx: &mut Tx, repo: RepoId) -> Result<(), Stop> {
+    if !tx.has::<Quotas>(&repo)? && is_machine(tx, repo)? {
+        set(tx, repo, Quota::default())?;
+    }
+    Ok(())
+}
+
+fn is_machine(tx: &Tx, repo: RepoId) -> Result<bool, CatalogueError> {
+    if tx.state.level < LEVEL_MEMBERS || tx.state.rows_of(Clients::TABLE) == 0 {
+        return Ok(false);
+    }
+    tx.get::<Repos>(&repo)?.map_or(Ok(false), |repo| Ok(role_of_machine(tx, &repo)?.is_some()))
+}
+
+/// Computes usage from scratch. The cost grows with the repository, but is paid only once.
 fn compute_usage(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
     let mut bytes = 0;
     let mut span = Span::within(&repo);
@@ -73,7 +89,7 @@ pub(super) fn remove(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueErro
     tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_sub(stored_bytes(pack)), ..of })
 }
 
-/// Current usage in bytes, or `None` if the repository has no quota.
+/// Current usage in bytes, or `None` if that is not tracked.
 pub(super) fn usage(tx: &Tx, repo: RepoId) -> Result<Option<u64>, CatalogueError> {
     Ok(tx.get::<Quotas>(&repo)?.map(|of| of.bytes))
 }

@@ -32,6 +32,7 @@ pub(super) fn open(tx: &mut Tx, index: u64, id: SessionId, repo: RepoId, seen: u
         return Err(Refusal::Malformed(what).into());
     }
     quota::check_session(tx, repo)?;
+    quota::track_machine(tx, repo)?;
     let opened_ms = tx.state.time_ms;
     let first_pack = tx.state.next_pack;
     tx.put::<Sessions>(&id, &SessionRecord { id, repo, opened: index, opened_ms, first_pack })?;

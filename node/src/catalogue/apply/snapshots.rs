@@ -18,6 +18,7 @@ use farshore_core::limits::{
     SNAPSHOT_TAGS_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::retention::ENCRYPTED_TAG_HASH;
 use farshore_core::topology::NodeState;
 
 /// The live set of a snapshot that is being committed.
@@ -75,6 +76,9 @@ pub(super) fn commit(
     let row = SnapshotRecord { committed_ms, live: Vec::new(), ..snapshot.clone() };
     tx.put::<Snapshots>(&key, &row)?;
     tx.put::<LiveSets>(&key, &snapshot.live)?;
+    if tx.state.level >= LastEncrypted::LEVEL && row.label.tags.contains(&ENCRYPTED_TAG_HASH.0) {
+        tx.put::<LastEncrypted>(&snapshot.repo, &snapshot.id)?;
+    }
     Ok(committed_reply(tx, row.committed_ms, snapshot.repo, &snapshot.live)?)
 }
 

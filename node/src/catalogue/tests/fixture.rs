@@ -281,6 +281,12 @@ fn every_table_has_a_fixture_of_its_rows() {
         &IntentKey,
         &MemberHead { version: 300, last_change: [1; 16], bytes: 2 },
     );
+    let job = JobKey { repo: REPO, name: "web.etc".into() };
+    let findings = JobFindings { codes: vec!["JOB_FAILED".into()], cause: "source".into() };
+    book.row::<Findings>("findings of a job", &job, &findings);
+    book.row::<JobDetails>("details of a job", &job, &vec![1, 2]);
+    book.row::<LastEncrypted>("last encrypted snapshot", &REPO, &SNAPSHOT);
+    book.row::<Admissions>("admission", &REPO, &300);
     book.row::<Clocks>("clock", &IntentKey, &clock);
     book.row::<Graces>("used grace", &IntentKey, &[(NODE, 300)].into());
     book.row::<PolicySources>("chosen policy", &REPO, &PolicySource::Chosen);
@@ -578,6 +584,13 @@ fn operations() -> Vec<Operation> {
         revise(Revision::InPlace { expected: [7; 32] }),
         Operation::DropDuplicates { pack: PackNo(300) },
         Operation::ChangeMembers { versions: Some((0, 300)), entries: [("a".into(), "b".into())].into() },
+        Operation::ReportFindings {
+            repo: REPO,
+            job: "web.etc".parse().unwrap(),
+            codes: vec!["JOB_FAILED".into()],
+            cause: "source".into(),
+            details: vec![1, 2],
+        },
     ]
 }
 
@@ -718,7 +731,9 @@ fn command_limits_are_stable() {
         GARBAGE_CHUNKS_MAX = 2_048, ORPHANS_MAX = 256, RECHECK_PACKS_MAX = 1_024, TOPOLOGY_CHANGES_MAX = 64,
         EXPORT_PARTS_MAX = 2_048, EXPORTS_MAX = 1_024, EXPORT_BASES_KEPT = 2, AUDIT_SNAPSHOTS_MAX = 16,
         MIGRATIONS_MAX = 8, VERIFICATIONS_MAX = 64, VERIFIED_STRIPES_MAX = 256, LINK_BUDGETS_MAX = 1_024,
-        CLIENTS_MAX = 1_000, CLIENT_REPOS_MAX = 1_000, JOBS_MAX = 10_000, JOBS_PER_REPO_MAX = 1_000,
+        CLIENTS_FORMER_MAX = 1_000, CLIENT_REPOS_MAX = 1_000, JOBS_FORMER_MAX = 10_000, JOBS_PER_REPO_MAX = 1_000,
+        CLIENTS_MAX = 11_000, CLIENTS_RESERVED = 500, JOBS_MAX = 20_000, JOB_CODES_MAX = 16, JOB_WORD_BYTES_MAX = 32,
+        JOB_DETAILS_BYTES_MAX = 16 << 10, MEMBER_LIST_BYTES_MAX = 5 << 20,
         JOB_RUN_MS_MAX = 3_600_000,
     }
 }

@@ -295,3 +295,12 @@ fn of_two_changes_to_one_version_of_the_members_one_wins() {
     }
     assert_eq!(bench.view().members().unwrap(), (7, [("fact".into(), "1".into())].into()));
 }
+
+#[test]
+fn a_list_of_members_is_read_whole_however_long_it_is() {
+    let bench = Bench::new(vec![]);
+    let entries =
+        std::collections::BTreeMap::from_iter((0..2_500).map(|at| (format!("clients/{at}"), "1".to_owned())));
+    bench.operate(&ACTOR, Operation::ChangeMembers { versions: None, entries: entries.clone() });
+    assert!(bench.view().members().unwrap().1 == entries);
+}

@@ -2,7 +2,7 @@
 //! of settings, and forgets the snapshots that it does not keep. They go to the trash, so a
 //! mistaken policy can be undone.
 
-use crate::catalogue::View;
+use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::candidate;
@@ -11,7 +11,7 @@ use farshore_core::__private::{Planner, unconfirmed_since};
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
-use farshore_core::retention::Candidate;
+use farshore_core::retention::{Candidate, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Applies retention policies. It remembers the settings and catalogue time of each repository's
@@ -40,20 +40,14 @@ impl RetentionEnforcer {
             *before != settings || now_ms >= at_ms.saturating_add(RETENTION_RECHECK_MS)
         });
         let is_repaired = view.counts().under_target == 0 && self.waiting.contains(&repo);
-        let jobs = view.jobs_of(repo)?;
-        let unconfirmed = Vec::from_iter(jobs.iter().filter_map(unconfirmed_since));
+        let unconfirmed = Vec::from_iter(view.jobs_of(repo)?.iter().filter_map(unconfirmed_since));
         let is_confirmed = self.deferred.get(&repo).into_iter().flatten().any(|ms| !unconfirmed.contains(ms));
         if !is_due && !is_repaired && !is_confirmed {
             return Ok(());
         }
-        let mut candidates = candidates(&view, repo, &settings)?;
-        if now_ms < view.time_ms() {
-            // A snapshot whose date may be wrong must not push others out.
-            candidates.retain(|candidate| candidate.committed_ms <= now_ms);
-        }
         match policy.parse() {
             Ok(policy) => {
-                let mut due = Planner::of_labels(candidates, &jobs).plan(&policy, now_ms).leaving();
+                let mut due = expired(&view, repo, &policy)?;
                 let kept = snapshots_to_keep(ctx, repo, &due).await?;
                 due.retain(|id| !kept.contains_key(id));
                 forget(ctx, repo, &due).await?;
@@ -70,7 +64,18 @@ impl RetentionEnforcer {
     }
 }
 
-fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, WorkFailed> {
+/// The snapshots that a policy does not keep.
+pub(crate) fn expired(view: &View, repo: RepoId, policy: &Policy) -> Result<Vec<SnapshotId>, CatalogueError> {
+    let now_ms = view.witnessed_ms()?;
+    let mut candidates = candidates(view, repo, &view.settings(repo)?)?;
+    if now_ms < view.time_ms() {
+        // A snapshot whose date may be wrong must not push others out.
+        candidates.retain(|candidate| candidate.committed_ms <= now_ms);
+    }
+    Ok(Planner::of_labels(candidates, &view.jobs_of(repo)?).plan(policy, now_ms).leaving())
+}
+
+fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<Candidate>, CatalogueError> {
     let mut all = Vec::new();
     let mut after = None;
     loop {

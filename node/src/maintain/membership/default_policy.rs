@@ -6,12 +6,12 @@ use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Operation;
 use farshore_core::erasure::Scheme;
-use farshore_core::id::{PackNo, RepoId};
+use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, adapted_default, compile_at, member_regions};
 use farshore_core::topology::{NodeRecord, Region};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,36 +56,53 @@ impl DefaultPolicies {
 
 fn plan(view: &View) -> Result<Vec<Operation>, CatalogueError> {
     let nodes = view.nodes()?;
+    let mut adapter = Adapter::new(view, &nodes)?;
     let mut due = Vec::new();
     for (repo, current) in view.policies()? {
         match view.policy_source(repo)? {
             _ if due.len() == OPERATIONS_MAX => break,
             None => due.push(Operation::ClassifyPolicy { repo, default_for: view.infer_default(repo)? }),
-            Some(_) => due.extend(adaptation(view, repo, current, &nodes)?),
+            Some(_) => due.extend(adapter.adaptation(repo, current)?),
         }
     }
     Ok(due)
 }
 
-/// The operation that adapts a repository's default policy to these nodes, if its packs need that.
-pub(crate) fn adaptation(
-    view: &View,
-    repo: RepoId,
-    current: Policy,
-    nodes: &[NodeRecord],
-) -> Result<Option<Operation>, CatalogueError> {
-    let Some(PolicySource::Default { initial, regions: before }) = view.policy_source(repo)? else {
-        return Ok(None);
-    };
-    let leaving = view.intent()?.leaving;
-    let policy = adapted_default(initial, current, nodes, &leaving);
-    let regions = member_regions(nodes, &leaving);
-    let Ok(scheme) = compile_at(view.level(), &policy, nodes) else { return Ok(None) };
-    let is_due = policy != current
-        || !before.is_subset(&regions)
-        || has_too_wide_pack(view, repo, &regions)?
-        || (before != regions && is_recoding_obsolete(view, repo, scheme)?);
-    Ok(is_due.then_some(Operation::AdaptPolicy { repo, policy, scheme, regions }))
+/// Adapts default policies to some nodes. What all repositories share is worked out once.
+pub(crate) struct Adapter<'a> {
+    view: &'a View,
+    nodes: &'a [NodeRecord],
+    leaving: BTreeSet<NodeId>,
+    regions: BTreeSet<Region>,
+    too_wide: BTreeSet<RepoId>,
+    /// The new policy and its scheme, by the initial and the current policy.
+    targets: BTreeMap<(Policy, Policy), Option<(Policy, Scheme)>>,
+}
+
+impl<'a> Adapter<'a> {
+    pub fn new(view: &'a View, nodes: &'a [NodeRecord]) -> Result<Self, CatalogueError> {
+        let leaving = view.intent()?.leaving;
+        let regions = member_regions(nodes, &leaving);
+        let too_wide = with_too_wide_pack(view, &regions)?;
+        Ok(Adapter { view, nodes, leaving, regions, too_wide, targets: BTreeMap::new() })
+    }
+
+    /// The operation that adapts a repository's default policy, if its packs need that.
+    pub fn adaptation(&mut self, repo: RepoId, current: Policy) -> Result<Option<Operation>, CatalogueError> {
+        let Some(PolicySource::Default { initial, regions: before }) = self.view.policy_source(repo)? else {
+            return Ok(None);
+        };
+        let target = self.targets.entry((initial, current)).or_insert_with(|| {
+            let policy = adapted_default(initial, current, self.nodes, &self.leaving);
+            Some((policy, compile_at(self.view.level(), &policy, self.nodes).ok()?))
+        });
+        let Some((policy, scheme)) = *target else { return Ok(None) };
+        let is_due = policy != current
+            || !before.is_subset(&self.regions)
+            || self.too_wide.contains(&repo)
+            || (before != self.regions && is_recoding_obsolete(self.view, repo, scheme)?);
+        Ok(is_due.then(|| Operation::AdaptPolicy { repo, policy, scheme, regions: self.regions.clone() }))
+    }
 }
 
 /// Whether the oldest packs await a re-encoding into the `scheme` that they have, because a lost region was
@@ -98,19 +115,19 @@ fn is_recoding_obsolete(view: &View, repo: RepoId, scheme: Scheme) -> Result<boo
     Ok(oldest.iter().any(|pack| pack.no < pending.before && pack.stripe.scheme == scheme))
 }
 
-/// Whether a pack needs a region that has joined and left since the last adaptation. No repair takes such a
-/// pack off the list of degraded ones, so it reaches the first page, and a long list delays no heartbeat.
-fn has_too_wide_pack(view: &View, repo: RepoId, regions: &BTreeSet<Region>) -> Result<bool, CatalogueError> {
-    let adapted = view.recoding(repo)?;
+/// The repositories with a pack that needs a region which has joined and left since the last adaptation. No repair
+/// takes such a pack off the list of degraded ones, so it reaches the first page, and a long list delays no heartbeat.
+fn with_too_wide_pack(view: &View, regions: &BTreeSet<Region>) -> Result<BTreeSet<RepoId>, CatalogueError> {
     let providers = BTreeSet::from_iter(regions.iter().map(Region::provider));
+    let mut found = BTreeSet::new();
     for no in view.under_target(PackNo(0), PAGE_ROWS_MAX)?.rows {
-        let Some(pack) = view.pack(no)?.filter(|pack| pack.repo == repo) else { continue };
+        let Some(pack) = view.pack(no)? else { continue };
         let scheme = pack.stripe.scheme;
         let slots =
             (regions.len() * usize::from(scheme.spread())).min(providers.len() * scheme.per_provider());
-        if scheme.n() > slots && adapted.is_none_or(|adapted| pack.no >= adapted.before) {
-            return Ok(true);
+        if scheme.n() > slots && view.recoding(pack.repo)?.is_none_or(|adapted| pack.no >= adapted.before) {
+            found.insert(pack.repo);
         }
     }
-    Ok(false)
+    Ok(found)
 }

@@ -31,7 +31,7 @@ pub(crate) async fn raise_feature_level(ctx: &NodeContext) -> Result<(), WorkFai
 /// all its clients until one of them creates a grant.
 pub(crate) async fn grant_admins(ctx: &NodeContext) -> Result<(), WorkFailed> {
     let view = ctx.view()?;
-    if ctx.admins.is_empty() || view.level() < LEVEL_ACCESS || !view.clients()?.is_empty() {
+    if ctx.admins.is_empty() || view.level() < LEVEL_ACCESS || view.has_grants() {
         return Ok(());
     }
     for client in &ctx.admins {

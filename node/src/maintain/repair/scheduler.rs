@@ -374,6 +374,10 @@ impl RepairScheduler {
                 self.status.record_success(&task, moved);
                 self.backoff.record_success(&task);
             }
+            // Garbage collection has dropped the pack meanwhile.
+            Err(_) if matches!(self.ctx.view().and_then(|view| view.pack(task.pack)), Ok(None)) => {
+                self.backoff.record_success(&task);
+            }
             Err(error) => {
                 tracing::warn!(pack = task.pack.0, index = task.index, to = %task.to, %error, "rebuild shard");
                 self.status.record_failure(&error);

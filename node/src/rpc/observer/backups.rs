@@ -4,19 +4,19 @@ use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::readable_chunks;
 use farshore_core::catalogue::{Reach, Right};
-use farshore_core::limits::JOBS_MAX;
+use farshore_core::limits::{JOBS_MAX, MACHINES_MAX};
 use farshore_proto::wire::{ForgottenBackup, LastBackup, LastBackups};
 use std::collections::BTreeSet;
 
 pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueError> {
     let readable = readable_chunks(ctx).await?;
     let view = ctx.view()?;
-    let jobs = view.jobs()?;
     let mut all = LastBackups::default();
     for id in view.policies()?.into_keys() {
         let Some(repo) = view.repo(id)? else { continue };
         let mut last = Vec::new();
-        for (_, job) in jobs.iter().filter(|(of, _)| *of == id) {
+        let jobs = view.jobs_of(id)?;
+        for job in &jobs {
             last.push((job.name.as_str(), view.with_last_good(id, job.clone(), readable.get(&id))?.saved));
         }
         if last.is_empty() {
@@ -33,7 +33,7 @@ pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueErro
         }
         tokio::task::yield_now().await;
     }
-    all.backups.truncate(JOBS_MAX);
+    all.backups.truncate(JOBS_MAX + MACHINES_MAX);
     Ok(all)
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn forgotten(view: &View) -> Result<Vec<ForgottenBackup>, Catal
         view.clients()?.iter().filter(|(_, grants)| !grants.allow(Right::Govern, Reach::Cluster))
     {
         let mut repos = Vec::from_iter(grants.repos.keys().copied());
-        if grants.cluster.is_some() {
+        if grants.allow(Right::Forget, Reach::Cluster) {
             repos.extend(view.policies()?.into_keys());
         }
         let may = |right, repo| grants.allow(right, Reach::Repo(repo));

@@ -3,7 +3,7 @@
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::widen::{is_narrower, usual_scheme};
-use crate::maintain::membership::default_policy::adaptation;
+use crate::maintain::membership::default_policy::Adapter;
 use crate::plan::preview::nodes_after;
 use crate::plan::recoding::Recoder;
 use crate::rpc::internal;
@@ -83,10 +83,11 @@ struct Target {
 fn targets(view: &View, nodes: &[NodeRecord]) -> Result<BTreeMap<RepoId, Target>, CatalogueError> {
     let mut targets = BTreeMap::new();
     let after = view.policies_on(nodes)?;
+    let mut adapter = Adapter::new(view, nodes)?;
     for ((repo, current), policy) in view.policies()?.into_iter().zip(after.into_values()) {
         if let Ok(scheme) = compile_at(view.level(), &policy, nodes) {
             let usual = usual_scheme(view, repo, &policy, nodes.to_vec())?;
-            let is_adapted = adaptation(view, repo, current, nodes)?.is_some();
+            let is_adapted = adapter.adaptation(repo, current)?.is_some();
             targets.insert(repo, Target { policy, scheme, usual, is_adapted });
         }
     }

@@ -1,0 +1,59 @@
+//! Queries about machines: the repositories in which the client of the same name has a role.
+
+use super::error::CatalogueError;
+use super::grants::role_of_machine;
+use super::read::Read;
+use super::tables::{
+    Admissions, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
+};
+use super::view::View;
+use farshore_core::__private::{FLEET_PREFIX, SUSPICION_HOLD_MS};
+use farshore_core::catalogue::{RepoRecord, Role};
+use farshore_core::id::{RepoId, SnapshotId};
+use farshore_core::retention::ENCRYPTED_TAG_HASH;
+use std::collections::BTreeMap;
+
+impl View {
+    /// `None` unless the repository is a machine's.
+    pub(crate) fn role_of_machine(&self, repo: &RepoRecord) -> Result<Option<Role>, CatalogueError> {
+        role_of_machine(self, repo)
+    }
+
+    /// `None` for a machine that was invited below feature level 15.
+    pub(crate) fn admitted_ms(&self, repo: RepoId) -> Result<Option<u64>, CatalogueError> {
+        self.get::<Admissions>(&repo)
+    }
+
+    pub(crate) fn fleet_settings(&self) -> Result<BTreeMap<String, String>, CatalogueError> {
+        let rows = self.scan_all::<Members>(Span::within(&NameKey(FLEET_PREFIX.into())))?;
+        Ok(rows.into_iter().map(|(key, value)| (key.0, value)).collect())
+    }
+
+    /// The findings of the jobs in the repositories from `first` to `last`.
+    pub(crate) fn job_findings(
+        &self,
+        first: RepoId,
+        last: RepoId,
+    ) -> Result<Vec<(RepoId, String, JobFindings)>, CatalogueError> {
+        let rows = self.scan_all::<Findings>(Span { to: Span::within(&last).to, ..Span::from(&first) })?;
+        Ok(rows.into_iter().map(|(key, found)| (key.repo, key.name, found)).collect())
+    }
+
+    pub(crate) fn job_details(&self, repo: RepoId, name: String) -> Result<Option<Vec<u8>>, CatalogueError> {
+        self.get::<JobDetails>(&JobKey { repo, name })
+    }
+
+    /// A recent snapshot that is still tagged as looking encrypted.
+    pub(crate) fn recently_encrypted(
+        &self,
+        repo: RepoId,
+        now_ms: u64,
+    ) -> Result<Option<SnapshotId>, CatalogueError> {
+        let Some(id) = self.get::<LastEncrypted>(&repo)? else { return Ok(None) };
+        let is_current = self.snapshot_row(repo, id)?.is_some_and(|row| {
+            row.label.tags.contains(&ENCRYPTED_TAG_HASH.0)
+                && now_ms.abs_diff(row.committed_ms) < SUSPICION_HOLD_MS
+        });
+        Ok(is_current.then_some(id))
+    }
+}
