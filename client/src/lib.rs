@@ -245,6 +245,14 @@ pub mod __private {
     pub use crate::system::{can_snapshot, describe_mounts, unread_mounts};
     pub use crate::wording::shell_quoted;
 
+    pub mod fleet {
+        pub use crate::client::fleet::admission::{admit, check_room};
+        pub use crate::client::fleet::change::{Change, Kept, Plan, Step};
+        pub use crate::client::fleet::reports::{DETAILS_BYTES_MAX, read_details, report, seal_details};
+        pub use crate::client::fleet::settings::{Setting, Settings, has_retention};
+        pub use crate::client::fleet::{Fleet, Machine, Reported};
+    }
+
     pub const RESCUE_FILES: [&str; 2] = crate::files::own::RESCUE_FILES;
 }
 

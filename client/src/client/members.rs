@@ -22,9 +22,7 @@ pub struct MemberList {
 impl MemberList {
     /// `None` if the cluster's feature level has no list.
     pub async fn read(client: &Client) -> Result<Option<Self>> {
-        // The level comes with the topology.
-        client.topology().await?;
-        if client.catalogue().feature_level() < LEVEL_MEMBERS {
+        if !has_members(client).await? {
             return Ok(None);
         }
         let (version, entries) = client.operator()?.members().await?;
@@ -40,6 +38,15 @@ impl MemberList {
         request.entries = entries;
         self.client.operator()?.change_members(request).await
     }
+}
+
+/// Whether the cluster's feature level has the list, and with it the fleet's settings and findings.
+pub(super) async fn has_members(client: &Client) -> Result<bool> {
+    if client.catalogue().feature_level() < LEVEL_MEMBERS {
+        // The level comes with the topology.
+        client.topology().await?;
+    }
+    Ok(client.catalogue().feature_level() >= LEVEL_MEMBERS)
 }
 
 /// Each node that is not retired, with the certificates that it uses, if it answers.

@@ -5,6 +5,7 @@
 
 mod connect;
 mod create;
+pub(crate) mod fleet;
 mod history;
 mod keyless;
 mod keys;

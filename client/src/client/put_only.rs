@@ -47,6 +47,12 @@ impl PutOnly {
         &self.client
     }
 
+    /// Keys that seal, and open nothing.
+    pub(super) fn sealing_keys(&self) -> Result<crate::crypto::RepoKeys> {
+        let keys = self.unlocked.root.run(self.record.id, &*self.client.0.host.entropy);
+        keys.ok_or_else(|| Error::corrupt("the key slot", "its public key is invalid"))
+    }
+
     /// Runs a backup. This key cannot read the previous snapshot's tree, so the tree is cached in
     /// the directory `cache` and the next run reads only changed files.
     pub async fn backup(

@@ -7,7 +7,7 @@ use farshore_core::id::NodeId;
 use farshore_core::limits::CATALOGUE_CALL_MS;
 use farshore_proto::__private::members_client as members;
 use farshore_proto::peers::Peers;
-use farshore_proto::wire::{ChangeMembersRequest, GetTrustReply, GetTrustRequest, ListMembersRequest};
+use farshore_proto::wire::{self, ChangeMembersRequest, GetTrustReply, GetTrustRequest, ListMembersRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,6 +19,29 @@ impl Operator {
 
     pub(crate) async fn change_members(&self, request: ChangeMembersRequest) -> Result<bool> {
         Ok(!rpc!(self, Short, members.change_members, request).await?.is_outdated)
+    }
+
+    pub(crate) async fn machines(
+        &self,
+        request: wire::ListMachinesRequest,
+    ) -> Result<wire::ListMachinesReply> {
+        Ok(rpc!(self, Rows, members.list_machines, request).await?)
+    }
+
+    pub(crate) async fn preview_settings(
+        &self,
+        request: wire::PreviewSettingsRequest,
+    ) -> Result<wire::PreviewSettingsReply> {
+        Ok(rpc!(self, Scan, members.preview_settings, request).await?)
+    }
+
+    pub(crate) async fn report_findings(&self, request: wire::ReportFindingsRequest) -> Result<()> {
+        rpc!(self, Short, members.report_findings, request).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn job_details(&self, request: wire::GetJobDetailsRequest) -> Result<bytes::Bytes> {
+        Ok(rpc!(self, Short, members.get_job_details, request).await?.details)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::harness::{Harness, IDENTITIES, LOG_ENTRIES, OWNER, POLICY};
 use crate::runtime::{save, tree};
+use farshore_client::__private::fleet::{self, Fleet, Setting};
 use farshore_client::__private::{MemberList, trust_of_nodes};
 use farshore_client::check::{self, Subset};
 use farshore_client::list::Filter;
@@ -54,6 +55,7 @@ pub enum Action {
     History,
     Rewrite,
     Members,
+    Fleet,
 }
 
 impl Action {
@@ -87,6 +89,7 @@ impl Action {
                 Action::History => harness.history().await,
                 Action::Rewrite => harness.rewrite().await,
                 Action::Members => harness.list_members().await,
+                Action::Fleet => harness.fleet().await,
                 Action::Recover => harness.recover().await,
             }
         };
@@ -307,6 +310,20 @@ impl Harness {
         let ids = listed.into_iter().flat_map(|page| page.into_inner().shards).filter_map(|shard| shard.id);
         let _ = leader.read_headers(wire::ReadHeadersRequest { ids: ids.collect() }).await;
         Ok(())
+    }
+
+    async fn fleet(&self) -> Result<()> {
+        let repo = self.repository.id();
+        self.client.operator()?.report_job(repo, &name(), JobReport::Planned { promised_ms: None }).await?;
+        let details = fleet::seal_details(&(&self.repository).into(), &name(), "{}")?;
+        fleet::report(&self.client, repo, &name(), Default::default(), details).await?;
+        fleet::read_details(&self.repository, &name()).await?;
+        self.client.operator()?.grant(&OWNER.parse().expect("a name"), Role::Admin, None).await?;
+        fleet::admit(&self.client, self.repository.name(), repo, None).await?;
+        let mut change = fleet::Change::default();
+        change.settings = vec![Setting::Retention(Some("last=9".into()))];
+        change.plan(&self.client).await?;
+        Fleet::load(&self.client).await.map(drop)
     }
 
     async fn list_members(&self) -> Result<()> {

@@ -96,6 +96,10 @@ const OF_CLIENTS: Calls = &[
     ("Members/ListMembers", Action::Members),
     ("Members/ChangeMembers", Action::Members),
     ("Members/GetTrust", Action::Members),
+    ("Members/ListMachines", Action::Fleet),
+    ("Members/PreviewSettings", Action::Fleet),
+    ("Members/ReportFindings", Action::Fleet),
+    ("Members/GetJobDetails", Action::Fleet),
 ];
 
 const OF_NODES: Calls = &[
