@@ -23,6 +23,8 @@ type Secrets = (Secret, Vec<Secret>);
 pub struct Typed {
     pub repository: Option<String>,
     pub passphrase: Option<String>,
+    /// Another machine's repository, whose snapshots are shown in place of the own. Jobs never use it.
+    pub browsed: Option<String>,
     /// The passphrase for a setup or a recovery, which may be wrong.
     pub candidate: Option<String>,
     /// The tested stores for a setup and for a recovery, each with its argument for `setup`.
@@ -35,6 +37,8 @@ pub struct Console {
     pub typed: watch::Sender<Typed>,
     /// The last setup that had ended when this was created.
     setup: Option<u64>,
+    /// [`Typed::browsed`] when this was created.
+    pub browsed: Option<String>,
     /// What the user should know about the job that was saved last.
     pub job_notes: watch::Sender<Notes>,
     /// From the flags or the environment.
@@ -62,6 +66,7 @@ impl Console {
         Console {
             global,
             setup: tasks.last_ended_setup(),
+            browsed: None,
             tasks,
             typed: watch::Sender::default(),
             job_notes: watch::Sender::default(),
@@ -85,12 +90,13 @@ impl Console {
             profile::apply_defaults(defaults, &mut global);
         }
         let new = Self::of(global, self.secrets.clone(), self.tasks.clone());
-        Console { typed: self.typed.clone(), job_notes: self.job_notes.clone(), ..new }
+        let browsed = self.typed.borrow().browsed.clone();
+        Console { browsed, typed: self.typed.clone(), job_notes: self.job_notes.clone(), ..new }
     }
 
-    /// Whether a setup may have changed the cluster's addresses or keys.
+    /// Whether a setup may have changed the cluster's addresses or keys, or another repository is wanted.
     pub fn is_outdated(&self) -> bool {
-        self.setup != self.tasks.last_ended_setup()
+        self.setup != self.tasks.last_ended_setup() || self.browsed != self.typed.borrow().browsed
     }
 
     pub fn is_connected(&self) -> bool {
@@ -149,11 +155,22 @@ impl Console {
             self.client().await?;
         }
         let global = self.with_typed();
-        let typed = self.typed.borrow().passphrase.as_deref().map(interpretations);
-        match (profile::repo_name(&global), typed.or_else(|| self.secrets.clone())) {
+        match (self.browsed.as_deref().map_or_else(|| profile::repo_name(&global), Ok), self.secrets()) {
             (Ok(name), Some(secrets)) => self.unlock(name, secrets).await,
             _ => self.repository.get().ok_or_else(|| Failure::locked("")),
         }
+    }
+
+    fn secrets(&self) -> Option<Secrets> {
+        self.typed.borrow().passphrase.as_deref().map(interpretations).or_else(|| self.secrets.clone())
+    }
+
+    /// Opens a machine's repository for one request.
+    pub async fn repository_of(&self, name: &str) -> Result<Repository> {
+        let secrets = self.secrets().ok_or_else(|| Failure::locked(""))?;
+        let client = self.client().await?;
+        let sealed = client.find_repository(name).await?;
+        Ok(profile::unlock_with(secrets, |secret| client.unlock_with(sealed.clone(), secret)).await?)
     }
 
     /// The name of the repository, once it is open.
@@ -166,7 +183,10 @@ impl Console {
         if self.opened().is_none() {
             self.unlock(name, interpretations(passphrase)).await?;
             self.typed.send_modify(|typed| {
-                typed.repository = Some(name.into());
+                if typed.browsed.as_deref() != Some(name) {
+                    typed.repository = Some(name.into());
+                    typed.browsed = None;
+                }
                 typed.passphrase = Some(passphrase.into());
             });
         }

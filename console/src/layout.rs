@@ -1,7 +1,7 @@
 //! The frame around every page.
 
 use crate::query::Link;
-use crate::widgets::{Icon, icon};
+use crate::widgets::{Icon, icon, name, post_button};
 use maud::{DOCTYPE, Markup, html};
 
 /// The entries of the navigation: route, label and icon.
@@ -37,7 +37,8 @@ impl Page {
         Page { refresh_ms, ..self }
     }
 
-    pub fn render(&self, repository: Option<&str>) -> Markup {
+    /// `browsed` is the machine whose snapshots are shown, if they are not the own.
+    pub fn render(&self, repository: Option<&str>, browsed: Option<&str>) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -55,6 +56,9 @@ impl Page {
                     main #main tabindex="-1" data-refresh=[self.refresh_ms] {
                         p #offline .notice.error role="alert" hidden {
                             "The connection to " code { "farshore ui" } " is lost. This page is out of date."
+                        }
+                        @if let Some(machine) = browsed {
+                            div.notice.heading { span { "Snapshots, files and restores are those of " (name(machine)) "." } (post_button(&Link::to("browse"), "Back to my own")) }
                         }
                         (self.body)
                     }

@@ -5,7 +5,7 @@ use crate::failure::{Failure, Result};
 use crate::layout::Page;
 use crate::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
 use crate::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
-use crate::pages::{findings, notifications, restore_all, settings, setup, store_form, trash};
+use crate::pages::{findings, machine, notifications, restore_all, settings, setup, store_form, trash};
 use crate::query::{Link, Query};
 use crate::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
@@ -61,7 +61,8 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "setup" => setup::page(console, query, ""),
         "store" => store_form::page(console, query, "")?,
         _ if !console.is_set_up() => setup::welcome(),
-        "" => overview::page(console, query).await,
+        "" => overview::page(console, query).await?,
+        "machine" => machine::page(console, query).await?,
         "jobs" => jobs::page(console, query)?,
         "job" => job::page(console, query)?,
         "edit-job" => job_form::page(console, query)?,
@@ -86,13 +87,14 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "download" => return download::start(console, query).await,
         _ => return Err(no_such_page()),
     };
-    Ok(Html(page.render(console.opened()).into_string()).into_response())
+    Ok(Html(page.render(console.opened(), console.browsed.as_deref()).into_string()).into_response())
 }
 
 /// Carries out a form, and returns the page to show next.
 async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
     match route {
         "unlock" => unlock::submit(console, form).await,
+        "browse" => Ok(machine::browse(console, form)),
         "restore" => restore::start(console, form).await,
         "drills" => drills::start(console, form).await,
         "save-job" => job_form::submit(console, form).await,
@@ -161,5 +163,6 @@ fn failed(console: &Console, route: &str, query: &Query, failure: &Failure) -> R
             html! { section.card.failed { (empty(Icon::Alert, failure.title(), hint)) } },
         )
     });
-    (failure.status, Html(page.render(console.opened()).into_string())).into_response()
+    (failure.status, Html(page.render(console.opened(), console.browsed.as_deref()).into_string()))
+        .into_response()
 }

@@ -234,6 +234,134 @@ groups:
         annotations:
           summary: "JOB_INCOMPLETE in the Farshore cluster"
           description: "The last run of a job saved a snapshot, but some paths could not be read, changed while they were read, or were saved before and are now left out. On the job's machine, `farshore status` names the paths. Run: farshore agent status"
+      - alert: FarshoreJobStalled
+        expr: "max by (job) (farshore_health{code=\"JOB_STALLED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "JOB_STALLED in the Farshore cluster"
+          description: "A run has made no progress for an hour. Other jobs no longer wait for it. Look for a hung mount or dump command. Run: farshore status --state JOB_STALLED"
+      - alert: FarshoreJobPaused
+        expr: "max by (job) (farshore_health{code=\"JOB_PAUSED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "JOB_PAUSED in the Farshore cluster"
+          description: "A job is paused, so nothing runs it. Its promised interval still applies. Resume the job, or remove it if it is no longer needed. Run: farshore status --state JOB_PAUSED"
+      - alert: FarshoreJobNew
+        expr: "max by (job) (farshore_health{code=\"JOB_NEW\"}) > 0"
+        for: 29h
+        labels:
+          severity: warning
+        annotations:
+          summary: "JOB_NEW in the Farshore cluster"
+          description: "A job has not saved a snapshot yet, or an invited machine has neither a job nor a backup. No notification is sent for a job before it is overdue. Run the job now, or wait for its first scheduled time. Run: farshore status --state JOB_NEW"
+      - alert: FarshoreRestoreTestFailed
+        expr: "max by (job) (farshore_health{code=\"DRILL_FAILED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "DRILL_FAILED in the Farshore cluster"
+          description: "The last restore drill of a job failed, or could not run. Read the drill's log on the job's machine, and run `farshore check`. Run: farshore status --state DRILL_FAILED"
+      - alert: FarshoreSourceEncrypted
+        expr: "max by (job) (farshore_health{code=\"SOURCE_ENCRYPTED\"}) > 0"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "SOURCE_ENCRYPTED in the Farshore cluster"
+          description: "Within the last three days, a job found much of its source replaced by files that look encrypted. Check the source, and follow docs/one-machine/ransomware.md if the change is not yours. Run: farshore status --state SOURCE_ENCRYPTED"
+      - alert: FarshoreTimerSilent
+        expr: "max by (job) (farshore_health{code=\"TIMER_SILENT\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "TIMER_SILENT in the Farshore cluster"
+          description: "The timer or crontab line of this user's jobs has never called, or not for 15 minutes. Install the timer or the crontab line again. Run: farshore schedule --name JOB"
+      - alert: FarshoreNotifyFailed
+        expr: "max by (job) (farshore_health{code=\"NOTIFY_FAILED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "NOTIFY_FAILED in the Farshore cluster"
+          description: "A mail server or webhook has refused a notification, or cannot be reached. It is retried. Correct the target or replace it. Run: farshore status --state NOTIFY_FAILED"
+      - alert: FarshoreConfigInvalid
+        expr: "max by (job) (farshore_health{code=\"CONFIG_INVALID\"}) > 0"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "CONFIG_INVALID in the Farshore cluster"
+          description: "A profile, a certificate, a node's configuration or the file or state of the jobs cannot be used. Correct the file. Run: farshore status --state CONFIG_INVALID"
+      - alert: FarshoreClusterUnreachable
+        expr: "max by (job) (farshore_health{code=\"CLUSTER_UNREACHABLE\"}) > 0"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "CLUSTER_UNREACHABLE in the Farshore cluster"
+          description: "This machine cannot get the cluster's status, so nothing is known of the stores. Check the network, and that the nodes run or the stores are attached. Run: farshore doctor"
+      - alert: FarshoreNodeUnreachable
+        expr: "max by (job) (farshore_health{code=\"NODE_UNREACHABLE\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "NODE_UNREACHABLE in the Farshore cluster"
+          description: "The leader cannot call a node that sends it heartbeats, or `farshore doctor` cannot complete a handshake with one. A new node is not admitted meanwhile. Check that the node is running, that no firewall blocks its port, and its certificate. Run: farshore doctor"
+      - alert: FarshoreCertificateExpiring
+        expr: "max by (job) (farshore_health{code=\"CERTIFICATE_EXPIRING\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "CERTIFICATE_EXPIRING in the Farshore cluster"
+          description: "The certificate of a node, of a client or of the cluster's CA expires within 120 days. Renew all certificates where the CA key is; see docs/cluster/certificates.md. Run: farshore cluster renew"
+      - alert: FarshoreMaintenanceLate
+        expr: "max by (job) (farshore_health{code=\"MAINTENANCE_LATE\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "MAINTENANCE_LATE in the Farshore cluster"
+          description: "A cluster that runs on demand has not finished its maintenance for a week. Run `farshore maintain` with all stores attached. Run: farshore maintain"
+      - alert: FarshoreStoresShared
+        expr: "max by (job) (farshore_health{code=\"STORES_SHARED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "STORES_SHARED in the Farshore cluster"
+          description: "Stores of different providers are on one file system, in one bucket or on one remote. Check that each disk is mounted, or move a store to a disk or bucket of its own. Run: farshore status"
+      - alert: FarshoreCertificateExpired
+        expr: "max by (job) (farshore_health{code=\"CERTIFICATE_EXPIRED\"}) > 0"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "CERTIFICATE_EXPIRED in the Farshore cluster"
+          description: "Its holder is refused on every new connection. Open connections go on, so a node may still count as up. Renew it where the CA key is. Run: farshore cluster renew"
+      - alert: FarshoreSourceCollapsed
+        expr: "max by (job) (farshore_health{code=\"SOURCE_COLLAPSED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "SOURCE_COLLAPSED in the Farshore cluster"
+          description: "Within the last three days, a job saved less than half as much as in its run before. Retention keeps that earlier snapshot for 30 days. Look for deleted files, a missing disk or a dump that ended early. Run: farshore status --state SOURCE_COLLAPSED"
+      - alert: FarshoreMachineUnconfirmed
+        expr: "max by (job) (farshore_health{code=\"MACHINE_UNCONFIRMED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "MACHINE_UNCONFIRMED in the Farshore cluster"
+          description: "The jobs were set up under another host name or on another disk. They go on in a new series, and the earlier snapshots are kept. Say whether it is the same machine or a new one. Run: farshore status --state MACHINE_UNCONFIRMED"
       - alert: FarshoreStoreRefusing
         expr: "max by (job) (farshore_health{code=\"STORE_REFUSING\"}) > 0"
         for: 15m
@@ -242,6 +370,22 @@ groups:
         annotations:
           summary: "STORE_REFUSING in the Farshore cluster"
           description: "A store answers, but has refused a write, a read or a deletion. The finding gives its message, and lasts until the same operation succeeds. Check its quota, its bill and the rights of its key. Run: farshore status"
+      - alert: FarshoreKeyExpiring
+        expr: "max by (job) (farshore_health{code=\"KEY_EXPIRING\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "KEY_EXPIRING in the Farshore cluster"
+          description: "The shared access signature of an Azure store on this machine ends within 14 days. Create a new one, and give the store to `farshore setup` again. Run: farshore status --state KEY_EXPIRING"
+      - alert: FarshoreBackupForgotten
+        expr: "max by (job) (farshore_health{code=\"BACKUP_FORGOTTEN\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "BACKUP_FORGOTTEN in the Farshore cluster"
+          description: "The newest good snapshot of a job, or of some paths, is in the trash of a repository in which a client may forget. Retention rules keep that snapshot. The audit log shows who forgot it. Run: farshore cluster audit"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

@@ -5,17 +5,20 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
 use crate::install::node::roster;
-use crate::machines::{MachineBackup, MachineVersion};
+use crate::machines::{Filter, MachineBackup, MachineVersion};
 use crate::monitor::notify::{STATE_FILE, undelivered};
 use crate::view::{self, JobView};
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::__private::fleet::{NO_BACKUP, grouped, without_backup};
 use farshore_sdk::__private::{assess, in_plain_words};
 use farshore_sdk::files::shell_word;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Health, Severity, Subject};
 use farshore_sdk::local_cluster;
+use std::collections::BTreeSet;
 
 pub struct Assessment {
     pub report: Report,
@@ -30,6 +33,8 @@ pub struct Assessment {
     pub known_jobs: Result<Vec<KnownJob>, Exit>,
     pub machines: Vec<MachineBackup>,
     pub versions: Vec<MachineVersion>,
+    /// Empty unless this client may list it.
+    pub fleet: Fleet,
     /// Whether this machine runs `setup` for others, and has no backup of its own.
     pub only_operates: bool,
 }
@@ -38,7 +43,7 @@ impl Assessment {
     pub async fn load(client: &Client, global: &Global) -> Result<Self, Exit> {
         let report = local_cluster::report(client, global.profile()).await?;
         let report = if global.json || global.verbose > 0 { report } else { in_plain_words(report) };
-        let all = assess(report, client, global.profile(), global.repo.as_deref()).await?;
+        let (all, fleet) = assess(report, client, global.profile(), global.repo.as_deref()).await;
         let report = &all.report;
         let listed = &all.listed;
         // Catalogue time stands still while nothing is written.
@@ -69,15 +74,19 @@ impl Assessment {
         if only_operates {
             machines
                 .retain(|backup| backup.job.is_some() || Some(&backup.repository) != global.repo.as_ref());
-            let is_invited = |backup: &&MachineBackup| {
-                are_unknown
-                    || clients
-                        .iter()
-                        .flat_map(|known| known.names.values())
-                        .any(|name| *name == backup.repository)
-            };
-            findings.extend(machines.iter().filter(is_invited).filter_map(MachineBackup::never_begun));
         }
+        // A cluster of `setup` needs no feature level for this, and gives a new machine no time.
+        if has_roster {
+            let invited = BTreeSet::from_iter(clients.iter().flat_map(|known| known.names.values()));
+            let is_invited =
+                |repo: &String| invited.contains(repo) || are_unknown && Some(repo) != global.repo.as_ref();
+            let idle = machines.iter().filter(|backup| backup.is_empty() && is_invited(&backup.repository));
+            findings.retain(|found| found.cause != NO_BACKUP);
+            findings.extend(idle.map(|backup| without_backup(&backup.repository)));
+        }
+        let own_names =
+            own_jobs.iter().map(|job| (Subject::job(&job.name, &job.repository), &*job.cluster_name));
+        MachineBackup::add_fleet(&mut machines, &fleet, &findings, &Vec::from_iter(own_names));
         let Health { severity, summary: verdict, findings, .. } = all.judge(findings, !only_operates);
         let timer_called_ms = file.as_ref().ok().and_then(view::timer_called_ms);
         Ok(Assessment {
@@ -91,8 +100,27 @@ impl Assessment {
             known_jobs,
             machines,
             versions,
+            fleet,
             only_operates,
         })
+    }
+
+    /// The rows that `filter` selects. An empty repository that is no machine's is left out among machines.
+    pub fn rows<'a>(&'a self, filter: &'a Filter) -> impl Iterator<Item = &'a MachineBackup> {
+        let is_stray =
+            |row: &MachineBackup| row.is_empty() && !row.is_invited && !self.fleet.machines.is_empty();
+        self.machines.iter().filter(move |row| !is_stray(row) && filter.selects(row))
+    }
+
+    /// The findings of the selected rows, or all findings with the large groups folded.
+    pub fn shown_findings(&self, filter: &Filter) -> Vec<Finding> {
+        if filter.is_empty() { grouped(&self.findings) } else { self.selected_findings(filter) }
+    }
+
+    pub fn selected_findings(&self, filter: &Filter) -> Vec<Finding> {
+        let selected = BTreeSet::from_iter(self.rows(filter).flat_map(|row| &row.findings).map(Finding::key));
+        let is_selected = |found: &&Finding| filter.is_empty() || selected.contains(&found.key());
+        self.findings.iter().filter(is_selected).cloned().collect()
     }
 
     /// Whether there is more to list than this machine's own jobs and repository.
@@ -121,7 +149,8 @@ fn merge(
     for job in own_jobs {
         let [theirs, ours] = [&job.cluster_name, &job.name].map(|name| Subject::job(name, &job.repository));
         let is_described = |found: &Finding| {
-            found.code == Code::JobNew
+            // The cluster has the other codes only from this machine, which may know better by now.
+            !matches!(found.code, Code::JobFailed | Code::JobIncomplete | Code::RpoMissed | Code::DrillFailed)
                 || job.findings.iter().any(|own| {
                     own.code == found.code
                         || (own.code, found.code) == (Code::SourceCollapsed, Code::JobIncomplete)

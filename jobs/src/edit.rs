@@ -200,6 +200,7 @@ pub fn apply<'a>(document: &'a mut DocumentMut, name: &str, args: &JobArgs) -> R
         set_source(job, &words, flags[..end].iter().any(|flag| flag == "--stdin-from-command"));
     }
     set_text(job, "schedule", &args.at);
+    set_text(job, "jitter", &args.jitter);
     set_text(job, "promised", &args.promised);
     for (key, is_on) in [("on_ac_power", args.on_ac_power), ("may_be_empty", args.may_be_empty)] {
         is_on.into_iter().for_each(|is_on| set_switch(job, key, is_on));

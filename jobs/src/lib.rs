@@ -43,7 +43,7 @@ use farshore_monitor::__private as monitor;
 pub mod __private {
     pub mod agent {
         pub use crate::agent::{
-            Ended, Scope, check, config, config_source, due, lease, origin, serve, state,
+            Ended, Scope, check, config, config_source, due, lease, origin, publish, serve, state,
         };
     }
     pub mod assessment {
@@ -68,7 +68,7 @@ pub mod __private {
         pub use crate::identity::{adopt, rename};
     }
     pub mod machines {
-        pub use crate::machines::{MachineBackup, MachineVersion};
+        pub use crate::machines::{Filter, MachineBackup, MachineVersion, Totals, describe_setting};
     }
     pub mod record {
         pub use crate::record::{Record, for_backup, has_saved};
@@ -84,6 +84,6 @@ pub mod __private {
         pub use crate::systemd::{Systemd, cron_variables, environment};
     }
     pub mod view {
-        pub use crate::view::{JobView, findings, table};
+        pub use crate::view::{JobView, findings, run_table, table};
     }
 }

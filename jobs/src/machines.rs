@@ -1,17 +1,28 @@
 //! Lists every machine that backs up to the cluster, with its last good backup and the size of that.
 
+mod filter;
+mod settings;
+mod totals;
+
+pub use filter::Filter;
+pub use settings::describe_setting;
+pub use totals::Totals;
+
 use crate::output::json::Time;
 use crate::output::text::ago;
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::Bytes;
 use farshore_proto::wire::LastBackup;
+use farshore_sdk::__private::fleet::machine_subject;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Subject, jobs};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// A job of a machine, or a repository without jobs.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Serialize, JsonSchema)]
 pub struct MachineBackup {
     /// The client and the host of the job, or else the name of its repository.
     pub machine: String,
@@ -19,13 +30,23 @@ pub struct MachineBackup {
     pub job: Option<String>,
     /// Name of the repository.
     pub repository: String,
-    /// The state of the job.
+    /// The state of the job's runs. `problems` has what else is wrong.
     #[schemars(extend("enum" = ["ok", "running", "waiting", "incomplete", "failed", "late", "unscheduled"]))]
     pub state: String,
     /// When its last good backup was saved; null if there is none.
     last_good: Option<Time>,
     /// Bytes of the files in that backup; null if that is unknown.
     pub bytes: Option<u64>,
+    /// Bytes that an invited machine's repository takes on all nodes, with parity; null if that is unknown.
+    pub stored_bytes: Option<u64>,
+    /// The health codes of its problems.
+    problems: Vec<&'static str>,
+    /// The settings in which an invited machine differs from the fleet.
+    pub differs: Vec<&'static str>,
+    #[serde(skip)]
+    pub is_invited: bool,
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
     #[serde(skip)]
     last_good_ms: Option<u64>,
     #[serde(skip)]
@@ -35,12 +56,14 @@ pub struct MachineBackup {
 impl MachineBackup {
     /// Sorted by machine. `backups` is empty if the cluster is of an earlier release.
     pub fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
+        let sizes =
+            BTreeMap::from_iter(backups.iter().map(|backup| ((&*backup.repo, &*backup.job), backup.bytes)));
         let of_job = |known: &KnownJob| {
             let name = known.job.name.as_str();
             let [_, _, state, ..] = jobs::row(known, now_ms);
             let (machine, job) = name.rsplit_once('.').unwrap_or((&known.repo_name, name));
-            let backup = backups.iter().find(|backup| backup.repo == known.repo_name && backup.job == name);
-            let last = (known.job.saved.map(|saved| saved.at_ms), backup.and_then(|backup| backup.bytes));
+            let bytes = sizes.get(&(&*known.repo_name, name)).copied().flatten();
+            let last = (known.job.saved.map(|saved| saved.at_ms), bytes);
             let job = Some(job.into());
             let state = state.to_lowercase();
             MachineBackup {
@@ -59,23 +82,79 @@ impl MachineBackup {
     }
 
     fn new(machine: &str, repository: &str, (last_good_ms, bytes): (Option<u64>, Option<u64>)) -> Self {
-        let machine = machine.into();
-        let repository = repository.into();
-        let state = "unscheduled".into();
-        let last_good = last_good_ms.map(Time::from_ms);
-        MachineBackup { machine, job: None, repository, state, last_good, bytes, last_good_ms, known: None }
+        MachineBackup {
+            machine: machine.into(),
+            job: None,
+            repository: repository.into(),
+            state: "unscheduled".into(),
+            last_good: last_good_ms.map(Time::from_ms),
+            bytes,
+            stored_bytes: None,
+            problems: Vec::new(),
+            differs: Vec::new(),
+            is_invited: false,
+            findings: Vec::new(),
+            last_good_ms,
+            known: None,
+        }
     }
 
-    /// The finding of a machine that was invited, and has neither a job nor a backup.
-    pub fn never_begun(&self) -> Option<Finding> {
-        let text = format!("machine {} has no backup and no job", self.machine);
-        let finding = Finding::new(
-            Code::JobNew,
-            text,
-            "on that machine, with sudo if it was invited so: farshore schedule PATH",
-        );
-        (self.job.is_none() && self.last_good_ms.is_none())
-            .then(|| finding.about(Subject::job("-", &self.repository)))
+    /// Gives each row its findings and its machine's settings. `own` has the cluster's names of this user's jobs.
+    pub(crate) fn add_fleet(rows: &mut [Self], fleet: &Fleet, findings: &[Finding], own: &[(Subject, &str)]) {
+        let mut by_subject = BTreeMap::<String, Vec<Finding>>::new();
+        for finding in findings {
+            let subject =
+                match (&finding.subject, own.iter().find(|(subject, _)| *subject == finding.subject)) {
+                    (Subject::Job { repo, .. }, Some((_, name))) => Subject::job(name, repo),
+                    _ if finding.code == Code::BackupForgotten => machine_subject(&finding.instance),
+                    (subject, _) => subject.clone(),
+                };
+            by_subject.entry(subject.into()).or_default().push(finding.clone());
+        }
+        for row in rows {
+            let job = row.known.as_ref().map(|known| Subject::job(known.job.name.as_str(), &row.repository));
+            let subjects = job.into_iter().chain([machine_subject(&row.repository)]);
+            row.findings = subjects
+                .filter_map(|subject| by_subject.get(&subject.to_string()))
+                .flatten()
+                .cloned()
+                .collect();
+            row.findings.sort_by_key(|found| (std::cmp::Reverse(found.severity()), found.code));
+            row.problems = row.findings.iter().map(|found| found.code.name()).collect();
+            row.problems.dedup();
+            if let Some(machine) = fleet.machines.get(&row.repository) {
+                row.is_invited = true;
+                row.stored_bytes = machine.stored_bytes;
+                row.differs = fleet.differences(machine).map(|setting| setting.key()).collect();
+            }
+        }
+    }
+
+    /// Whether it has neither a job nor a backup.
+    pub fn is_empty(&self) -> bool {
+        self.job.is_none() && self.last_good_ms.is_none()
+    }
+
+    /// Its state in a word, which is never `ok` while something is wrong.
+    pub fn label(&self) -> &str {
+        let has_bad_run = matches!(&*self.state, "failed" | "late");
+        match self
+            .findings
+            .iter()
+            .map(|found| found.code)
+            .find(|code| !matches!(code, Code::JobNew | Code::JobIncomplete))
+        {
+            Some(Code::SourceEncrypted) => "encrypted",
+            _ if has_bad_run => &self.state,
+            None => &self.state,
+            Some(Code::JobFailed) => "failed",
+            Some(Code::RpoMissed) => "late",
+            Some(Code::SourceCollapsed) => "collapsed",
+            Some(Code::JobStalled) => "stalled",
+            Some(Code::JobPaused) => "paused",
+            Some(Code::BackupForgotten) => "forgotten",
+            Some(_) => "warning",
+        }
     }
 
     /// `None` for a job whose name does not tell its machine.
@@ -111,13 +190,14 @@ impl MachineVersion {
             is_node: true,
             version: report.facts(known).and_then(|facts| facts.version.clone()),
         });
-        let clients = clients.map(|name| {
-            let seen = report
-                .members()
-                .filter_map(|node| report.facts(node))
-                .flat_map(|facts| &facts.client_versions);
-            let last = seen.filter(|seen| seen.name == name).min_by_key(|seen| seen.ago_ms);
-            MachineVersion { version: last.map(|seen| seen.version.clone()), name, is_node: false }
+        let facts = report.members().filter_map(|node| report.facts(node));
+        let mut seen = Vec::from_iter(facts.flat_map(|facts| &facts.client_versions));
+        seen.sort_by_key(|seen| std::cmp::Reverse(seen.ago_ms));
+        let last = BTreeMap::from_iter(seen.into_iter().map(|seen| (&seen.name, &seen.version)));
+        let clients = clients.map(|name| MachineVersion {
+            version: last.get(&name).copied().cloned(),
+            name,
+            is_node: false,
         });
         nodes.filter(|_| report.stores().is_empty()).chain(clients).collect()
     }

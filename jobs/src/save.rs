@@ -1,7 +1,7 @@
 //! Creates and changes a job: in the file, in the cluster, and in the timer.
 
 use crate::agent::config::{ConfigFile, Job, backup_args};
-use crate::agent::lease::send_report;
+use crate::agent::lease::{client_name, send_report};
 use crate::agent::{check, shell, sources};
 use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
 use crate::control::{Notes, announce};
@@ -28,6 +28,8 @@ use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The daily jobs of invited machines start within this many hours after midnight.
+const WINDOW_HOURS: u64 = 4;
 const DERIVED_NAME_BYTES_MAX: usize = 40;
 
 /// Creates or changes a job, and returns its name. Nothing is written unless the job can work.
@@ -143,6 +145,7 @@ fn resolve(config: &ConfigFile, args: &mut JobArgs, global: &Global) -> Result<N
     args.backup.add_global(global, old.is_none());
     make_flags_absolute(args)?;
     fill_in_times(args, old)?;
+    fill_in_jitter(args, old, global)?;
     Ok(name)
 }
 
@@ -303,6 +306,26 @@ fn fill_in_times(args: &mut JobArgs, old: Option<&Job>) -> Result<(), Exit> {
     {
         args.promised = Some(promised_hours(at).map(|hours| format!("{hours}h")).unwrap_or_default());
     }
+    Ok(())
+}
+
+/// Spreads the daily jobs of invited machines. A time that the user chooses later ends that.
+fn fill_in_jitter(args: &mut JobArgs, old: Option<&Job>, global: &Global) -> Result<(), Exit> {
+    if let Some(text) = args.jitter.as_ref().filter(|text| !text.is_empty()) {
+        parse_duration(text).map_err(|why| Exit::failure(format!("--jitter: {why}")))?;
+    }
+    let is_daily = |at: &str| matches!(at.trim(), "daily" | "@daily");
+    let has_window = |old: &Job| {
+        old.schedule.as_deref().is_some_and(is_daily) && old.jitter.as_secs() == WINDOW_HOURS * 3_600
+    };
+    let (Some(at), None) = (args.at.as_deref(), &args.jitter) else { return Ok(()) };
+    args.jitter = match old {
+        None if is_daily(at) && global.repo.is_some() && client_name(global) == global.repo => {
+            Some(format!("{WINDOW_HOURS}h"))
+        }
+        Some(old) if has_window(old) && !is_daily(at) => Some(String::new()),
+        _ => None,
+    };
     Ok(())
 }
 

@@ -4,23 +4,22 @@ use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
 use crate::agent::lease::cluster_name;
 use crate::agent::schedule::local_offset_minutes as offset;
-use crate::agent::shared::{is_shared, subject};
+use crate::agent::shared::{is_shared, subject, undelivered_by};
 use crate::agent::state::{self, Heartbeat, Kind, Run};
 use crate::args::Global;
 use crate::file::JobsFile;
 use crate::input::profile::read_profile;
 use crate::install::identity::Identity;
-use crate::monitor::notify::{STATE_FILE, Target, undelivered};
 use crate::output::json::Time;
-use crate::output::table::{Table, left};
+use crate::output::table::{Table, left, right};
 use crate::output::text::{ago, period};
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::units::Bytes;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::health::{Code, Finding, Subject};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::path::PathBuf;
 
 /// A timer has called by then.
 const OVERDUE_MS: u64 = 15 * 60_000;
@@ -100,16 +99,8 @@ impl JobView {
         if record.memory.running && !has_agent {
             results.note_killed();
         }
-        let mut findings = results.findings(job, &subject, now);
+        let mut findings = config.state_of(job).findings(&results, &subject, now);
         findings.retain(|finding| finding.code != Code::RpoMissed || !is_shared(job, &global));
-        if let Some((what, next)) = hold {
-            findings.retain(|finding| !matches!(finding.code, Code::JobNew | Code::JobPaused));
-            findings.push(subject.finding(Code::JobPaused, what, next));
-        }
-        findings.extend(missing_secret(config, job).map(|path| {
-            let what = format!("cannot run: its passphrase, key or variables were in {}", path.display());
-            subject.finding(Code::ConfigInvalid, &what, "farshore schedule recover")
-        }));
         findings.extend(overdue.map(|at| {
             let what = format!("was due {}, and no timer has started it", ago(now.saturating_sub(at)));
             subject.finding(Code::TimerSilent, &what, install_timer(job))
@@ -179,12 +170,6 @@ impl JobView {
     }
 }
 
-/// Backups leave these files out, so a restored file of jobs lacks them.
-pub(crate) fn missing_secret<'a>(config: &'a ConfigFile, job: &'a Job) -> Option<&'a PathBuf> {
-    let files = [&config.password_file, &config.key_file, &job.environment_file];
-    files.into_iter().flatten().find(|path| matches!(path.try_exists(), Ok(false)))
-}
-
 fn install_timer(job: &Job) -> String {
     format!("install and test it again: farshore schedule --name {}", job.name)
 }
@@ -218,9 +203,7 @@ pub fn findings(file: &JobsFile, jobs: &[JobView]) -> Vec<Finding> {
         Subject::Local("the timer".into()).finding(Code::TimerSilent, &what, install_timer(first))
     });
     let test = format!("correct that, and test it: farshore notify test --config {}", shell_word(&file.path));
-    let mut refused = undelivered(&state.join(STATE_FILE), &test);
-    let targets = Target::recipients(file.config.notify.clone());
-    refused.retain(|found| targets.iter().any(|target| found.subject == Subject::Local(target.to_string())));
+    let refused = undelivered_by(&file.config, &test);
     jobs.iter()
         .flat_map(|job| job.findings.clone())
         .chain(Identity::question(state))
@@ -240,5 +223,35 @@ pub fn table(jobs: &[JobView], indent: &str) -> Table {
     jobs.iter().for_each(|job| {
         table.row([&format!("{indent}{}", job.name), job.when(), &job.last(), &job.next(), &job.source])
     });
+    table
+}
+
+/// A row for each run.
+pub fn run_table(runs: &[Run]) -> Table {
+    let mut table = Table::new([
+        left("JOB"),
+        right("RUN"),
+        left("STARTED"),
+        right("TOOK"),
+        right("SIZE"),
+        right("ADDED"),
+        left("RESULT"),
+    ]);
+    for run in runs {
+        let size = |bytes| if run.snapshot_id.is_some() { Bytes(bytes).to_string() } else { "-".into() };
+        let result =
+            run.cause.as_ref().map_or(run.result().into(), |cause| format!("{}: {cause}", run.result()));
+        let started = zone::time(run.started_ms);
+        let took = period(run.duration_ms);
+        table.row([
+            run.job.clone(),
+            run.number.to_string(),
+            started,
+            took,
+            size(run.bytes),
+            size(run.bytes_added),
+            result,
+        ]);
+    }
     table
 }

@@ -14,6 +14,9 @@ mod outage;
 mod report;
 mod what_if;
 
+#[cfg(test)]
+mod testing;
+
 use farshore_cli::__private::{args, exit, input, output};
 
 /// What the command's other crates use. It is not offered to users, and may change in any release.

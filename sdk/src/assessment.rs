@@ -1,11 +1,12 @@
 //! Gathers what the cluster and its machine know, and comes to one verdict.
 
-use crate::error::{Error, Result};
-use crate::health::report::Report;
-use crate::health::{Code, Finding, Health, Severity, Verdict, jobs};
+use crate::error::{Error, ErrorKind, Result};
+use crate::health::report::{Report, with_listing};
+use crate::health::{Code, Finding, Health, Severity, Verdict};
 use crate::text::span;
 use crate::{home, local_cluster, on_demand};
 use farshore_client::__private::GoodBackups;
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobSaved;
@@ -35,24 +36,38 @@ pub struct Assessment {
 
 impl Assessment {
     pub async fn load(client: &Client, profile: Option<&Path>, repository: Option<&str>) -> Result<Self> {
-        Self::of_report(local_cluster::report(client, profile).await?, client, profile, repository).await
+        Ok(Self::of_report(local_cluster::report(client, profile).await?, client, profile, repository)
+            .await
+            .0)
     }
 
+    /// Also returns the fleet, which is empty if it could not be listed.
     pub(crate) async fn of_report(
         report: Report,
         client: &Client,
         profile: Option<&Path>,
         repository: Option<&str>,
-    ) -> Result<Self> {
-        let mut listed = match report.status().stale {
+    ) -> (Self, Fleet) {
+        let listed = match report.status().stale {
             true if report.is_plain => Err(Error::failure("jobs cannot be listed while too few stores work")),
             true => Err(Error::failure("jobs cannot be listed without a quorum")),
             false => list_jobs(client, repository).await,
         };
-        let known = listed.iter().flat_map(|(jobs, _)| jobs);
-        let unlisted = known.flat_map(|known| jobs::findings(known, report.machine()));
+        let report = match &listed {
+            // The stores alone have no jobs, and a missing repository has its own error.
+            Err(error) if client.operator().is_err() || error.kind() == ErrorKind::RepositoryMissing => {
+                report
+            }
+            listed => with_listing(report, listed.as_ref().map(|(fleet, _)| fleet)),
+        };
+        let (fleet, mut listed) = match listed {
+            Ok((fleet, backups)) => {
+                let jobs = fleet.jobs.clone();
+                (fleet, Ok((jobs, backups)))
+            }
+            Err(error) => (Fleet::default(), Err(error)),
+        };
         let mut of_cluster = report.problems();
-        of_cluster.extend(unlisted.filter(|found| matches!(found.code, Code::DrillFailed | Code::JobNew)));
         let of_machine =
             local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
@@ -67,7 +82,7 @@ impl Assessment {
             found.text += &format!("; the newest snapshot that can be read is {}", saved.snapshot.short());
         }
         let last_backup_ms = last.map(|last| last.map(|saved| saved.at_ms));
-        Ok(Assessment { report, of_cluster, of_machine, listed, last_backup_ms })
+        (Assessment { report, of_cluster, of_machine, listed, last_backup_ms }, fleet)
     }
 
     /// The verdict, given all `findings`. If the repository `needs_backup`, the data of others is not enough.
@@ -170,13 +185,14 @@ fn correct(backups: &mut [LastBackup], repository: &str, job: &str, last: Option
 }
 
 /// A client may have the right to list only the jobs of its repository.
-async fn list_jobs(client: &Client, repository: Option<&str>) -> Result<(Vec<KnownJob>, Vec<LastBackup>)> {
+async fn list_jobs(client: &Client, repository: Option<&str>) -> Result<(Fleet, Vec<LastBackup>)> {
     let operator = client.operator()?;
-    match (operator.jobs(None).await, repository) {
-        (Err(_), Some(name)) => {
-            Ok((operator.jobs(Some(client.find_repository(name).await?.id())).await?, Vec::new()))
+    match (Fleet::load(client).await, repository) {
+        (Err(farshore_client::Error::Refused(_)), Some(name)) => {
+            let own = operator.jobs(Some(client.find_repository(name).await?.id())).await?;
+            Ok((Fleet::of_jobs(own), Vec::new()))
         }
-        (all, _) => Ok((all?, operator.last_backups().await?.unwrap_or_default())),
+        (fleet, _) => Ok((fleet?, operator.last_backups().await?.unwrap_or_default())),
     }
 }
 

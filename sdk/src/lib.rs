@@ -122,8 +122,31 @@ pub mod __private {
         client: &crate::Client,
         profile: Option<&std::path::Path>,
         repository: Option<&str>,
-    ) -> crate::Result<crate::assessment::Assessment> {
+    ) -> (crate::assessment::Assessment, farshore_client::__private::fleet::Fleet) {
         crate::assessment::Assessment::of_report(report, client, profile, repository).await
+    }
+
+    pub mod fleet {
+        pub use crate::health::cause::Cause;
+        pub use crate::health::fleet::{
+            NO_BACKUP, Route, findings, machine_subject, repo_of, route, without_backup,
+        };
+        pub use crate::health::groups::{SINGLE_MAX, grouped, some_names};
+        use crate::health::report::Report;
+        use farshore_client::__private::fleet::Fleet;
+
+        /// Completes a report with the fleet, or says that this could not be listed.
+        pub fn with_listing(report: Report, fleet: Result<&Fleet, &crate::Error>) -> Report {
+            crate::health::report::with_listing(report, fleet)
+        }
+
+        /// Lists the fleet for that, unless there is no quorum.
+        pub async fn complete(report: Report, client: &crate::Client) -> Report {
+            if report.status().stale {
+                return report;
+            }
+            with_listing(report, Fleet::load(client).await.map_err(crate::Error::from).as_ref())
+        }
     }
 
     pub mod rescue {

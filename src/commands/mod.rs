@@ -16,13 +16,14 @@ mod doctor;
 mod drill;
 mod dump;
 mod find;
+mod fleet;
 mod forget;
 #[cfg_attr(windows, path = "../windows/hosting.rs")]
 pub(crate) mod hosting;
 pub mod import;
 mod init;
 #[cfg(unix)]
-mod invite;
+pub(crate) mod invite;
 mod join;
 mod key;
 mod lock;
@@ -124,7 +125,8 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
         Command::Schedule(args) => Box::pin(schedule::run(args, &global)).await,
-        Command::Status => status::run(&global).await,
+        Command::Status(filter) => status::run(&filter, &global).await,
+        Command::Fleet(args) => Box::pin(fleet::run(args, &global)).await,
         Command::Join(args) => join::run(&args, &global).await,
         Command::Init(args) => init::run(args, &global).await,
         Command::Backup(args) => backup::run(args, &global).await,

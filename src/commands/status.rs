@@ -1,10 +1,10 @@
 //! `farshore status`: whether the data is safe, and when it was last backed up. It needs no passphrase.
 
-use crate::args::Global;
+use crate::args::{Global, MachineFilter};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::jobs::assessment::Assessment;
-use crate::jobs::machines::{MachineBackup, MachineVersion};
+use crate::jobs::machines::{Filter, MachineBackup, MachineVersion, Totals};
 use crate::jobs::view::{self, JobView};
 use crate::monitor::report::json::severities;
 use crate::monitor::report::text::{problem_lines, store_table};
@@ -13,24 +13,109 @@ use crate::output::table::{Table, left, right};
 use crate::output::text::ago;
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::units::Bytes;
+use farshore_sdk::__private::fleet::some_names;
 use farshore_sdk::health::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// With more rows than this, the machines are listed only on request.
+const ROWS_MAX: usize = 20;
+/// The machines that are named for their size or their version.
+const NAMED_MAX: usize = 5;
+
 /// Runs `farshore status`.
-pub async fn run(global: &Global) -> Result<u8, Exit> {
+pub async fn run(args: &MachineFilter, global: &Global) -> Result<u8, Exit> {
+    let filter = Filter::parse(&args.state, &args.name)?;
     let client = profile::connect(global).await?;
     let all = Assessment::load(&client, global).await?;
     if let Err(exit @ Exit { code: exit::NO_REPOSITORY, .. }) = all.last_backup_ms {
         return Err(exit);
     }
     if global.json {
-        json::print(&Output::new(all));
-    } else {
+        json::print(&Output::new(all, &filter));
+    } else if filter.is_empty() {
         print!("{}", text(&all, global));
+    } else {
+        all.known_jobs.as_ref().map_err(Exit::clone)?;
+        print!("{}", selection(&all, &filter));
     }
     Ok(exit::OK)
+}
+
+/// Only the machines that were asked for, each with its problems.
+fn selection(all: &Assessment, filter: &Filter) -> String {
+    let rows = Vec::from_iter(all.rows(filter));
+    let head = format!("{}\n{}", all.verdict, totals(&Totals::of(all.rows(&Filter::default()))));
+    if rows.is_empty() {
+        return head + "\nNo machine matches.\n";
+    }
+    format!(
+        "{head}{}\nSelected: {}\n{}\n",
+        attention(all, filter),
+        Totals::of(rows.clone()).heading(),
+        machine_table(&rows)
+    )
+}
+
+fn totals(totals: &Totals) -> String {
+    let labels = Vec::from_iter(totals.labels.iter().map(|(label, rows)| format!("{rows} {label}")));
+    format!("{}: {}\n", totals.heading(), labels.join(", "))
+}
+
+fn attention(all: &Assessment, filter: &Filter) -> String {
+    let findings = all.shown_findings(filter);
+    let lines = findings.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next));
+    if findings.is_empty() {
+        String::new()
+    } else {
+        format!("\nNeeds attention\n{}", String::from_iter(lines))
+    }
+}
+
+fn machine_table(rows: &[&MachineBackup]) -> Table {
+    let now = SystemClock.now_ms();
+    let has_stored = rows.iter().any(|row| row.stored_bytes.is_some());
+    let has_differences = rows.iter().any(|row| !row.differs.is_empty());
+    let titles =
+        ["  MACHINE", "JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left).into_iter().chain([right("SIZE")]);
+    let mut table = Table::new(
+        titles.chain(has_stored.then(|| right("STORED"))).chain(has_differences.then(|| left("DIFFERS IN"))),
+    );
+    for row in rows {
+        let cells = [
+            format!("  {}", row.named_machine().unwrap_or("-")),
+            row.job.clone().unwrap_or("-".into()),
+            row.repository.clone(),
+            row.label().into(),
+            row.last_good(now),
+            row.size(),
+        ];
+        let stored =
+            has_stored.then(|| row.stored_bytes.map_or("-".into(), |bytes| Bytes(bytes).to_string()));
+        table.row(cells.into_iter().chain(stored).chain(has_differences.then(|| row.differs.join(", "))));
+    }
+    table
+}
+
+/// Stands for a table that would be too long.
+fn overview(totals: &Totals) -> String {
+    let mut out = String::new();
+    if !totals.stored.is_empty() {
+        let largest =
+            totals.stored.iter().take(NAMED_MAX).map(|(name, bytes)| format!("{name} {}", Bytes(*bytes)));
+        let text = format!(
+            "{} stored; the largest: {}",
+            Bytes(totals.stored_bytes()),
+            Vec::from_iter(largest).join(", ")
+        );
+        out += &problem_lines("  ", &text, "");
+    }
+    if totals.differing > 0 {
+        out += &format!("  With settings of their own: {}; see farshore fleet\n", totals.differing);
+    }
+    out + "  To list some, add --state problem or --name PATTERN.\n"
 }
 
 fn text(all: &Assessment, global: &Global) -> String {
@@ -42,12 +127,15 @@ fn text(all: &Assessment, global: &Global) -> String {
         Err(exit) => format!("unknown ({})", exit.message),
     };
     let mut out = format!("{}\n", all.verdict);
+    let everything = Filter::default();
+    let rows = Vec::from_iter(all.rows(&everything));
+    let is_alone = all.versions.len() == 1 && !all.has_other_jobs();
+    if all.has_other_machines(global) && !is_alone {
+        out += &totals(&Totals::of(rows.clone()));
+    }
     out.extend((!all.only_operates).then(|| format!("Last backup: {last}\n")));
     out.extend(report.protection().describe().map(|[verdict, _]| format!("Object Lock: {verdict}\n")));
-    if !all.findings.is_empty() {
-        out += "\nNeeds attention\n";
-        out.extend(all.findings.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next)));
-    }
+    out += &attention(all, &everything);
     if !report.stores().is_empty() {
         out += &format!("\nStores\n{}", store_table(report));
     }
@@ -60,29 +148,16 @@ fn text(all: &Assessment, global: &Global) -> String {
     } else if !all.only_operates || all.machines.is_empty() {
         out += "\nNo backup is scheduled here; `farshore schedule PATH` sets up a nightly one.\n";
     }
-    let is_alone = all.versions.len() == 1 && !all.has_other_jobs();
     if all.has_other_machines(global) && is_alone {
         let mut table = Table::new([left("  NAME"), left("LAST GOOD"), right("SIZE")]);
         for backup in all.machines.iter().filter(|backup| backup.job.is_none()) {
             table.row([format!("  {}", backup.repository), backup.last_good(now), backup.size()]);
         }
         out += &format!("\nRepositories without a job\n{table}\n");
+    } else if rows.len() > ROWS_MAX {
+        out += &format!("\nMachines\n{}", overview(&Totals::of(rows)));
     } else if all.has_other_machines(global) {
-        let titles = ["  MACHINE", "JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left);
-        let mut table = Table::new(titles.into_iter().chain([right("SIZE")]));
-        for backup in &all.machines {
-            let machine = format!("  {}", backup.named_machine().unwrap_or("-"));
-            let job = backup.job.as_deref().unwrap_or("-");
-            table.row([
-                &machine,
-                job,
-                &backup.repository,
-                &backup.state,
-                &backup.last_good(now),
-                &backup.size(),
-            ]);
-        }
-        out += &format!("\nMachines\n{table}\n");
+        out += &format!("\nMachines\n{}\n", machine_table(&rows));
     }
     out + &versions(&all.versions)
 }
@@ -93,9 +168,10 @@ fn versions(all: &[MachineVersion]) -> String {
         let kind = if *is_node { "node " } else { "" };
         groups.entry(version.as_deref().unwrap_or("unknown")).or_default().push(format!("{kind}{name}"));
     }
+    let named = if all.len() > ROWS_MAX { NAMED_MAX } else { ROWS_MAX };
     let lines = groups
         .iter()
-        .map(|(version, names)| problem_lines("  ", &format!("{version}: {}", names.join(", ")), ""));
+        .map(|(version, names)| problem_lines("  ", &format!("{version}: {}", some_names(names, named)), ""));
     if all.len() > 1 { format!("\nVersions\n{}", String::from_iter(lines)) } else { String::new() }
 }
 
@@ -109,7 +185,7 @@ struct Output {
     verdict: String,
     /// When the newest snapshot was saved that has not failed and can be read; null if there is none, or that is unknown.
     last_backup: Option<Time>,
-    /// What needs attention.
+    /// What needs attention; with --state or --name, only of the selected machines.
     problems: Vec<Problem>,
     /// The stores, if the whole cluster is on this machine.
     stores: Vec<Store>,
@@ -155,7 +231,11 @@ struct Store {
 }
 
 impl Output {
-    fn new(all: Assessment) -> Self {
+    fn new(mut all: Assessment, filter: &Filter) -> Self {
+        if !filter.is_empty() {
+            all.findings = all.selected_findings(filter);
+            all.machines = all.rows(filter).cloned().collect();
+        }
         let stores = all.report.stores().into_iter().map(|store| Store {
             label: store.info.label.clone(),
             address: store.info.address.clone(),

@@ -13,7 +13,7 @@ pub(super) const GROUPS: [(&str, &str); 6] = [
         "Look after backups",
         "drill maintain notify undelete lock key tag rewrite repair prune policy config copy import timeline cache",
     ),
-    ("Several machines", "invite join cluster node"),
+    ("Several machines", "invite join fleet cluster node"),
     ("Try and diagnose", "demo dev doctor plan bench sim completion version"),
     ("Parts of setup and schedule, for your own services and scripts", "up init agent"),
 ];

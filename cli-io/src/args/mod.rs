@@ -23,6 +23,7 @@ mod entry_format;
 mod exclude;
 mod filter;
 mod find;
+mod fleet;
 mod forget;
 mod global;
 mod help;
@@ -76,6 +77,7 @@ pub use entry_format::*;
 pub use exclude::*;
 pub use filter::*;
 pub use find::*;
+pub use fleet::*;
 pub use forget::*;
 pub use global::*;
 pub use import::*;
@@ -288,8 +290,9 @@ pub enum Command {
     Schedule(ScheduleArgs),
     /// Show whether your data is safe, and when it was last backed up
     #[command(after_help = "Examples:
-  farshore status")]
-    Status,
+  farshore status
+  farshore status --state failed --name \"web*\"")]
+    Status(MachineFilter),
     /// Do all maintenance that is due on this machine's cluster
     ///
     /// Lists and scrubs the stores, rebuilds missing shards, frees forgotten data and extends Object
@@ -304,8 +307,17 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore invite laptop
   farshore invite web1 --ssh admin@web1 --sudo
+  farshore invite --hosts hosts.txt --sudo
   farshore invite bob --operator")]
     Invite(InviteMachineArgs),
+    /// Show or change the settings of all invited machines
+    ///
+    /// Without arguments it shows the fleet's settings, and the machines that differ.
+    #[command(after_help = "Examples:
+  farshore fleet
+  farshore fleet set --hardened
+  farshore fleet runs web1")]
+    Fleet(FleetArgs),
     /// Join a cluster with a code from `invite`, and make it the default
     #[command(after_help = "Examples:
   farshore join")]

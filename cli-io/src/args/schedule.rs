@@ -27,6 +27,9 @@ pub struct JobArgs {
     /// When to run: hourly, daily, weekly, 02:30, 'Mon..Fri 02:30' or a crontab time [default: daily]
     #[arg(long, value_name = "WHEN")]
     pub at: Option<String>,
+    /// Start each run at a random time up to this much later [default: 4h for `daily` on an invited machine]
+    #[arg(long, value_name = "DURATION")]
+    pub jitter: Option<String>,
     /// Tell mailto:ADDRESS or a webhook when any job or store fails; repeatable, or `none`
     ///
     /// Mail goes through the server in FARSHORE_SMTP, such as smtps://USER:PASSWORD@HOST, or else through

@@ -159,7 +159,7 @@ fn lacks_stores(error: &farshore_client::Error) -> bool {
     }
 }
 
-fn client_error(exit: &Exit) -> Option<&farshore_client::Error> {
+pub fn client_error(exit: &Exit) -> Option<&farshore_client::Error> {
     std::error::Error::source(exit)?.downcast_ref()
 }
 

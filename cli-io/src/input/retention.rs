@@ -1,27 +1,32 @@
 //! Turns the flags of `forget` into retention rules.
 
-use crate::args::ForgetArgs;
+use crate::args::{ForgetArgs, KeepRules};
 use crate::exit::Exit;
 use farshore_client::retention::Keep;
 use farshore_core::retention::Policy;
 
+/// The rules that do not depend on a repository's key, which those of tags do.
+pub fn untagged_policy(rules: &KeepRules) -> Policy {
+    Policy {
+        keep_last: rules.keep_last,
+        keep_hourly: rules.keep_hourly,
+        keep_daily: rules.keep_daily,
+        keep_weekly: rules.keep_weekly,
+        keep_monthly: rules.keep_monthly,
+        keep_yearly: rules.keep_yearly,
+        keep_within: rules.keep_within,
+        keep_within_hourly: rules.keep_within_hourly,
+        keep_within_daily: rules.keep_within_daily,
+        keep_within_weekly: rules.keep_within_weekly,
+        keep_within_monthly: rules.keep_within_monthly,
+        keep_within_yearly: rules.keep_within_yearly,
+        keep_tags: vec![],
+    }
+}
+
 /// Builds the retention rules from the flags.
 pub fn parse_rules(args: &ForgetArgs) -> Result<Keep, Exit> {
-    let policy = Policy {
-        keep_last: args.rules.keep_last,
-        keep_hourly: args.rules.keep_hourly,
-        keep_daily: args.rules.keep_daily,
-        keep_weekly: args.rules.keep_weekly,
-        keep_monthly: args.rules.keep_monthly,
-        keep_yearly: args.rules.keep_yearly,
-        keep_within: args.rules.keep_within,
-        keep_within_hourly: args.rules.keep_within_hourly,
-        keep_within_daily: args.rules.keep_within_daily,
-        keep_within_weekly: args.rules.keep_within_weekly,
-        keep_within_monthly: args.rules.keep_within_monthly,
-        keep_within_yearly: args.rules.keep_within_yearly,
-        keep_tags: vec![],
-    };
+    let policy = untagged_policy(&args.rules);
     let tags =
         args.rules.keep_tag.iter().map(|list| list.split(',').map(|tag| tag.trim().to_owned()).collect());
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;

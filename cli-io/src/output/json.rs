@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// A time in RFC 3339 form, in UTC.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Serialize, JsonSchema)]
 #[schemars(extend("pattern" = r"^-?\d{4,}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,9}Z$"))]
 pub struct Time(pub String);
 

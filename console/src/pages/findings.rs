@@ -1,6 +1,7 @@
 //! What needs attention, each with its next step as a button.
 
 use super::jobs::link;
+use super::machine;
 use super::store_form::{self, Purpose};
 use crate::args::Keys;
 use crate::command::Command;
@@ -10,23 +11,27 @@ use crate::install::identity::Identity;
 use crate::jobs::agent::state::Run;
 use crate::jobs::assessment::Assessment;
 use crate::jobs::file::JobsFile;
+use crate::jobs::machines::Filter;
 use crate::jobs::view::JobView;
 use crate::query::{Link, Query};
-use crate::widgets::{link_button, name, post_button, sentence};
+use crate::widgets::{PAGE_ROWS, link_button, name, number, post_button, sentence};
+use farshore_sdk::__private::fleet::repo_of;
 use farshore_sdk::health::{Code, Finding, Severity, Subject};
 use farshore_sdk::up::state::State;
 use maud::{Markup, html};
 
-pub fn card(console: &Console, all: &Assessment) -> Markup {
+pub fn card(console: &Console, all: &Assessment, filter: &Filter) -> Markup {
     let state = store_form::state(console).ok();
+    let findings = all.shown_findings(filter);
     html! {
         @for member in state.iter().flat_map(|state| &state.stores).filter(|member| member.leaving && !console.tasks.is_busy()) {
             div.notice.warn.heading { "The store " (member.label.as_str()) " is not removed yet." (post_button(&Link::to("finish-setup"), "Finish its removal")) }
         }
-        @if !all.findings.is_empty() {
+        @if !findings.is_empty() {
             section.card {
                 h2 { "Needs attention" }
-                ul.findings { @for finding in &all.findings { (row(finding, all, state.as_ref())) } }
+                ul.findings { @for finding in findings.iter().take(PAGE_ROWS) { (row(finding, all, state.as_ref())) } }
+                @if findings.len() > PAGE_ROWS { p.dim { "And " (number((findings.len() - PAGE_ROWS) as u64)) " more." } }
             }
         }
     }
@@ -37,7 +42,9 @@ fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
     let buttons =
         match all.own_jobs.iter().find(|job| job.findings.contains(finding) || is_about(finding, job)) {
             Some(job) => of_job(finding.code, job),
-            None => of_machine(finding.code, &all.own_jobs).or_else(|| of_stores(finding, state?)),
+            None => of_fleet(finding, all)
+                .or_else(|| of_machine(finding.code, &all.own_jobs))
+                .or_else(|| of_stores(finding, state?)),
         };
     html! {
         li {
@@ -55,6 +62,17 @@ fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
             }
         }
     }
+}
+
+/// Leads to another machine, or to the machines of a group.
+fn of_fleet(finding: &Finding, all: &Assessment) -> Option<Markup> {
+    if let Some(repository) = repo_of(finding) {
+        return Some(link_button(&machine::link(repository), "Open that machine"));
+    }
+    let is_member =
+        |one: &Finding| one.is_of_job() && (one.code, &one.cause) == (finding.code, &finding.cause);
+    let is_group = !finding.cause.is_empty() && all.findings.iter().any(is_member);
+    is_group.then(|| link_button(&Link::to("").with("state", &finding.cause), "List them"))
 }
 
 fn is_about(finding: &Finding, job: &JobView) -> bool {

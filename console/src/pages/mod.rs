@@ -12,6 +12,8 @@ pub mod job_form;
 pub mod jobs;
 mod kept;
 mod location;
+pub mod machine;
+mod machines;
 pub mod notifications;
 pub mod outage;
 pub mod overview;

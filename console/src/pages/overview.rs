@@ -1,10 +1,10 @@
 //! The overview: whether the data is safe, and what needs attention. It needs no passphrase.
 
-use super::{findings, outage, task, topology};
+use super::{findings, machines, outage, task, topology};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::assessment::Assessment;
-use crate::jobs::machines::MachineBackup;
+use crate::jobs::machines::Filter;
 use crate::layout::Page;
 use crate::output::text::{ago, span};
 use crate::query::{Link, Query};
@@ -16,7 +16,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
-use farshore_sdk::health::{Severity, jobs, repair};
+use farshore_sdk::health::{Severity, repair};
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -24,33 +24,35 @@ const REFRESH_MS: u32 = 2_000;
 /// After this time the cluster is shown as not answering.
 const STATUS_WAIT: Duration = Duration::from_secs(15);
 
-pub async fn page(console: &Console, query: &Query) -> Page {
+pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+    let filter = Filter::parse(&[query.text("state")], &[query.text("name")])
+        .map_err(|exit| Failure::invalid(exit.message))?;
     let parts = match within_wait(async {
         Ok(Assessment::load(console.client().await?, &console.global).await?)
     })
     .await
     {
-        Ok(all) => parts(console, query, &all),
+        Ok(all) => parts(console, query, &filter, &all),
         Err(failure) => {
             let title = "The cluster does not answer, so the state of your data is unknown.";
-            let mut parts: [Markup; 6] = Default::default();
+            let mut parts: [Markup; 7] = Default::default();
             parts[0] = banner(
                 Severity::Error,
                 title,
                 html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " looks for the cause." },
             );
             if console.own_cluster().is_some() {
-                parts[1] = html! { div.row { a.button href="./settings" { "Check the stores" } a.button href="./setup?recover=1" { "Recover from the stores…" } } };
+                parts[2] = html! { div.row { a.button href="./settings" { "Check the stores" } a.button href="./setup?recover=1" { "Recover from the stores…" } } };
             }
             parts
         }
     };
     let body = html! {
-        @for (id, part) in ["verdict", "findings", "jobs", "topology", "outage", "activity"].into_iter().zip(parts) {
+        @for (id, part) in ["verdict", "search", "findings", "jobs", "topology", "outage", "activity"].into_iter().zip(parts) {
             div id=(id) data-live aria-live=[(id == "verdict").then_some("polite")] { (part) }
         }
     };
-    Page::new("", "Overview", body).refreshed(Some(REFRESH_MS))
+    Ok(Page::new("", "Overview", body).refreshed(Some(REFRESH_MS)))
 }
 
 async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
@@ -60,7 +62,7 @@ async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
 }
 
-fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
+fn parts(console: &Console, query: &Query, filter: &Filter, all: &Assessment) -> [Markup; 7] {
     let report = &all.report;
     // Catalogue time stands still while nothing is written.
     let now = report.status().catalogue_ms.max(SystemClock.now_ms());
@@ -68,16 +70,18 @@ fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
         div.columns { @if report.stores().is_empty() { (repair_card(report)) } (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
     };
     [
-        verdict(all),
-        html! { (task::list("Running now", &console.tasks.running())) (findings::card(console, all)) },
-        jobs_card(console, all, now),
+        verdict(console, all),
+        machines::search(all, query),
+        html! { (task::list("Running now", &console.tasks.running())) (findings::card(console, all, filter)) },
+        html! { (super::jobs::card(&all.own_jobs)) (machines::card(console, all, filter, query, now)) },
         topology::render(report, query),
         outage::placeholder(report, query),
         activity,
     ]
 }
 
-fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup {
+fn verdict(console: &Console, all: &Assessment) -> Markup {
+    let Assessment { report, severity, verdict, .. } = all;
     let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
     let detail = html! {
         @if let Some(stores) = report.stores_working() { (stores) } @else {
@@ -85,6 +89,7 @@ fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup 
             (counted(report.regions().len() as u64, "region"))
         }
         @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " stored" }
+        @if all.has_other_machines(&console.global) { br; (machines::totals(all)) }
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
     banner(*severity, verdict, detail)
@@ -151,44 +156,6 @@ fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
                 p.figure { "None recorded" }
                 p.dim { "A drill proves that a restore works after a loss. " a #run-drill href="./drills" { "Run one" } "." }
             }
-        }
-    }
-}
-
-fn jobs_card(console: &Console, all: &Assessment, now: u64) -> Markup {
-    html! {
-        (super::jobs::card(&all.own_jobs))
-        @if all.known_jobs.is_err() || all.has_other_machines(&console.global) {
-            section.card {
-                h2 { "Machines" }
-                @match &all.known_jobs {
-                    Err(exit) => p.dim { (sentence(&exit.message)) "." },
-                    Ok(_) => table {
-                        thead { tr { th { "Machine" } th { "State" } th { "Last good backup" } th { "Size" } th.wide { "Promised" } th.wide { "Last drill" } } }
-                        tbody { @for backup in &all.machines { (machine_row(backup, now)) } }
-                    },
-                }
-            }
-        }
-    }
-}
-
-fn machine_row(backup: &MachineBackup, now: u64) -> Markup {
-    let known = backup.known.as_ref();
-    let tone =
-        known.map_or("", |known| if known.late_ms > 0 || known.job.failed.is_some() { "warn" } else { "ok" });
-    let [.., drill] = known.map(|known| jobs::row(known, now)).unwrap_or_default();
-    html! {
-        tr {
-            td {
-                (name(backup.named_machine().unwrap_or("-"))) br;
-                span.dim { @if let Some(job) = &backup.job { (name(job)) " " } "in " (name(&backup.repository)) }
-            }
-            td { span class={ "pill " (tone) } { (backup.state) } }
-            td { (backup.last_good(now)) }
-            td { (backup.bytes.map_or("-".into(), size)) }
-            td.wide { (known.and_then(|known| known.job.promised_ms).map_or("nothing".into(), |ms| format!("every {}", span(ms)))) }
-            td.wide { (drill) }
         }
     }
 }

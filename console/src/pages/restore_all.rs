@@ -16,12 +16,15 @@ pub async fn page(console: &Console) -> Result<Page> {
     let repository = console.repository().await?;
     let index = repository.snapshot_index().await?;
     // A damaged file of jobs must not stand in the way of a restore.
-    let old_home = async { lost_home(&JobsFile::read(None).ok()?.config, repository).await.ok()? }.await;
+    let old_home = async { lost_home(&JobsFile::read(None).ok()?.config, repository).await.ok()? };
+    let is_own = console.browsed.is_none();
+    let old_home = if is_own { old_home.await } else { None };
     let machines = BTreeSet::from_iter(index.saved.iter().map(|saved| &saved.machine));
     let files = html! {
         p { "This brings back the last state of every job and manual backup. Nothing is deleted." }
         @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }
-        (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again"))
+        @if is_own { (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again")) }
+        @else { (field("Directory on this machine", "target", "", "The files come to this computer, not to the machine that has backed them up")) }
         label.check { input type="checkbox" name="overwrite" value="1" required; "Files that exist there may be overwritten, even if they are newer" }
         div { button.primary { "Restore everything" } }
     };
@@ -32,15 +35,15 @@ pub async fn page(console: &Console) -> Result<Page> {
         div { button { "Bring back the jobs" } }
     };
     let body = html! {
-        h1 { "Restore everything" }
+        h1 { "Restore everything" @if !is_own { " of " (repository.name().as_str()) } }
         @if let Some(old) = old_home {
             div.notice.warn.heading {
                 "The lost home folder was " (visible(&old)) ", which is not yours."
                 (post_button(&Link::to("recover-jobs").with("old_home", old), "Use my home instead"))
             }
         }
-        (Link::to("restore-all").form("post", "card stack", files))
-        (Link::to("recover-jobs").form("post", "card stack", jobs))
+        (Link::to("restore-all").with("repository", repository.name().as_str()).form("post", "card stack", files))
+        @if is_own { (Link::to("recover-jobs").form("post", "card stack", jobs)) }
     };
     Ok(Page::new("files", "Restore everything", body))
 }
@@ -49,6 +52,8 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     console.repository().await?;
     let target = target(form)?;
     Command::new(format!("Restoring everything to {}", target.display()), &["restore", "--all"])
+        // Another tab may have opened another repository since.
+        .flag("--repo", form.text("repository"))
         .flag("--target", target)
         .flag("--host", form.text("host"))
         .flag("--overwrite", if form.has("overwrite") { "" } else { "never" })

@@ -38,8 +38,9 @@ async fn run(console: &Console, subject: &str, verb: &str, form: &Query) -> Resu
         return Err(Failure::invalid("no snapshot is chosen"));
     }
     // This asks for the passphrase, which the command needs.
-    console.repository().await?;
+    let repository = console.repository().await?.name();
     let list = Link::to("snapshots");
     let next = link_button(&list, "Go to the snapshots");
-    Command::new(subject, &[verb, "--", &form.text("snapshot")]).start(console, next, &list)
+    Command::new(subject, &[verb, "--repo", repository.as_str(), "--", &form.text("snapshot")])
+        .start(console, next, &list)
 }

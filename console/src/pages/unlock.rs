@@ -9,7 +9,7 @@ use crate::widgets::{Icon, alert, icon};
 use maud::html;
 
 /// The pages that unlocking can return to.
-const RETURNS: [&str; 10] = [
+const RETURNS: [&str; 11] = [
     "snapshots",
     "files",
     "search",
@@ -20,6 +20,7 @@ const RETURNS: [&str; 10] = [
     "drills",
     "restore-all",
     "forget-snapshot",
+    "machine",
 ];
 
 fn return_route(name: &str) -> &'static str {
@@ -31,7 +32,8 @@ pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page 
     let (route, repository, parameters) = match route {
         "unlock" => (return_route(&query.text("route")), query.text("repository"), query.text("parameters")),
         route => {
-            (return_route(route), repo_name(&console.global).unwrap_or_default().into(), query.to_string())
+            let own = || repo_name(&console.global).unwrap_or_default().into();
+            (return_route(route), console.browsed.clone().unwrap_or_else(own), query.to_string())
         }
     };
     let fields = html! {

@@ -5,7 +5,7 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::input::profile::{connect, read_profile, repo_name};
 use crate::install::identity::Identity;
-use farshore_client::__private::machine_of;
+use farshore_client::__private::{fleet, machine_of};
 use farshore_client::Client;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{random, real::OsEntropy};
@@ -25,10 +25,19 @@ pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The name by which the cluster knows a job.
 pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
-    let profile = job.per_machine.then(|| read_profile(global).ok()).flatten();
-    match profile.and_then(|profile| identify_pem(&profile.cert, profile.cluster).ok()) {
-        Some(Caller::Client(client)) => qualify(&client, &host(job), job.id()),
-        _ => job.id().clone(),
+    match job.per_machine.then(|| client_name(global)).flatten() {
+        Some(client) => qualify(&client, &host(job), job.id()),
+        None => job.id().clone(),
+    }
+}
+
+/// The name in the profile's certificate.
+pub(crate) fn client_name(global: &Global) -> Option<String> {
+    let profile = read_profile(global).ok()?;
+    if let Caller::Client(name) = identify_pem(&profile.cert, profile.cluster).ok()? {
+        Some(name)
+    } else {
+        None
     }
 }
 
@@ -92,7 +101,7 @@ impl<'a> Lease<'a> {
         self.connection.lock().expect("lock poisoned")
     }
 
-    async fn connect(&self) -> Result<(Client, RepoId), Exit> {
+    pub async fn connect(&self) -> Result<(Client, RepoId), Exit> {
         if let Some(connection) = self.connection().clone() {
             return Ok(connection);
         }
@@ -112,6 +121,12 @@ impl<'a> Lease<'a> {
         let taken_until = client.operator()?.report_job(repo, &self.name, report).await?;
         self.is_known.store(true, Ordering::Relaxed);
         Ok(taken_until.is_some())
+    }
+
+    /// Whether the cluster is known to apply retention to the job's repository.
+    pub async fn has_retention(&self) -> bool {
+        let Ok((client, repo)) = self.connect().await else { return false };
+        fleet::has_retention(&client, repo).await.unwrap_or(false)
     }
 
     /// Whether the cluster takes reports on this job. It refuses another client's, and too many.

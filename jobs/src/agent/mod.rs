@@ -12,6 +12,8 @@ mod steps;
 mod summary;
 mod upkeep;
 
+pub mod publish;
+
 pub mod lease;
 pub(crate) mod runner;
 pub mod shared;
@@ -98,6 +100,7 @@ pub fn serve<'a>(
             global: global.clone(),
             program: spawn::program()?,
             stop: Sender::new(false),
+            publish_at: tokio::time::Instant::now().into(),
         };
         let scheduler = Scheduler { agent, activity: Sender::default() };
         let mut jobs = pin!(scheduler.run());

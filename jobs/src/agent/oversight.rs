@@ -3,6 +3,7 @@
 
 use super::config::Job;
 use super::lease::{RENEW_INTERVAL, send_report};
+use super::publish::Publisher;
 use super::runner::Runner;
 use super::scheduler::{Activity, Scheduler};
 use super::shared::{Agent, Scope, is_resident, is_shared};
@@ -68,6 +69,7 @@ impl Oversight<'_> {
         let watched = async {
             loop {
                 self.observe();
+                self.publish().await;
                 sleep(TICK).await;
             }
         };
@@ -96,6 +98,7 @@ impl Oversight<'_> {
             if activity.borrow().has_ended() {
                 self.observe();
                 let undelivered = self.agent.notifier.flush().await.pop();
+                self.publish().await;
                 if activity.borrow().has_ended() {
                     return undelivered.map(Exit::failure);
                 }
@@ -134,7 +137,25 @@ impl Oversight<'_> {
                 self.retry_at.set(Instant::now() + RETRY);
             }
             drop(sending);
+            self.publish().await;
             sleep(TICK).await;
+        }
+    }
+
+    /// Tells the cluster what has changed. A running job is left to its own reports, unless it hangs.
+    async fn publish(&self) {
+        let Oversight { agent, .. } = *self;
+        let config = agent.config();
+        let publisher = Publisher::new(&config, agent.config_findings());
+        for job in &config.jobs {
+            let results = agent.store.results(&job.name);
+            let is_running = agent.store.get(&job.name).running && results.stalled_ms.is_none();
+            if !is_running
+                && agent.publish_at.get() <= Instant::now()
+                && !publisher.publish(job, &Runner::new(agent, &config, job).global, &results).await
+            {
+                agent.postpone_publishing();
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::config::{Hook, backup_args, forget_args, tag};
 use super::lease::Lease;
+use super::publish::Publisher;
 use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
@@ -16,6 +17,7 @@ use crate::install::identity::Identity;
 use farshore_core::catalogue::JobReport;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
+use farshore_sdk::__private::fleet::Cause;
 use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
 use farshore_sdk::local_cluster;
 use serde::Deserialize;
@@ -48,6 +50,8 @@ struct Backup<'a> {
     /// Further flags of the backup.
     further: &'a [&'a str],
     snapshot: Option<Snapshot>,
+    /// The likely cause if the backup itself fails.
+    suspect: Option<Cause>,
 }
 
 /// Runs a backup, or only reports a broken `condition`. The `failed` and `finally` hooks run even if the run
@@ -64,7 +68,7 @@ pub(super) async fn back_up<'a>(
     let lease = Lease::new(job, &runner.global);
     // Only now, so that a reader sees either the request or its run.
     runner.config.state_of(job).run_request().take();
-    let mut backup = Backup { runner, run: &run, lease: &lease, further, snapshot: None };
+    let mut backup = Backup { runner, run: &run, lease: &lease, further, snapshot: None, suspect: None };
     let shape = Shape {
         is_shared: is_shared(job, &runner.global),
         has_before: job.hooks.before.is_some(),
@@ -74,6 +78,7 @@ pub(super) async fn back_up<'a>(
     let steps = async {
         while let Some(step) = state.step {
             let event = backup.take(step, &state).await.unwrap_or_else(Event::Failed);
+            state.suspect = backup.suspect;
             state.advance(event, run.was_cancelled()).inspect(|exit| run.log.add_cause(&exit.message));
         }
     };
@@ -136,6 +141,7 @@ impl Backup<'_> {
             Step::Report => {
                 self.tag_for_earlier_releases(&state.outcome).await;
                 self.report(&state.outcome, state.is_leased).await?;
+                self.publish_failure(state).await;
             }
             Step::Retention => self.keep(&state.outcome).await?,
             Step::ReportRetention | Step::LastReport => self.report(&state.outcome, false).await?,
@@ -163,6 +169,10 @@ impl Backup<'_> {
         run.log.note("backing up");
         // The other paths are still saved.
         let sources = self.unless_stopped(sources::check_before(job, &runner.agent.store)).await?;
+        self.suspect = match &sources {
+            Err(_) => Some(Cause::Source),
+            Ok(()) => (!job.dump_command().is_empty()).then_some(Cause::Command),
+        };
         let own_tag = tag(&lease.name);
         let mut flags = self.further.to_vec();
         run.will_report.set(lease.is_known());
@@ -293,6 +303,11 @@ impl Backup<'_> {
         let mut args = forget_args(runner.job, snapshot.id);
         args.extend(failed.map(|tag| format!("--tag={tag}").into()));
         let ended = runner.farshore(args, run, pending(), &mut drop).await?;
+        if ended.code == exit::REFUSED && self.lease.has_retention().await {
+            run.log
+                .note("this machine may not forget, so the cluster's retention applies instead of the job's");
+            return Ok(());
+        }
         let has_failed = ended.code != exit::OK && !ended.was_stopped;
         if has_failed { Err(ended.because("the backup is saved, but its retention failed")) } else { Ok(()) }
     }
@@ -345,6 +360,21 @@ impl Backup<'_> {
             lease.disconnect();
         }
         confirmed
+    }
+
+    /// The cluster notifies of a failure at once, so the cause must not wait for the last hook.
+    async fn publish_failure(&self, state: &RunState) {
+        let Backup { runner, run, lease, .. } = *self;
+        if !lease.is_known() {
+            return runner.agent.postpone_publishing();
+        }
+        runner.agent.publish_at.set(tokio::time::Instant::now());
+        if state.outcome.failure().is_some() && !runner.was_stopped(run) {
+            let mut results = runner.agent.store.results(&runner.job.name);
+            state.conclude(&mut results, run.log.number(), false, runner.agent.clock.now_ms());
+            let publisher = Publisher::new(runner.config, runner.agent.config_findings());
+            publisher.publish(runner.job, &runner.global, &results).await;
+        }
     }
 
     /// A cluster must not start without the stores that the first hook has failed to attach.

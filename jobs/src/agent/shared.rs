@@ -6,15 +6,19 @@ use super::turns::Turns;
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::install::identity::Identity;
-use crate::monitor::notify::Notifier;
+use crate::monitor::notify::{Notifier, STATE_FILE, Target, undelivered};
 use farshore_core::host::WallClock;
 use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::local_cluster;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long findings wait after the cluster has not answered.
+const PUBLISH_RETRY: Duration = Duration::from_secs(300);
 
 /// What an agent runs, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,12 +48,22 @@ pub(super) struct Agent {
     pub program: PathBuf,
     /// Becomes true when the agent is asked to stop.
     pub stop: watch::Sender<bool>,
+    /// Until then, no findings are sent to the cluster.
+    pub publish_at: Cell<Instant>,
 }
 
 /// The finding of a file of jobs that cannot be read.
 pub(crate) fn invalid_config(error: &Exit) -> Finding {
     let next = "correct that file; until then a timer runs the jobs as they last were, and forgets nothing";
     Finding::new(Code::ConfigInvalid, &error.message, next).about(config_subject())
+}
+
+/// The findings of the file's targets that have not taken a message.
+pub(crate) fn undelivered_by(config: &ConfigFile, next: &str) -> Vec<Finding> {
+    let targets = Target::recipients(config.notify.clone());
+    let mut refused = undelivered(&config.state.join(STATE_FILE), next);
+    refused.retain(|found| targets.iter().any(|target| found.subject == Subject::Local(target.to_string())));
+    refused
 }
 
 fn config_subject() -> Subject {
@@ -92,12 +106,20 @@ impl Agent {
         let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
     }
 
+    pub fn postpone_publishing(&self) {
+        self.publish_at.set(Instant::now() + PUBLISH_RETRY);
+    }
+
+    pub fn config_findings(&self) -> Vec<Finding> {
+        Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config))
+    }
+
     /// Passes the findings of the jobs to the notifier. A missed promise is new only if `is_late` holds for
     /// its job, since a backup may be about to meet it.
     pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
         let config = self.config();
         let now = self.clock.now_ms();
-        let mut found = Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config));
+        let mut found = self.config_findings();
         found.extend(Identity::question(&config.state));
         // These stay as they are, whether they are open or not.
         let mut undecided = Vec::new();

@@ -5,6 +5,7 @@
 
 use super::state::{Failure, Results};
 use crate::exit::{self, Exit};
+use farshore_sdk::__private::fleet::Cause;
 
 pub(super) const ELSEWHERE: &str =
     "another machine runs this job now, or a run was killed within the last five minutes";
@@ -91,6 +92,10 @@ pub(super) struct RunState {
     /// Whether the lease was taken before the first hook, and so lasts until after the last.
     pub is_leased: bool,
     has_reported: bool,
+    /// The step that has decided on a failure.
+    failed_in: Option<Step>,
+    /// What a failure of [`Step::Save`] is put down to, unless its error has a kind.
+    pub suspect: Option<Cause>,
 }
 
 impl RunState {
@@ -101,7 +106,15 @@ impl RunState {
             Ok(()) => (first, Outcome::Saved),
             Err(exit) => (Step::LastReport, Outcome::Failed(exit)),
         };
-        RunState { shape, step: Some(step), outcome, is_leased: false, has_reported: false }
+        RunState {
+            shape,
+            step: Some(step),
+            outcome,
+            is_leased: false,
+            has_reported: false,
+            failed_in: None,
+            suspect: None,
+        }
     }
 
     /// Goes on to the next step. Returns a fault that does not decide the outcome.
@@ -111,6 +124,8 @@ impl RunState {
         let mut warning = None;
         self.has_reported |= step == Report;
         self.is_leased |= matches!((step, &event), (Lease, Event::Done));
+        let was_good = matches!(self.outcome, Outcome::Saved);
+        let was_saved = self.outcome.is_saved();
         let wind_down = if self.is_leased { Finally } else { Upkeep };
         self.step = match (step, event) {
             (_, Event::Elsewhere) => {
@@ -145,7 +160,6 @@ impl RunState {
             // A service may still be stopped or frozen, which needs an operator's attention. The snapshot keeps
             // its result, because retention has relied on that.
             (Finally, Event::Failed(exit)) => {
-                let was_saved = self.outcome.is_saved();
                 match &mut self.outcome {
                     Outcome::Failed(first) => first.message += &format!("; {exit}"),
                     Outcome::Cancelled | Outcome::Elsewhere => warning = Some(exit),
@@ -155,7 +169,28 @@ impl RunState {
             }
             (LastReport, _) => None,
         };
+        if self.outcome.failure().is_some()
+            && (was_good || was_saved && step == Finally && !self.outcome.is_saved())
+        {
+            self.failed_in = Some(step);
+        }
         warning
+    }
+
+    /// Why the run has failed, in words that the cluster may read.
+    fn cause(&self) -> Option<Cause> {
+        let exit = self.outcome.error()?;
+        match self.failed_in {
+            _ if matches!(self.outcome, Outcome::Cancelled) => Some(Cause::Interrupted),
+            None => Some(Cause::Condition),
+            Some(Step::Before) => Some(Cause::BeforeHook),
+            Some(Step::After) => Some(Cause::AfterHook),
+            Some(Step::Finally) => Some(Cause::FinallyHook),
+            Some(Step::Retention) => Some(Cause::Retention),
+            _ if exit.code == exit::INTERRUPTED => Some(Cause::Interrupted),
+            _ if exit.code == exit::SOURCE_UNREADABLE => Some(Cause::Source),
+            _ => Cause::of_kind(exit.kind()).or(self.suspect),
+        }
     }
 
     fn fail(&mut self, exit: Exit) -> Option<Step> {
@@ -166,7 +201,10 @@ impl RunState {
     /// Notes the outcome of run `number`, which has ended at `now_ms`.
     pub fn conclude(&self, results: &mut Results, number: u64, was_stopped: bool, now_ms: u64) {
         if !matches!(self.outcome, Outcome::Elsewhere) {
-            results.failure = self.outcome.error().map(|exit| Failure::new(number, &exit, was_stopped));
+            results.failure = self
+                .outcome
+                .error()
+                .map(|exit| Failure::new(number, &exit, was_stopped).because(self.cause()));
             results.saved_ms = if self.outcome.is_saved() { Some(now_ms) } else { results.saved_ms };
         }
     }
@@ -214,6 +252,18 @@ mod tests {
             assert_eq!(state.outcome.is_saved(), is_good && has_passed(Report) && has_passed(Finally));
             assert!(!state.is_leased || at(LastReport) > at(Finally));
         }
+    }
+
+    #[test]
+    fn the_cause_is_that_of_the_step_that_has_failed_the_run() {
+        let shape = Shape { is_shared: false, has_before: true, is_after_strict: true };
+        let cause = |failing: &[Step]| play(shape, failing).1.cause();
+        assert_eq!(cause(&[]), None);
+        assert_eq!(cause(&[Before, OnFailure, Finally]), Some(Cause::BeforeHook));
+        assert_eq!(cause(&[After]), Some(Cause::AfterHook));
+        assert_eq!(cause(&[Retention]), Some(Cause::Retention));
+        assert_eq!(cause(&[Retention, Finally]), Some(Cause::FinallyHook));
+        assert_eq!(cause(&[Save, Finally]), None);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::install::identity::Identity;
 use crate::install::local::sheet;
 use crate::output::terminal::{print_info, sanitize};
 use crate::record::{self, Record, has_saved};
-use crate::view::{describe_source, missing_secret};
+use crate::view::describe_source;
 use crate::{credentials, edit, environment, save, timer};
 use farshore_client::__private::{HomeMove, SnapshotIndex};
 use farshore_client::Repository;
@@ -53,7 +53,7 @@ pub fn is_intact(config: &ConfigFile) -> bool {
 
 /// The jobs of a file that a restore has brought back, without their secrets or their state.
 fn restored_jobs(config: &ConfigFile) -> Vec<Name> {
-    let is_restored = |job: &&Job| !has_saved(config, job) || missing_secret(config, job).is_some();
+    let is_restored = |job: &&Job| !has_saved(config, job) || config.state_of(job).missing_secret().is_some();
     config.jobs.iter().filter(is_restored).map(|job| job.name.clone()).collect()
 }
 
@@ -105,7 +105,8 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     );
     // A file without its secrets has come out of a snapshot, so its commands deserve no more trust.
     let is_foreign = |job: &&&Job| {
-        added.contains(&job.name) || !has_saved(&config, job) && missing_secret(&config, job).is_some()
+        added.contains(&job.name)
+            || !has_saved(&config, job) && config.state_of(job).missing_secret().is_some()
     };
     for job in jobs.iter().filter(is_foreign).filter(|job| !commands(job, file).is_empty()) {
         config.state_of(job).place(Hold::Commands)?;

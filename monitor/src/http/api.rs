@@ -3,15 +3,18 @@
 use super::json::{Alive, Export, Grant, Job, Ready, Repository, Scrub, Snapshot};
 use super::metrics;
 use super::openapi::{self, Body, Endpoint};
+use crate::exit::{self, Exit};
 use crate::output::json::to_value;
 use crate::report::json::{Nodes, Status};
 use axum::http::StatusCode;
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::api::NodeFacts;
 use farshore_client::transport::grpc::detailed_status_of;
-use farshore_client::transport::jobs::{KnownJob, jobs_of};
+use farshore_client::transport::jobs::jobs_of;
 use farshore_client::transport::observer::facts_of;
 use farshore_core::id::{NodeId, hex};
-use farshore_core::limits::CATALOGUE_CALL_MS;
+use farshore_core::level::LEVEL_MEMBERS;
+use farshore_core::limits::{CATALOGUE_CALL_MS, MESSAGE_BYTES_MAX};
 use farshore_core::units::rfc3339;
 use farshore_node::rpc::health::unready;
 use farshore_proto::status::{ApiError, stale_request};
@@ -20,8 +23,10 @@ use farshore_proto::web::InProcess;
 use farshore_proto::wire::access_client::AccessClient;
 use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
+use farshore_proto::wire::members_client::MembersClient;
 use farshore_proto::wire::observer_client::ObserverClient;
 use farshore_proto::wire::{self, StatusRequest};
+use farshore_sdk::__private::fleet::with_listing;
 use farshore_sdk::health::report::{Report, detailed_report};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
@@ -71,6 +76,12 @@ pub struct HttpError {
 impl From<tonic::Status> for HttpError {
     fn from(status: tonic::Status) -> Self {
         ApiError::from_status(status).into()
+    }
+}
+
+impl From<HttpError> for Exit {
+    fn from(HttpError { code, message }: HttpError) -> Self {
+        Exit::code(if code == StatusCode::FORBIDDEN { exit::REFUSED } else { exit::FAILURE }, message)
     }
 }
 
@@ -160,7 +171,7 @@ impl Handler {
     }
 
     fn catalogue(&self) -> CatalogueClient<InProcess> {
-        CatalogueClient::new(self.services.clone())
+        CatalogueClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     async fn facts(&self) -> Result<BTreeMap<NodeId, NodeFacts>, HttpError> {
@@ -168,8 +179,22 @@ impl Handler {
         Ok(facts_of(observer.get_facts(wire::GetFactsRequest::default()).await?.into_inner()))
     }
 
-    pub async fn known_jobs(&self) -> Result<Vec<KnownJob>, HttpError> {
-        Ok(jobs_of(self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?.into_inner())?)
+    /// The fleet of the cluster that `report` is about.
+    pub async fn fleet(&self, report: &Report) -> Result<Fleet, HttpError> {
+        let jobs = self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?;
+        self.fleet_with(jobs.into_inner(), report).await
+    }
+
+    async fn fleet_with(&self, jobs: wire::ListJobsReply, report: &Report) -> Result<Fleet, HttpError> {
+        let mut fleet = Fleet::of_jobs(jobs_of(jobs)?);
+        let mut members =
+            MembersClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut next =
+            (report.status().feature_level >= LEVEL_MEMBERS).then(wire::ListMachinesRequest::default);
+        while let Some(request) = next {
+            next = fleet.add_page(&request, members.list_machines(request.clone()).await?.into_inner())?;
+        }
+        Ok(fleet)
     }
 
     pub async fn report(&self) -> Result<Report, HttpError> {
@@ -193,21 +218,33 @@ impl Handler {
 
     /// Reads the local replica, so that scraping every node does not query the leader each time.
     async fn metrics(self) -> Outcome {
-        let jobs = self.catalogue().list_jobs(stale_request(wire::ListJobsRequest::default())).await?;
         let reply = self.admin().status(stale_request(StatusRequest {})).await?.into_inner();
         let (status, mut details) = detailed_status_of(reply)?;
         // Only the leader reports on the cluster.
-        if status.leader == Some(self.node) && !status.stale {
+        let text = if status.leader == Some(self.node) && !status.stale {
             details.facts = self.facts().await?;
-        }
-        let report = detailed_report((status, details));
-        let text = metrics::text(&report, self.node, &jobs.into_inner().jobs);
+            let report = detailed_report((status, details));
+            let jobs = self
+                .catalogue()
+                .list_jobs(stale_request(wire::ListJobsRequest::default()))
+                .await?
+                .into_inner();
+            let fleet = self.fleet_with(jobs.clone(), &report).await.map_err(Exit::from);
+            metrics::text(&with_listing(report, fleet.as_ref()), self.node, &jobs.jobs)
+        } else {
+            metrics::text(&detailed_report((status, details)), self.node, &[])
+        };
         let certificate = self.tls.map(|tls| metrics::certificate(tls.days_left()));
         Ok(Reply::Text(text + &certificate.unwrap_or_default()))
     }
 
     async fn status(self) -> Outcome {
-        json(Status::new(&self.report().await?))
+        let mut report = self.report().await?;
+        if !report.status().stale {
+            let fleet = self.fleet(&report).await.map_err(Exit::from);
+            report = with_listing(report, fleet.as_ref());
+        }
+        json(Status::new(&report))
     }
 
     async fn nodes(self) -> Outcome {

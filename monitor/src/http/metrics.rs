@@ -7,9 +7,9 @@ use farshore_client::api::{ClusterStatus, NodeStatus, RepairStatus};
 use farshore_core::id::NodeId;
 use farshore_core::topology::NodeState;
 use farshore_proto::wire::{Job, KnownJob};
-use farshore_sdk::health::Code;
 use farshore_sdk::health::report::Report;
-use std::collections::BTreeMap;
+use farshore_sdk::health::{Code, Subject};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// The labels and the value of one time series.
@@ -61,13 +61,14 @@ pub fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
         write_health(&mut page, [(Code::NoQuorum, usize::from(no_quorum))]);
         return page.0;
     }
-    write_health(&mut page, Code::of_cluster().map(|code| (code, report.found(code).count())));
+    write_health(&mut page, Code::ALL.map(|code| (code, report.found(code).count())));
     write_nodes(&mut page, status);
     write_safety(&mut page, report);
     write_repair(&mut page, &status.repair);
     let help = "Age of the oldest catalogue change that is in no export.";
     page.gauge("farshore_catalogue_unexported_seconds", help, seconds(status.unexported_ms));
     write_jobs(&mut page, jobs);
+    write_job_findings(&mut page, report);
     page.0
 }
 
@@ -174,6 +175,18 @@ fn write_jobs(page: &mut Page, jobs: &[KnownJob]) {
     gauge("farshore_drill_timestamp_seconds", help, |_, job| Some(seconds(job.drill?.at_ms)));
     let help = "1 if the job's last restore drill passed.";
     gauge("farshore_drill_passed", help, |_, job| Some(job.drill?.passed.into()));
+}
+
+fn write_job_findings(page: &mut Page, report: &Report) {
+    let found = report.findings().iter().filter_map(|finding| match &finding.subject {
+        Subject::Job { name, repo } => Some((repo, name, finding.code.name())),
+        _ => None,
+    });
+    let sample = |(repo, job, code): (&String, &String, &str)| {
+        (vec![("repository", repo.clone()), ("job", job.clone()), ("code", code.into())], 1.0)
+    };
+    let help = "1 for each current finding of a job. The job is `-` for one about a whole machine.";
+    page.family("farshore_job_finding", "gauge", help, BTreeSet::from_iter(found).into_iter().map(sample));
 }
 
 #[cfg(test)]

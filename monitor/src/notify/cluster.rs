@@ -4,11 +4,11 @@ use super::state::State;
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::profile::connect;
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
-use farshore_client::transport::jobs::KnownJob;
-use farshore_sdk::__private::in_plain_words;
+use farshore_sdk::__private::{fleet, in_plain_words};
 use farshore_sdk::health::report::Report;
-use farshore_sdk::health::{Code, Finding, Subject, jobs};
+use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::local_cluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub enum Jobs {
 pub struct View {
     pub(super) report: Result<Report, Exit>,
     /// `None` if the jobs could not be listed.
-    pub(super) jobs: Option<Vec<KnownJob>>,
+    pub(super) jobs: Option<Fleet>,
     pub(super) scope: Jobs,
 }
 
@@ -94,8 +94,8 @@ pub(super) async fn within<T>(
     tokio::time::timeout(limit, call).await.map_err(late)?
 }
 
-async fn list(client: &Client, jobs: &Jobs) -> Result<Vec<KnownJob>, Exit> {
-    let Jobs::Own(repos) = jobs else { return Ok(client.operator()?.jobs(None).await?) };
+async fn list(client: &Client, jobs: &Jobs) -> Result<Fleet, Exit> {
+    let Jobs::Own(repos) = jobs else { return Ok(Fleet::load(client).await?) };
     let mut own = Vec::new();
     // An agent may have no right to list the jobs of the whole cluster.
     for (repo, names) in repos {
@@ -108,7 +108,7 @@ async fn list(client: &Client, jobs: &Jobs) -> Result<Vec<KnownJob>, Exit> {
         let all = client.operator()?.jobs(Some(repo)).await?;
         own.extend(all.into_iter().filter(|known| names.contains(known.job.name.as_str())));
     }
-    Ok(own)
+    Ok(Fleet::of_jobs(own))
 }
 
 impl View {
@@ -132,9 +132,9 @@ impl View {
         let found = report.problems().into_iter().filter(|found| !found.is_of_job());
         state.observe(found, |old| old.code == Code::ClusterUnreachable || is_checked(old), now);
         let Some(known) = &self.jobs else { return };
-        let found = known.iter().flat_map(|known| jobs::findings(known, report.machine()));
+        let found = fleet::findings(known, report.machine()).into_iter();
         state.observe(found.filter(|found| self.scope.covers(found)), |old| self.scope.covers(old), now);
-        let newest = known.iter().filter_map(|known| Some(known.job.saved?.at_ms)).max();
+        let newest = known.jobs.iter().filter_map(|known| Some(known.job.saved?.at_ms)).max();
         if let (Some(saved_ms), Jobs::All) = (newest, &self.scope) {
             state.observe_good_backup(saved_ms);
         }
@@ -147,6 +147,7 @@ mod tests {
     use super::super::target::Target;
     use super::*;
     use farshore_client::api::ClusterStatus;
+    use farshore_client::transport::jobs::KnownJob;
     use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobSaved};
     use farshore_core::id::{RepoId, SnapshotId};
     use farshore_sdk::health::report::{report, sample};
@@ -170,7 +171,16 @@ mod tests {
     }
 
     fn view(status: ClusterStatus, jobs: Option<Vec<KnownJob>>) -> View {
-        View { report: Ok(report(status)), jobs, scope: Jobs::All }
+        View { report: Ok(report(status)), jobs: jobs.map(Fleet::of_jobs), scope: Jobs::All }
+    }
+
+    #[test]
+    fn every_code_that_a_machine_reports_is_sent() {
+        for code in Code::ALL.into_iter().filter(|code| fleet::route(*code) == Some(fleet::Route::Reported)) {
+            let reported = View { jobs: Some(crate::testing::reporting(code)), ..view(sample(), None) };
+            let [_, changed] = changes([view(sample(), None), reported]);
+            assert_eq!(changed, format!("New {} job web.etc of repository web", code.name()));
+        }
     }
 
     #[test]

@@ -4,8 +4,10 @@ use crate::output::json::{self, Time};
 use crate::output::text::count;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_sdk::__private::fleet::grouped;
 use farshore_sdk::health::Finding;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 
 /// Longest text. ntfy turns 4,096 bytes into an attachment, and some chats that accept Slack's
 /// format allow only 2,000 characters.
@@ -74,6 +76,8 @@ struct Json<'a> {
     message: String,
     summary: bool,
     problems: Vec<JsonProblem<'a>>,
+    /// How many there are, of which `problems` may list only the first.
+    problems_total: usize,
 }
 
 #[derive(Serialize)]
@@ -94,7 +98,10 @@ impl Message {
         summary: Option<Vec<String>>,
         time_ms: u64,
     ) -> Self {
-        entries.sort_by_key(|entry| entry.phase);
+        // The errors of a few machines must not be cut off behind the warnings of many.
+        let is_routine = |entry: &Entry| !entry.problem.cause.is_empty();
+        let urgency = |entry: &Entry| is_routine(entry).then(|| Reverse(entry.problem.severity()));
+        entries.sort_by_key(|entry| (entry.phase, urgency(entry)));
         Message { entries, good_backups, summary, host: host_name(), time_ms, is_test: false }
     }
 
@@ -148,7 +155,11 @@ impl Message {
     pub(super) fn text(&self) -> String {
         let mut text = one_line(&format!("Farshore on {}: {}", self.host, self.heading()));
         let summary = self.summary.iter().flatten().map(|line| one_line(line));
-        let lines: Vec<String> = self.entries.iter().map(Entry::line).chain(summary).collect();
+        let problems = self.entries.chunk_by(|a, b| a.phase == b.phase).flat_map(|entries| {
+            let shown = grouped(entries.iter().map(|entry| &entry.problem));
+            shown.into_iter().map(|problem| Entry { problem, ..entries[0] }.line())
+        });
+        let lines: Vec<String> = problems.chain(summary).collect();
         for (shown, line) in lines.iter().enumerate() {
             if text.len() + line.len() > TEXT_BYTES_MAX {
                 return format!("{text}\nand {} more", lines.len() - shown);
@@ -182,6 +193,7 @@ impl Message {
             message: self.text(),
             summary: self.summary.is_some(),
             problems: problems.collect(),
+            problems_total: self.entries.len(),
         };
         json::to_value(&json).to_string()
     }

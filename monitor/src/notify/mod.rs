@@ -12,6 +12,8 @@
 //! - A problem that returns within an hour stays open until it has been gone for 30 minutes.
 //! - A target gets at most ten messages at once, then one every five minutes. For `healthchecks` it is
 //!   five, then one every 15 seconds. Waiting changes are merged.
+//! - Once more than three changes of one cause were sent, those of further machines wait six hours, or one for
+//!   an error. They go with any earlier message, and the end of the last is sent at once.
 //! - A failed delivery is logged, kept on disk and retried after 2 seconds, doubling up to 15 minutes. It
 //!   never delays a job, and `farshore status` shows it.
 
@@ -169,7 +171,7 @@ impl Notifier {
         loop {
             match self.update(|state, now| state.next(target, now)) {
                 Next::Idle => drop(changed.changed().await),
-                Next::Wait(time) => tokio::time::sleep(time).await,
+                Next::Wait(time) => drop(tokio::time::timeout(time, changed.changed()).await),
                 Next::Send(message) => match self.attempt(target, &message).await {
                     Ok(()) => backoff = RETRY_MIN,
                     Err(_) => {

@@ -66,13 +66,15 @@ async fn poll(node: &Node, services: &Handler, notifier: &Notifier) {
             state.observe([], is_of_quorum, now);
         });
     }
-    let report = within(POLL, async { services.report().await.map_err(|e| Exit::failure(e.message)) }).await;
+    let report = within(POLL, async { Ok(services.report().await?) }).await;
     if let Some(report) = report.as_ref().ok().filter(|report| report.status().stale) {
         let found = report.problems().into_iter().filter(is_of_quorum);
         return notifier.update(|state, now| state.observe(found, is_of_quorum, now));
     }
-    let jobs =
-        within(POLL, async { services.known_jobs().await.map_err(|e| Exit::failure(e.message)) }).await;
-    let view = View { report, jobs: jobs.ok(), scope: Jobs::All };
+    let jobs = match &report {
+        Ok(report) => within(POLL, async { Ok(services.fleet(report).await?) }).await.ok(),
+        Err(_) => None,
+    };
+    let view = View { report, jobs, scope: Jobs::All };
     notifier.update(|state, now| view.record(state, now));
 }

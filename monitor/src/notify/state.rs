@@ -5,9 +5,10 @@
 
 use super::message::{Entry, Message, Phase};
 use super::target::{Format, Target};
-use farshore_sdk::health::{Code, Finding};
+use farshore_sdk::__private::fleet::{NO_BACKUP, SINGLE_MAX};
+use farshore_sdk::health::{Code, Finding, Severity};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A problem that returns within this time after its end is flapping.
@@ -16,6 +17,11 @@ const FLAP_WINDOW_MS: u64 = 3_600_000;
 const FLAP_HOLD_MS: u64 = 1_800_000;
 /// Both of those times for an incomplete backup, which busy files cause on some nights only.
 const INTERMITTENT_MS: u64 = 30 * 86_400_000;
+
+/// Once a cause has struck many machines, its further changes wait this long for a message of their own.
+const STORM_PAUSE_MS: u64 = 6 * 3_600_000;
+/// The same for an error.
+const STORM_ERROR_PAUSE_MS: u64 = 3_600_000;
 
 /// The rate limit of a format: a burst of messages, and the interval between further ones.
 fn rate_limit(format: Format) -> (u64, u64) {
@@ -71,6 +77,36 @@ struct Outbox {
     summary: Option<Vec<String>>,
     /// The target without its secrets, and why the last attempt failed.
     refusal: Option<(String, String)>,
+    /// By cause, how many changes it was sent without a pause between, and when last.
+    storms: BTreeMap<String, (usize, u64)>,
+}
+
+/// What the problems of many machines may have in common.
+fn storm_of(problem: &Finding) -> Option<(String, u64)> {
+    let pause_ms = if problem.severity() == Severity::Error { STORM_ERROR_PAUSE_MS } else { STORM_PAUSE_MS };
+    (!problem.cause.is_empty()).then(|| (format!("{} {}", problem.code.name(), problem.cause), pause_ms))
+}
+
+impl Outbox {
+    /// How long this change waits for others of its cause. The end of the last one does not wait.
+    fn delay_ms(&self, entry: &Entry, open_storms: &BTreeSet<String>, now: u64) -> u64 {
+        let Some((storm, pause_ms)) = storm_of(&entry.problem) else { return 0 };
+        match self.storms.get(&storm) {
+            Some((sent, at_ms)) if *sent > SINGLE_MAX && open_storms.contains(&storm) => {
+                pause_ms.saturating_sub(now.abs_diff(*at_ms))
+            }
+            _ => 0,
+        }
+    }
+
+    fn count_sent(&mut self, entries: &[Entry], now: u64) {
+        for entry in entries.iter().filter(|entry| entry.phase != Phase::Open) {
+            let Some((storm, pause_ms)) = storm_of(&entry.problem) else { continue };
+            let (sent, at_ms) = self.storms.entry(storm).or_default();
+            *sent = if now.abs_diff(*at_ms) < pause_ms { *sent + 1 } else { 1 };
+            *at_ms = now;
+        }
+    }
 }
 
 /// What to do for a target.
@@ -125,9 +161,12 @@ impl State {
         now: u64,
     ) {
         self.ended_ms.retain(|_, ended| now.abs_diff(*ended) < INTERMITTENT_MS);
-        // The user has just caused these, and is told once a promised backup is overdue.
-        let found =
-            found.into_iter().filter(|problem| !matches!(problem.code, Code::JobNew | Code::JobPaused));
+        // A job's own user has just caused these, and is told once a promised backup is overdue.
+        let found = found.into_iter().filter(|problem| match problem.code {
+            Code::JobNew => problem.cause == NO_BACKUP,
+            Code::JobPaused => !problem.cause.is_empty(),
+            _ => true,
+        });
         let found: BTreeMap<_, _> = found.map(|problem| (problem.key(), problem)).collect();
         for (key, tracked) in &mut self.problems {
             if tracked.gone_ms.is_none() && !found.contains_key(key) && was_checked(&tracked.problem) {
@@ -142,7 +181,8 @@ impl State {
     fn track(&mut self, key: String, problem: Finding, now: u64) {
         let is_late = problem.code == Code::RpoMissed;
         // The result of a run does not pass by itself.
-        let hold_ms = if problem.is_of_job() && !is_late { 0 } else { self.hold_ms };
+        let may_pass = is_late || matches!(problem.code, Code::JobNew | Code::JobPaused);
+        let hold_ms = if problem.is_of_job() && !may_pass { 0 } else { self.hold_ms };
         let window_ms = if problem.code == Code::JobIncomplete { INTERMITTENT_MS } else { FLAP_WINDOW_MS };
         let is_news = !is_late || !self.has_reported_failure(&problem, now);
         let new = Tracked { problem, since_ms: now, gone_ms: None, is_open: false, is_flapping: false };
@@ -164,10 +204,9 @@ impl State {
 
     /// Whether an earlier message has said why a job is late.
     fn has_reported_failure(&self, late: &Finding, now: u64) -> bool {
-        let open =
-            self.problems.values().filter(|old| old.is_open && old.gone_ms.is_none() && old.since_ms < now);
-        open.map(|old| &old.problem)
-            .any(|old| old.subject == late.subject && matches!(old.code, Code::JobFailed | Code::JobStalled))
+        let known = |code| self.problems.get(&Finding::new(code, "", "").about(late.subject.clone()).key());
+        let mut reasons = [Code::JobFailed, Code::JobStalled].into_iter().filter_map(known);
+        reasons.any(|old| old.is_open && old.gone_ms.is_none() && old.since_ms < now)
     }
 
     fn end_problems(&mut self, now: u64) {
@@ -232,6 +271,12 @@ impl State {
         if outbox.changes.is_empty() && good_backups == 0 && summary.is_none() {
             return Next::Idle;
         }
+        let open = self.problems.values().filter(|old| old.is_open);
+        let open_storms = BTreeSet::from_iter(open.filter_map(|old| Some(storm_of(&old.problem)?.0)));
+        let delays = outbox.changes.values().map(|entry| outbox.delay_ms(entry, &open_storms, now));
+        if let (Some(wait_ms @ 1..), 0, None) = (delays.min(), good_backups, &summary) {
+            return Next::Wait(Duration::from_millis(wait_ms));
+        }
         let (burst, interval_ms) = rate_limit(target.format);
         // A clock that stepped back must not silence the target.
         outbox.refilled_ms = outbox.refilled_ms.min(now + burst * interval_ms);
@@ -256,6 +301,7 @@ impl State {
                 outbox.changes.remove(&key);
             }
         }
+        outbox.count_sent(&message.entries, now);
         outbox.good_backups -= message.good_backups;
         outbox.summary.take_if(|lines| Some(&*lines) == message.summary.as_ref());
         outbox.refusal = None;

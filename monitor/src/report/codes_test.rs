@@ -1,6 +1,7 @@
 //! Checks the table of health codes, and generates its reference page.
 
 use crate::output::json::testing::assert_generated;
+use farshore_sdk::__private::fleet::{Route, route};
 use farshore_sdk::health::Code;
 use farshore_sdk::health::report::{report, sample};
 
@@ -13,9 +14,9 @@ const INTRODUCTION: &str = "\
 these codes, its subject, its cause and the next step. The names are stable, so scripts and alerts
 can match them.
 
-A code with status fields follows from the cluster's state, so `farshore cluster status` and the
-metrics have it too, and `farshore cluster explain CODE` prints the current values of those fields.
-The other codes come from a job's machine, or from what the nodes report of their connections.
+`farshore cluster status` and the metrics have them too. The machine of a job reports its findings to
+the cluster. Where a problem keeps it from doing so, the entry names the code that the operator sees.
+`farshore cluster explain CODE` prints the findings, and the current values of the status fields.
 
 An `error` means that data or service is unavailable, or one failure away from it. A `warn` needs
 attention, but does not by itself make data unreadable.
@@ -26,8 +27,12 @@ fn section(code: Code) -> String {
     let fields: Vec<String> = about.metrics.iter().map(|path| format!("`{path}`")).collect();
     let fields =
         if fields.is_empty() { String::new() } else { format!("- Status fields: {}\n", fields.join(", ")) };
+    let seen = match route(code) {
+        Some(Route::Instead(other)) => format!("- The cluster raises: `{}`\n", other.name()),
+        _ => String::new(),
+    };
     format!(
-        "\n## {}\n\n{}\n\n**What to do.** {}\n\n- Severity: {}\n- Next command: `{}`\n{fields}",
+        "\n## {}\n\n{}\n\n**What to do.** {}\n\n- Severity: {}\n- Next command: `{}`\n{fields}{seen}",
         about.name,
         about.meaning,
         code.advice(),

@@ -7,6 +7,7 @@ use farshore_client::api::NodeStatus;
 use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock, total};
+use farshore_sdk::__private::fleet::grouped;
 use farshore_sdk::health::checks::names;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
@@ -112,7 +113,7 @@ impl Sections<'_> {
         let level = status.feature_level;
         let mut out = format!("{health}   cluster {cluster}, {nodes}{stale}, feature level {level}\n");
         out += &self.pending_level();
-        for finding in self.problems() {
+        for finding in grouped(&self.problems()) {
             let about = finding.code.about();
             out += &problem_lines(
                 &format!("  {:<5}  ", about.severity.word()),

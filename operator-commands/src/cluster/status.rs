@@ -6,6 +6,7 @@ use crate::input::profile;
 use crate::monitor::report;
 use crate::output::{terminal, watch};
 use farshore_core::units::parse_duration;
+use farshore_sdk::__private::fleet::complete;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::local_cluster;
 use std::time::Duration;
@@ -19,7 +20,10 @@ pub async fn run(args: &StatusArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     if let Some(seconds) = args.watching.watch {
         return watch::every(seconds, global, || async {
-            Ok(render(&local_cluster::report(&client, global.profile()).await?, global))
+            Ok(render(
+                &complete(local_cluster::report(&client, global.profile()).await?, &client).await,
+                global,
+            ))
         })
         .await;
     }
@@ -30,7 +34,7 @@ pub async fn run(args: &StatusArgs, global: &Global) -> Result<u8, Exit> {
         tokio::time::sleep(Duration::from_millis(250)).await;
         report = local_cluster::report(&client, global.profile()).await;
     }
-    let report = report?;
+    let report = complete(report?, &client).await;
     print!("{}", render(&report, global));
     local_cluster::shared_devices(global.profile()).iter().for_each(|shared| terminal::warn(global, shared));
     if wait.is_some() && !report.settled() {

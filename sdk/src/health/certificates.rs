@@ -28,7 +28,7 @@ pub fn check(status: &ClusterStatus, details: &StatusDetails, now_ms: u64) -> Ve
             None => (Code::CertificateExpired, "expired"),
         };
         let text = format!("the certificate of {holder} {verb} on {}", rfc3339(ends_ms).split('T').next()?);
-        Some(Finding { instance: holder, ..Finding::new(code, text, RENEW) })
+        Some(Finding { instance: holder, ..Finding::new(code, text, RENEW).because(code.name()) })
     };
     ends.into_iter().filter_map(finding).collect()
 }

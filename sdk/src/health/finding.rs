@@ -4,6 +4,9 @@ use super::codes::{Code, Severity};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Stands for the job in a finding about a whole machine.
+pub(super) const NO_JOB: &str = "-";
+
 /// One problem, with its cause and the next step.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -26,6 +29,13 @@ pub struct Finding {
     #[serde(default)]
     #[doc(hidden)]
     pub is_intermittent: bool,
+    /// A word that it shares with the findings of other machines that have the same cause; empty if it stands alone.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[doc(hidden)]
+    pub cause: String,
+    /// Whether it is too early for it to change the verdict.
+    #[serde(skip)]
+    pub(crate) is_recent: bool,
 }
 
 /// What a finding is about.
@@ -54,9 +64,20 @@ impl Finding {
     /// A finding about the whole cluster.
     #[doc(hidden)]
     pub fn new(code: Code, text: impl Into<String>, next: impl Into<String>) -> Self {
-        let subject = Subject::Cluster;
-        let instance = String::new();
-        Finding { code, subject, text: text.into(), next: next.into(), instance, is_intermittent: false }
+        Finding {
+            code,
+            subject: Subject::Cluster,
+            text: text.into(),
+            next: next.into(),
+            instance: String::new(),
+            is_intermittent: false,
+            cause: String::new(),
+            is_recent: false,
+        }
+    }
+
+    pub(crate) fn because(self, cause: &str) -> Self {
+        Finding { cause: cause.into(), ..self }
     }
 
     #[doc(hidden)]
@@ -91,6 +112,7 @@ impl Finding {
     #[doc(hidden)]
     pub fn headline(&self) -> String {
         match &self.subject {
+            Subject::Job { name, repo } if name == NO_JOB => format!("{} ({repo})", self.code.headline()),
             Subject::Node(name) | Subject::Store(name) | Subject::Job { name, .. } => {
                 format!("{} ({name})", self.code.headline())
             }

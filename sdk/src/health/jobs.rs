@@ -31,7 +31,8 @@ pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup
     let text =
         format!("snapshot {snapshot} in repository {repo} was forgotten, and no newer one replaces it");
     let next = format!("unless that was meant, bring it back: farshore -r {repo} undelete {snapshot}");
-    Finding { instance: repo.clone(), ..Finding::new(Code::BackupForgotten, text, next) }
+    let code = Code::BackupForgotten;
+    Finding { instance: repo.clone(), ..Finding::new(code, text, next).because(code.name()) }
 }
 
 /// The finding of a last run that failed or was incomplete.
@@ -58,18 +59,18 @@ pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
     })
 }
 
+/// A job as a status lists it.
+pub(super) fn summarize(known: &KnownJob) -> LateJob {
+    let failed = known.job.failed.map(|failed| failed.code.into());
+    LateJob { repo: known.repo_name.clone(), job: known.job.name.to_string(), late_ms: known.late_ms, failed }
+}
+
 /// All findings of a job. A status lists only some jobs, and no drills.
 pub fn findings(known: &KnownJob, machine: &Machine) -> impl Iterator<Item = Finding> + use<> {
-    let failed = known.job.failed.map(|failed| failed.code.into());
-    let job = LateJob {
-        repo: known.repo_name.clone(),
-        job: known.job.name.to_string(),
-        late_ms: known.late_ms,
-        failed,
-    };
+    let job = summarize(known);
     let subject = Subject::job(&job.job, &job.repo);
     let drill = known.job.drill.filter(|drill| !drill.passed);
-    let is_new = known.job.saved.is_none() && failed.is_none() && job.late_ms == 0;
+    let is_new = known.job.saved.is_none() && job.failed.is_none() && job.late_ms == 0;
     let all = [
         last_run(&job, machine),
         (job.late_ms > 0).then(|| late(&job)),

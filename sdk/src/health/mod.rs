@@ -29,7 +29,12 @@ pub mod stores;
 pub mod survival;
 
 mod away;
+#[doc(hidden)]
+pub(crate) mod cause;
 mod certificates;
+#[doc(hidden)]
+pub(crate) mod fleet;
+pub(crate) mod groups;
 mod outages;
 pub(crate) mod plain;
 pub(crate) mod refusals;

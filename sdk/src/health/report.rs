@@ -6,12 +6,14 @@ use super::machine::Machine;
 use super::protection::Protection;
 use super::status::is_away;
 use super::survival::Survival;
-use super::{checks, facts};
+use super::{checks, facts, fleet, jobs};
 use crate::error::Error;
+use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
 use farshore_client::api::{ClusterStatus, LateJob, NodeFacts, NodeStatus, StatusDetails};
 use farshore_core::topology::NodeState;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(any(test, feature = "testing"))]
 pub use super::testing::sample;
@@ -51,7 +53,42 @@ pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Rep
     .on_machine(Machine::default())
 }
 
+/// Completes a report with every job of the fleet, of which a status lists only some.
+fn with_fleet(mut report: Report, fleet: &Fleet) -> Report {
+    let repos = BTreeSet::from_iter(fleet.jobs.iter().map(|known| known.repo_name.as_str()));
+    let listed = || fleet.jobs.iter().map(jobs::summarize);
+    let late = &mut report.status.late_jobs;
+    late.retain(|job| !repos.contains(&*job.repo));
+    late.extend(listed().filter(|job| job.late_ms > 0));
+    late.sort_by_key(|job| Reverse(job.late_ms));
+    report.details.failed_jobs.retain(|job| !repos.contains(&*job.repo));
+    report.details.failed_jobs.extend(listed().filter(|job| job.failed.is_some()));
+    report.findings.retain(|found| fleet::repo_of(found).is_none_or(|repo| !repos.contains(repo)));
+    let found = fleet::findings(fleet, &report.machine);
+    report.and(found)
+}
+
+/// The same for a fleet that may not have been listed.
+pub(crate) fn with_listing(report: Report, fleet: Result<&Fleet, &Error>) -> Report {
+    match fleet {
+        Ok(fleet) => with_fleet(report, fleet),
+        Err(error) if report.status.stale || error.kind() == crate::ErrorKind::Refused => report,
+        Err(error) => {
+            let text = format!(
+                "the machines cannot be listed, so some of their problems may be missing here: {error}"
+            );
+            report.and([Finding::new(Code::ClusterUnreachable, text, "try again, or run: farshore doctor")])
+        }
+    }
+}
+
 impl Report {
+    fn and(mut self, findings: impl IntoIterator<Item = Finding>) -> Self {
+        self.findings.extend(findings);
+        self.findings.sort_by_key(|finding| Reverse(finding.severity()));
+        self
+    }
+
     /// Evaluates the status with what this machine knows.
     pub(crate) fn on_machine(self, machine: Machine) -> Self {
         let findings = checks::run(&self.status, &self.details, &machine);

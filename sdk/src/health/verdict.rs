@@ -43,7 +43,7 @@ impl Report {
     /// stores are sound and every job has a good, recent backup.
     pub(crate) fn verdict_with(&self, more: &[Finding]) -> (Verdict, Severity, String) {
         let status = self.status();
-        let all = || self.findings().iter().chain(more);
+        let all = || self.findings().iter().chain(more).filter(|finding| !finding.is_recent);
         let is_behind = all().any(|finding| {
             finding.is_of_job() || matches!(finding.code, Code::ConfigInvalid | Code::BackupForgotten)
         });
@@ -105,6 +105,11 @@ impl Report {
         } else if let Some(fatal) = status.promised_fatal.as_ref().filter(|fatal| !fatal.is_empty()) {
             let fatal = fatal.join(" or ");
             (Verdict::AtRisk, format!("Your data is readable, but would not survive the loss of {fatal}."))
+        } else if all().any(|finding| finding.code == Code::SourceEncrypted) {
+            (
+                Verdict::JobBehind,
+                format!("Your stored data is sound, but {}.", Code::SourceEncrypted.headline()),
+            )
         } else if is_behind {
             (Verdict::JobBehind, format!("Your stored data is sound, but {BEHIND}."))
         } else if all().any(|finding| finding.code == Code::StoresShared) {

@@ -20,6 +20,7 @@ use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::{Credentials, Expect, Tls, days_left};
+use farshore_sdk::__private::fleet::grouped;
 use farshore_sdk::ErrorKind;
 use farshore_sdk::health::checks::SKEW_MS;
 use farshore_sdk::health::jobs::is_failure;
@@ -337,7 +338,9 @@ async fn cluster(profile: &Profile, global: &Global, checks: &mut Checks) {
     if report.problems().is_empty() {
         checks.pass("cluster", "healthy");
     }
-    checks.0.extend(findings.into_iter().map(Check::Reported).chain([Check::Verdict(severity, verdict)]));
+    checks.0.extend(
+        grouped(&findings).into_iter().map(Check::Reported).chain([Check::Verdict(severity, verdict)]),
+    );
 }
 
 /// Checks the machine of a node.

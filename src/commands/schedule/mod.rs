@@ -6,17 +6,18 @@ use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
 use crate::exit::{self, Exit};
 use crate::install::identity::Identity;
 use crate::jobs::agent::config::{Hook, Job};
+use crate::jobs::agent::publish;
 use crate::jobs::agent::state::Run;
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::{self, JobView};
 use crate::jobs::{identity, recovery, save};
 use crate::monitor::report::text::problem_lines;
-use crate::output::table::{Table, left, right};
+use crate::output::json;
+use crate::output::table::{Table, left};
 use crate::output::terminal::print_info;
-use crate::output::text::period;
-use crate::output::{json, zone};
-use farshore_core::units::Bytes;
+use crate::output::text::span;
+use farshore_sdk::health::Code;
 use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,9 +29,12 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
         args.command,
         None | Some(ScheduleCommand::List | ScheduleCommand::History { .. } | ScheduleCommand::Log { .. })
     );
-    if !only_reads || args.job != JobArgs::default() {
+    let changes = !only_reads || args.job != JobArgs::default();
+    if changes {
         file.check_owner()?;
     }
+    // The agent of a run reports for itself.
+    let publishes = changes && !matches!(args.command, Some(ScheduleCommand::Run { .. }));
     match (args.command, args.job == JobArgs::default()) {
         (None, false) => change(&mut file, args.job, global).await?,
         (Some(_), false) => {
@@ -101,6 +105,11 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
             notes.print(global);
         }
     }
+    if publishes {
+        let mut of_timer = view::findings(&file, &JobView::all(&file, global));
+        of_timer.retain(|found| found.code == Code::TimerSilent && found.is_of_job());
+        Box::pin(publish::after_change(&file.config, of_timer, global)).await;
+    }
     Ok(exit::OK)
 }
 
@@ -166,7 +175,12 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
         .filter(|flags| !flags.is_empty())
         .iter()
         .for_each(|flags| table.row(["  with", &flags.join(" ")]));
-    table.row(["  runs", &format!("{}; next: {}", view.when(), view.next())]);
+    let window = if job.jitter.is_zero() {
+        String::new()
+    } else {
+        format!(", within {}", span(job.jitter.as_millis() as u64))
+    };
+    table.row(["  runs", &format!("{}{window}; next: {}", view.when(), view.next())]);
     let kept = match notes.has_policy {
         true => "what the retention policy keeps; see forget --show-policy",
         false => "every snapshot; see --keep-daily",
@@ -227,32 +241,7 @@ fn list_runs(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(
     } else if runs.is_empty() {
         println!("Nothing has run yet.");
     } else {
-        let mut table = Table::new([
-            left("JOB"),
-            right("RUN"),
-            left("STARTED"),
-            right("TOOK"),
-            right("SIZE"),
-            right("ADDED"),
-            left("RESULT"),
-        ]);
-        for run in &runs {
-            let size = |bytes| if run.snapshot_id.is_some() { Bytes(bytes).to_string() } else { "-".into() };
-            let result =
-                run.cause.as_ref().map_or(run.result().into(), |cause| format!("{}: {cause}", run.result()));
-            let started = zone::time(run.started_ms);
-            let took = period(run.duration_ms);
-            table.row([
-                run.job.clone(),
-                run.number.to_string(),
-                started,
-                took,
-                size(run.bytes),
-                size(run.bytes_added),
-                result,
-            ]);
-        }
-        println!("{table}");
+        println!("{}", view::run_table(&runs));
     }
     Ok(())
 }

@@ -26,14 +26,19 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use farshore_sdk::files;
 use farshore_sdk::files::shell_word;
+use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::home::Defaults;
 use std::path::{Path, PathBuf};
 use store::Record;
 
 /// Its mtime is when `agent run --once` last checked the cluster.
 pub(crate) const CHECKED_FILE: &str = "checked";
+/// Stands for what the cluster was last told of each job.
+pub(crate) const PUBLISHED_FILE: &str = "published.json";
 /// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 11] = [
+pub const FILES: [&str; 13] = [
+    PUBLISHED_FILE,
+    "published.new",
     crate::install::identity::FILE,
     "machine.new",
     "agent.json",
@@ -54,6 +59,7 @@ pub struct JobState<'a> {
     dir: &'a Path,
     job: &'a Job,
     repository: Option<&'a str>,
+    secret_files: [&'a Option<PathBuf>; 2],
 }
 
 impl ConfigFile {
@@ -62,11 +68,18 @@ impl ConfigFile {
             dir: &self.state,
             job,
             repository: job.repository.as_deref().or(self.repository.as_deref()),
+            secret_files: [&self.password_file, &self.key_file],
         }
     }
 }
 
-impl JobState<'_> {
+impl<'a> JobState<'a> {
+    /// Backups leave these files out, so a restored file of jobs lacks them.
+    pub(crate) fn missing_secret(self) -> Option<&'a PathBuf> {
+        let files = self.secret_files.into_iter().chain([&self.job.environment_file]);
+        files.flatten().find(|path| matches!(path.try_exists(), Ok(false)))
+    }
+
     pub fn run_records(self) -> RunRecords {
         RunRecords::of(self.dir, &self.job.name)
     }
@@ -168,6 +181,20 @@ impl JobState<'_> {
             return Some(survivors.describe(&self.job.name, &self.restore_command()));
         }
         Some(self.hold()?.describe(&self.job.name, self.job.has_files().then(|| self.restore_command())))
+    }
+
+    /// What needs attention, given the job's `results`.
+    pub(crate) fn findings(self, results: &Results, subject: &Subject, now_ms: u64) -> Vec<Finding> {
+        let mut findings = results.findings(self.job, subject, now_ms);
+        if let Some((what, next)) = self.describe_hold() {
+            findings.retain(|finding| !matches!(finding.code, Code::JobNew | Code::JobPaused));
+            findings.push(subject.finding(Code::JobPaused, what, next));
+        }
+        findings.extend(self.missing_secret().map(|path| {
+            let what = format!("cannot run: its passphrase, key or variables were in {}", path.display());
+            subject.finding(Code::ConfigInvalid, &what, "farshore schedule recover")
+        }));
+        findings
     }
 
     pub fn refuse_if_held(self) -> Result<(), Exit> {

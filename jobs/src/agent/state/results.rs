@@ -7,14 +7,12 @@ use crate::agent::config::Job;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
 use farshore_client::__private::COLLAPSED_TAG;
+use farshore_core::__private::SUSPICION_HOLD_MS;
 use farshore_core::retention::BackupResult;
-use farshore_core::units::DAY_MS;
+use farshore_sdk::__private::fleet::Cause;
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Later backups cannot tell that a source is still encrypted or collapsed, so the finding stays this long.
-const SUSPICION_HOLD_MS: u64 = 3 * DAY_MS;
 
 /// Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
@@ -50,11 +48,24 @@ pub struct Failure {
     cause: String,
     /// Whether the user or a shutdown has ended the run, which nobody needs to be told.
     pub was_stopped: bool,
+    /// The word of its [`Cause`], if it has one of those.
+    #[serde(default)]
+    pub(crate) kind: String,
 }
 
 impl Failure {
     pub(crate) fn new(run: u64, exit: &Exit, was_stopped: bool) -> Self {
-        Failure { run: Some(run), code: exit.code, cause: exit.message.clone(), was_stopped }
+        Failure {
+            run: Some(run),
+            code: exit.code,
+            cause: exit.message.clone(),
+            was_stopped,
+            kind: String::new(),
+        }
+    }
+
+    pub(crate) fn because(self, cause: Option<Cause>) -> Self {
+        Failure { kind: cause.map_or("", Cause::word).into(), ..self }
     }
 
     fn describe(&self, job: &Job) -> (String, String) {
@@ -73,7 +84,7 @@ impl Results {
     pub(crate) fn from_records(records: &RunRecords, now_ms: u64) -> Self {
         let failure = |kind| {
             let Run { number, exit_code, cause, .. } = records.last(kind).filter(Run::has_failed)?;
-            Some(Failure { run: Some(number), code: exit_code?, cause: cause?, was_stopped: false })
+            Some(Failure::new(number, &Exit::code(exit_code?, cause?), false))
         };
         let saved = records.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
         // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
@@ -95,8 +106,8 @@ impl Results {
 
     /// Records that the agent ended during a backup.
     pub fn note_killed(&mut self) {
-        self.failure =
-            Some(Failure { run: None, code: exit::INTERRUPTED, cause: KILLED.into(), was_stopped: false });
+        let failure = Failure::new(0, &Exit::code(exit::INTERRUPTED, KILLED), false);
+        self.failure = Some(Failure { run: None, ..failure.because(Some(Cause::Interrupted)) });
         self.stalled_ms = None;
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::output::json::testing::assert_generated;
+use farshore_sdk::__private::fleet::{Route, route, with_listing};
 use farshore_sdk::health::Severity;
 use farshore_sdk::health::report::{report, sample};
 use std::collections::BTreeSet;
@@ -102,6 +103,8 @@ fn code_alert(code: Code) -> String {
     let pending = match code {
         // Well before the default grace period of 15 minutes ends.
         Code::NodeDown => "2m",
+        // A daily job has had its night by then.
+        Code::JobNew => "29h",
         _ if is_error || matches!(code, Code::NodeLost | Code::NodeSlow) => "1m",
         _ => "15m",
     };
@@ -109,8 +112,14 @@ fn code_alert(code: Code) -> String {
     let needs_target =
         code == Code::ClockSkew || about.command.ends_with("NODE") || code == Code::RegionFatal;
     let camel_case = about.name.split('_').map(|part| part[..1].to_owned() + &part[1..].to_lowercase());
+    // A released rule has that code's name.
+    let name =
+        if code == Code::DrillFailed { "RestoreTestFailed".into() } else { camel_case.collect::<String>() };
+    let is_of_machine =
+        matches!(route(code), Some(Route::Reported)) && about.metrics.is_empty() || code == Code::JobNew;
+    let listing = format!("farshore status --state {}", about.name);
     let alert = Alert {
-        name: &format!("Farshore{}", camel_case.collect::<String>()),
+        name: &format!("Farshore{name}"),
         expr: &code_expr(code),
         pending,
         severity: if is_error { "critical" } else { "warning" },
@@ -120,7 +129,11 @@ fn code_alert(code: Code) -> String {
             about.meaning,
             code.advice().split_inclusive(". ").next().unwrap().trim()
         ),
-        command: if needs_target { "farshore cluster status" } else { about.command },
+        command: match (needs_target, is_of_machine) {
+            (true, _) => "farshore cluster status",
+            (_, true) => &listing,
+            _ => about.command,
+        },
     };
     alert.yaml()
 }
@@ -180,8 +193,7 @@ const OTHER_ALERTS: [Alert<'static>; 4] = [
 fn the_alert_rules_are_current() {
     let header = "# Generated from the health codes by FARSHORE_BLESS=1 cargo test --workspace --lib\n\
                   groups:\n  - name: farshore\n    rules:\n";
-    let rules = Code::of_cluster().map(code_alert).collect::<String>()
-        + &OTHER_ALERTS.map(|alert| alert.yaml()).concat();
+    let rules = Code::ALL.map(code_alert).concat() + &OTHER_ALERTS.map(|alert| alert.yaml()).concat();
     assert_generated("deploy/monitoring/alerts.yaml", &format!("{header}{rules}"));
 }
 
@@ -219,8 +231,32 @@ fn names_are_unique_and_every_code_is_reported() {
     let names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     assert!(names.len() > 10 && BTreeSet::from_iter(&names).len() == names.len(), "{text}");
     assert!(!text.contains("node=\"n5\""), "n5 is retired");
-    for code in Code::of_cluster() {
+    for code in Code::ALL {
         assert!(text.contains(&format!("code=\"{}\"", code.about().name)));
     }
     assert_eq!(escape("a\"b\\\n"), "a\\\"b\\\\\\n");
+}
+
+#[test]
+fn every_code_has_a_route_to_the_operator_and_an_alert_rule() {
+    let rules = include_str!("../../../../deploy/monitoring/alerts.yaml");
+    for code in Code::ALL {
+        let name = code.name();
+        assert!(
+            rules.contains(&format!("farshore_health{{code=\\\"{name}\\\"}}) > 0")),
+            "{name} has no alert rule"
+        );
+        match route(code).unwrap_or_else(|| panic!("{name} has no route")) {
+            Route::Cluster => {}
+            Route::Instead(other) => assert_eq!(route(other), Some(Route::Cluster), "{name}"),
+            _ => {
+                let report = with_listing(report(sample()), Ok(&crate::testing::reporting(code)));
+                let page = text(&report, NodeId(1), &[]);
+                let series =
+                    format!("farshore_job_finding{{repository=\"web\",job=\"web.etc\",code=\"{name}\"}} 1\n");
+                let count = format!("code=\"{name}\",severity=\"{}\"}} 1\n", code.about().severity.word());
+                assert!(page.contains(&series) && page.contains(&count), "{name}: {page}");
+            }
+        }
+    }
 }

@@ -187,3 +187,24 @@ fn a_summary_comes_once_in_its_period_and_never_stands_for_a_backup() {
         assert_eq!((0..30).filter_map(day).count(), summaries);
     }
 }
+
+#[test]
+fn an_outage_that_fails_a_thousand_machines_through_the_night_sends_one_message_for_all() {
+    let mut rig = Rig::new("json");
+    let mut all = Vec::from_iter((0..1_000).map(|at| failure(&format!("m{at}.etc"), 13)));
+    all.iter_mut().for_each(|failed| failed.cause = "unavailable".into());
+    let night = |rig: &mut Rig, open: &dyn Fn(usize) -> Vec<Finding>| {
+        Vec::from_iter((1..=200).map(|minute| rig.run(1, &open(5 * minute))).filter(|sent| !sent.is_empty()))
+    };
+    assert_eq!(night(&mut rig, &|count| all[..count].to_vec()), [vec![Phase::New; 5]]);
+    rig.restart();
+    rig.observe(&[&all[..], &failed()].concat());
+    let text = rig.peek().expect("another cause does not wait").text();
+    assert!(
+        text.contains("1001 problems") && text.contains("New: JOB_FAILED: 995 jobs failed because too few"),
+        "{text}"
+    );
+    rig.deliver();
+    let ends = night(&mut rig, &|count| [&all[count..], &failed()].concat());
+    assert_eq!(ends, [[vec![Phase::Resolved; 1_000], vec![Phase::Open]].concat()]);
+}

@@ -3,6 +3,7 @@
 use crate::monitor::report::figures;
 use crate::monitor::report::json::severities;
 use crate::output::table::{Table, left, wrapped};
+use farshore_sdk::__private::fleet::{Route, route};
 use farshore_sdk::health::Code;
 use farshore_sdk::health::report::Report;
 use schemars::JsonSchema;
@@ -63,7 +64,7 @@ pub fn text(code: Code, report: &Report) -> String {
         table.row(["", &finding.next]);
     }
     if report.found(code).next().is_none() {
-        let is_local = about.metrics.is_empty();
+        let is_local = matches!(route(code), Some(Route::Instead(_)));
         table.row([
             "now",
             if is_local { "only `farshore status` or `doctor` can tell" } else { "not raised" },

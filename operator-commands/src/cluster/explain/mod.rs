@@ -12,6 +12,7 @@ use crate::output::json;
 use farshore_client::Client;
 use farshore_core::id::hex;
 use farshore_proto::wire::StripeExplained;
+use farshore_sdk::__private::fleet::complete;
 use farshore_sdk::health::Code;
 use farshore_sdk::health::report::load_report;
 use schemars::JsonSchema;
@@ -37,7 +38,7 @@ pub async fn run(args: &ExplainArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let target = args.target.trim();
     let (output, text) = if let Some(code) = Code::named(target) {
-        let report = load_report(&client).await?;
+        let report = complete(load_report(&client).await?, &client).await;
         (Output::Code(code::Json::new(code, &report)), code::text(code, &report))
     } else if is_node(&client, target).await? {
         let id = nodes::find(&client.topology().await?, target)?.id;

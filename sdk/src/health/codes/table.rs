@@ -473,12 +473,13 @@ pub(super) const TABLE: [Entry; 48] = [
         about: About {
             name: "JOB_NEW",
             severity: Severity::Warn,
-            meaning: "A job has not saved a snapshot yet. No notification is sent before it is \
-                overdue.",
+            meaning: "A job has not saved a snapshot yet, or an invited machine has neither a job nor a \
+                backup. No notification is sent for a job before it is overdue.",
             metrics: &[],
             command: "farshore schedule run JOB",
         },
-        advice: "Run the job now, or wait for its first scheduled time.",
+        advice: "Run the job now, or wait for its first scheduled time. Give a machine a job with \
+            `farshore schedule`, or offboard it.",
     },
     Entry {
         code: Code::DrillFailed,
