@@ -24,6 +24,7 @@ pub mod readers;
 mod commands;
 
 mod garbage;
+mod others;
 mod rewriting;
 
 #[doc(hidden)]

@@ -6,27 +6,35 @@ use crate::exit::{self, Exit};
 use crate::input::secret::{self, KEY_SAVED, SHOWN_ONCE};
 use crate::input::{passphrase, profile};
 use crate::jobs::credentials;
+use crate::others;
 use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
 use crate::output::{json, zone};
-use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotInfo};
+use farshore_client::{Client, Error, Repository};
 use farshore_core::__private::os;
 use farshore_core::host::real::OsEntropy;
-use farshore_sdk::local_cluster;
+use farshore_sdk::__private::fleet::some_names;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io::Write as _;
 use std::path::Path;
 
+/// Repositories that `passwd --all` changes at once. Each derivation of a key takes memory.
+const AT_ONCE: usize = 4;
+
 /// Runs a `farshore key` subcommand.
 pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
-    if matches!(&command, KeyCommand::Passwd(args) if args.recovery) {
+    if matches!(&command, KeyCommand::Passwd { new, .. } if new.recovery) {
         return Err(Exit::failure(
             "a recovery key cannot replace the key in use: if its output were lost, no key might be left; \
              run farshore key add --recovery, open the repository with the new key, and remove the old one",
         ));
+    }
+    if let KeyCommand::Passwd { all: true, new } = command {
+        return Box::pin(change_all(new, global)).await;
     }
     let repository = profile::open(global).await?;
     match command {
@@ -35,7 +43,14 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
             let how = if args.put_only { Write::AddPutOnly } else { Write::Add };
             write(&repository, new_secret(&args.new)?, args.new, how, global).await
         }
-        KeyCommand::Passwd(args) => Box::pin(change(&repository, args, global)).await,
+        KeyCommand::Passwd { new, .. } => {
+            let code = Box::pin(change(&repository, new_secret(&new)?, new, global)).await?;
+            let advice = "They keep their OLD passphrase until you run this with that: farshore -r REPOSITORY key passwd --all";
+            let left_out =
+                others::describe(repository.client(), repository.name().as_str(), "changes", advice).await;
+            left_out.inspect(|text| warn(global, text));
+            Ok(code)
+        }
         KeyCommand::Rotate => rotate(&repository, global).await,
         KeyCommand::Remove(args) => {
             let removed = repository.remove_key(&args.id).await?;
@@ -50,8 +65,12 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
 }
 
 /// Replaces the key in use, also for this machine's jobs.
-async fn change(repository: &Repository, args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
-    let secret = new_secret(&args)?;
+async fn change(
+    repository: &Repository,
+    secret: NewSecret,
+    args: NewKeyArgs,
+    global: &Global,
+) -> Result<u8, Exit> {
     let new = Global {
         password: secret.passphrase.clone(),
         password_file: None,
@@ -72,26 +91,66 @@ async fn change(repository: &Repository, args: NewKeyArgs, global: &Global) -> R
             ),
         ),
     }
-    warn_of_old_secret(global).await;
     Ok(code)
 }
 
-/// `invite` has reused the old secret, which the user may now forget.
-async fn warn_of_old_secret(global: &Global) {
-    let is_other = |name: &String| Some(name) != global.repo.as_ref();
-    let names = async { profile::connect(global).await.ok()?.operator().ok()?.repositories().await.ok() };
-    if local_cluster::up(global.profile()).is_some()
-        && let Some(known) = names.await
-    {
-        for name in known.iter().map(|known| known.name.to_string()).filter(is_other) {
-            warn(
-                global,
-                &format!(
-                    "the repository {name} keeps its OLD passphrase until: farshore -r {name} key passwd"
-                ),
-            );
-        }
+/// The own repository comes last, so that the same command goes on after an interruption.
+async fn change_all(args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
+    let client = &profile::connect(global).await?;
+    let mut names = others::repositories(client).await?;
+    let sealed = client.find_repository(profile::repo_name(global)?).await?;
+    let old = &secret::candidates(global)?;
+    let own = profile::unlock_with(old.clone(), |secret| client.unlock_with(sealed.clone(), secret)).await?;
+    names.retain(|name| name != own.name().as_str());
+    let secret = match args.new_key_file.as_deref().filter(|path| path.exists()) {
+        Some(path) => NewSecret { secret: secret::key_file(path)?, groups: None, passphrase: None },
+        None => new_secret(&args)?,
+    };
+    let note = secret::note(args.user.clone(), args.host.clone());
+    let new = &NewKey { secret: secret.secret.clone(), kdf: KdfParams::default(), note };
+    let changes =
+        stream::iter(&names).map(|name| change_other(client, name, old, new, global)).buffered(AT_ONCE);
+    let repeat = |exit: Exit| {
+        Exit::code(exit.code, format!("{exit}; repeat this command, with the same two passphrases"))
+    };
+    let has_new: Vec<bool> = changes.try_collect().await.map_err(repeat)?;
+    change(&own, secret, args, global).await?;
+    match Vec::from_iter(names.iter().zip(has_new).filter(|(_, has_new)| !has_new).map(|(name, _)| name)) {
+        left if left.is_empty() => Ok(exit::OK),
+        left => Err(Exit::code(
+            exit::WRONG_CREDENTIAL,
+            format!(
+                "all others are changed, but neither passphrase opens {}; with an earlier one, run: farshore -r {} key passwd --all",
+                some_names(&left, AT_ONCE),
+                left[0]
+            ),
+        )),
     }
+}
+
+/// Returns whether the repository has the new key now.
+async fn change_other(
+    client: &Client,
+    name: &str,
+    old: &(Secret, Vec<Secret>),
+    new: &NewKey,
+    global: &Global,
+) -> Result<bool, Exit> {
+    let sealed = client.find_repository(name).await?;
+    let unlock = |secret| client.unlock_with(sealed.clone(), secret);
+    let is_wrong = |exit: &Exit| {
+        matches!(profile::client_error(exit), Some(Error::WrongPassword(_) | Error::PutOnly(_)))
+    };
+    let text = match profile::unlock_with(old.clone(), unlock).await {
+        Ok(repository) => repository.change_key(new).await.map(|_| "changed")?,
+        Err(exit) if !is_wrong(&exit) => return Err(exit),
+        Err(_) => match unlock(new.secret.clone()).await.map_err(Exit::from) {
+            Err(exit) if is_wrong(&exit) => return Ok(false),
+            opened => opened.map(|_| "has the new key already")?,
+        },
+    };
+    print_info(global, &format!("repository {name}: {text}"));
+    Ok(true)
 }
 
 async fn list(repository: &Repository, global: &Global) -> Result<u8, Exit> {

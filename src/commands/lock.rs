@@ -3,6 +3,7 @@
 use crate::args::{Global, LockArgs, LockModeArg};
 use crate::exit::{self, Exit};
 use crate::input::profile;
+use crate::others;
 use crate::output::json::{self, Id};
 use crate::output::snapshot::LockJson;
 use crate::output::{terminal, zone};
@@ -51,6 +52,8 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
                 ));
             }
             repository.lock(for_ms.map(|for_ms| RepoLock { mode, for_ms }), args.bypass_governance).await?;
+            let flags = format!("--lock {}", args.for_time.as_deref().unwrap_or("none"));
+            others::note_change(repository.client(), repository.name().as_str(), &flags, global).await;
         }
         (false, true) => {
             let (_, now_ms) = repository.settings().await?;

@@ -4,6 +4,7 @@
 use crate::args::{Global, PolicyArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile;
+use crate::others;
 use crate::output::json;
 use crate::output::text::describe_overhead;
 use crate::output::text::describe_policy;
@@ -14,6 +15,7 @@ use farshore_core::id::RepoId;
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::policy::{self, Policy};
 use farshore_core::units::{Bytes, parse_duration};
+use farshore_sdk::files::shell_word;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
@@ -46,6 +48,9 @@ pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
             ),
             error => error.into(),
         })?;
+    }
+    if let Some(goal) = &args.survive {
+        others::note_change(&client, name, &format!("--survive {}", shell_word(goal)), global).await;
     }
     let deadline = Instant::now() + wait.unwrap_or(Duration::ZERO);
     let mut report = client.prune(found.id(), true).await?;

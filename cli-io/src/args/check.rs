@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct CheckArgs {
+    /// Check every repository of the cluster, such as those of all invited machines
+    #[arg(long, conflicts_with_all = ["against", "cursor"])]
+    pub all: bool,
     /// Read every shard of every pack, then decode and decrypt every chunk
     #[arg(long, conflicts_with = "read_data_subset")]
     pub read_data: bool,

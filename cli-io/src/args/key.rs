@@ -21,8 +21,14 @@ pub enum KeyCommand {
     /// Replace the key in use with a new one
     #[command(after_help = "Examples:
   farshore key passwd
-  farshore key passwd --new-password-file new.txt")]
-    Passwd(NewKeyArgs),
+  farshore key passwd --all --new-password-file new.txt")]
+    Passwd {
+        /// Also in every other repository that the present one opens, such as those of invited machines
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        new: NewKeyArgs,
+    },
     /// Encrypt new data with fresh encryption keys
     ///
     /// Keys that were removed earlier cannot decrypt data stored after the rotation. Existing data

@@ -292,13 +292,7 @@ async fn remove_nodes(
         if !plan.additions.iter().any(|new| plan.is_replaced_on(old, &new.address.login)) {
             survey.session(&old.address.login)?.ask(Request::Uninstall(old.installed.dir.clone())).await?;
         }
-        print_info(
-            global,
-            &format!(
-                "Once `farshore -r NAME check` passes for every repository, you can delete {}.",
-                old.address
-            ),
-        );
+        print_info(global, &format!("Once `farshore check --all` passes, you can delete {}.", old.address));
     }
     Ok(())
 }

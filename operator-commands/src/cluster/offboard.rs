@@ -42,7 +42,7 @@ pub async fn run(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
             global,
             &format!(
                 "Remove the SSH keys of {name} from the machines, and give the buckets new keys.\n\
-                 Change the passphrase of every repository: farshore -r REPOSITORY key passwd"
+                 Change the passphrase of every repository: farshore key passwd --all"
             ),
         );
     }

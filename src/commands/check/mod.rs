@@ -5,26 +5,77 @@ mod summary;
 
 use crate::args::{CheckArgs, Global};
 use crate::exit::{self, Exit};
-use crate::input::profile;
 use crate::input::signals::run_with_progress;
+use crate::input::{profile, secret};
+use crate::others;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
-use crate::output::terminal::display_path;
+use crate::output::terminal::{display_path, print_info, warn};
 use crate::output::text::count;
 use compare::Comparison;
-use farshore_client::Client;
 use farshore_client::check::{self, Subset, Trouble};
+use farshore_client::{Client, Repository};
 use farshore_core::id::PackNo;
 use farshore_core::units::Bytes;
+use farshore_sdk::__private::fleet::some_names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use summary::Summary;
 
+/// The repositories that the last line of `--all` names.
+const NAMED_MAX: usize = 10;
+
 /// Runs `farshore check`.
 pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
+    if args.all {
+        return Box::pin(check_all(&args, global)).await;
+    }
     let repository = profile::open(global).await?;
+    let advice = "For all: farshore check --all";
+    others::note(repository.client(), repository.name().as_str(), "checks", advice, global).await;
+    check(&repository, &args, global).await
+}
+
+/// A repository that cannot be opened fails the check, but does not end it.
+async fn check_all(args: &CheckArgs, global: &Global) -> Result<u8, Exit> {
+    if !global.stores.is_empty() {
+        return Err(Exit::failure(
+            "--all needs a running cluster; with --store, check each repository with -r",
+        ));
+    }
+    subset(args)?;
+    let client = profile::connect(global).await?;
+    let names = others::repositories(&client).await?;
+    let secrets = secret::candidates(global)?;
+    let mut failed = Vec::new();
+    for name in &names {
+        print_info(global, &format!("repository {name}"));
+        let checked = async {
+            let sealed = client.find_repository(name).await?;
+            let unlock = |secret| client.unlock_with(sealed.clone(), secret);
+            check(&profile::unlock_with(secrets.clone(), unlock).await?, args, global).await
+        };
+        match checked.await {
+            Ok(_) => {}
+            Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),
+            Err(exit) => {
+                warn(global, &format!("repository {name}: {exit}"));
+                failed.push((name, exit.code));
+            }
+        }
+    }
+    let all = count(names.len() as u64, "repository");
+    let Some((_, code)) = failed.iter().min_by_key(|(_, code)| *code != exit::CHECK_FAILED) else {
+        print_info(global, &format!("the check found no errors in {all}"));
+        return Ok(exit::OK);
+    };
+    let which = some_names(&Vec::from_iter(failed.iter().map(|(name, _)| name)), NAMED_MAX);
+    Err(Exit::code(*code, format!("of {all}, {} had errors or could not be checked: {which}", failed.len())))
+}
+
+async fn check(repository: &Repository, args: &CheckArgs, global: &Global) -> Result<u8, Exit> {
     let meter = Arc::new(Meter::new(global, Work::Check));
-    let options = check::Options { read: subset(&args)? };
+    let options = check::Options { read: subset(args)? };
     let mut report = run_with_progress(&meter, repository.check(options, &*meter)).await?;
     if !global.stores.is_empty() {
         // Any sufficient subset of the stores may be given. Absent shards count as degraded.
@@ -39,14 +90,14 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     }
     let against = match &args.against {
         Some(path) => {
-            let host = args.host.filter(|name| !name.is_empty());
+            let host = args.host.clone().filter(|name| !name.is_empty());
             let host = host.unwrap_or_else(farshore_client::local::host_name);
-            Some(Comparison::run(&repository, host, path, &meter).await?)
+            Some(Comparison::run(repository, host, path, &meter).await?)
         }
         None => None,
     };
     if global.json {
-        json::print(&Summary::new(&report, against.as_ref()));
+        json::print(&Summary::new(repository.name(), &report, against.as_ref()));
     } else if !global.quiet {
         let is_plain = profile::is_plain(global);
         let damage = if is_plain {

@@ -4,6 +4,7 @@ use super::compare::{Comparison, ComparisonJson};
 use crate::output::json::Id;
 use crate::output::snapshot::PathErrorJson;
 use farshore_client::check::{self, Trouble};
+use farshore_core::topology::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -11,6 +12,8 @@ use serde::Serialize;
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "message_type", rename = "summary")]
 pub struct Summary {
+    /// Name of the repository. With --all, each has a line.
+    repository: String,
     /// Number of snapshots, packs and compared paths with errors.
     num_errors: u64,
     /// The packs that cannot be read.
@@ -83,9 +86,10 @@ struct BrokenSnapshot {
 
 impl Summary {
     /// Combines the library's report with the result of `--against`.
-    pub fn new(report: &check::Report, against: Option<&Comparison>) -> Self {
+    pub fn new(repository: &Name, report: &check::Report, against: Option<&Comparison>) -> Self {
         let unreadable = report.damaged.iter().filter(|pack| !pack.readable);
         Summary {
+            repository: repository.to_string(),
             num_errors: (report.broken.len() + report.damaged.len()) as u64
                 + against.map_or(0, Comparison::wrong),
             broken_packs: unreadable.map(|pack| Id::new(pack.id)).collect(),

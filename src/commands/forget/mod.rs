@@ -12,6 +12,7 @@ use crate::input::profile;
 use crate::input::retention::{parse_rules, parse_series};
 use crate::install::identity::Identity;
 use crate::jobs::file::JobsFile;
+use crate::others;
 use crate::output::terminal::typed_advice;
 use crate::output::terminal::{self, print_info};
 use crate::output::{json, text};
@@ -33,6 +34,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     }
     if args.unset_policy {
         repository.store_policy(None).await?;
+        others::note_change(repository.client(), repository.name().as_str(), "--no-retention", global).await;
         print_info(global, "the stored policy was removed");
         return Ok(exit::OK);
     }
@@ -237,6 +239,7 @@ async fn set_policy(repository: &Repository, keep: &Keep, global: &Global) -> Re
         return Err(Exit::failure("a stored policy always groups by host and paths; omit --group-by"));
     }
     repository.store_policy(Some(keep)).await?;
+    others::note_change(repository.client(), repository.name().as_str(), "--keep-…", global).await;
     show_policy(repository, global).await
 }
 
