@@ -33,6 +33,16 @@ pub fn is_record_of_jobs(bytes: &[u8]) -> bool {
     crate::jobs::record::Record::decode(bytes).is_some_and(|record| AgentConfig::parse(&record.jobs).is_ok())
 }
 
+#[doc(hidden)]
+pub fn is_list_of_hosts(text: &str) -> bool {
+    crate::commands::invite::hosts::parse(text).is_ok()
+}
+
+#[doc(hidden)]
+pub fn is_report_of_job(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<crate::jobs::agent::publish::Details>(bytes).is_ok()
+}
+
 pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, String> {
     Environment::parse(text).map(|env| env.0)
 }

@@ -4,9 +4,9 @@
 use super::sample::node;
 use super::{Target, joined, pieces};
 use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, has_description,
-    is_record_of_jobs, is_valid_machine, link_of, open_blob, parse_index, parse_key, parse_node,
-    parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
+    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, has_description, is_list_of_hosts,
+    is_record_of_jobs, is_report_of_job, is_valid_machine, link_of, open_blob, parse_index, parse_key,
+    parse_node, parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
 };
 use farshore_bucket::{original_header, saved_header};
 use farshore_client::api::ClusterStatus;
@@ -103,6 +103,8 @@ fn settings(bytes: &[u8]) {
             AgentConfig::parse(text),
             is_record_of_jobs(text.as_bytes()),
             has_description(text.as_bytes()),
+            is_list_of_hosts(text),
+            is_report_of_job(text.as_bytes()),
         )),
         1 => drop(Site::parse(text).map(|site| site.nodes())),
         _ => drop((

@@ -5,14 +5,19 @@ use farshore_core::topology::Name;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
+#[command(group(clap::ArgGroup::new("through_ssh").args(["ssh", "hosts"])))]
 pub struct InviteMachineArgs {
     /// Name of the machine, and of its repository
-    pub name: Name,
+    #[arg(required_unless_present = "hosts")]
+    pub name: Option<Name>,
+    /// Invite through ssh each host in this file, or `-`, which has a line `[NAME] [USER@]HOST` for each
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "operator", "listen", "advertise", "ttl"])]
+    pub hosts: Option<PathBuf>,
     /// Set the machine up through your own ssh, instead of printing a code
     #[arg(long, value_name = "[USER@]HOST", conflicts_with_all = ["listen", "advertise", "ttl"])]
     pub ssh: Option<String>,
     /// Set it up for root through sudo, so that its backups can read every file
-    #[arg(long, requires = "ssh", conflicts_with = "operator")]
+    #[arg(long, requires = "through_ssh", conflicts_with = "operator")]
     pub sudo: bool,
     /// Make a second operator, who gets the CA key and can run `setup` and `invite`
     #[arg(long)]

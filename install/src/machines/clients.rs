@@ -17,8 +17,12 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::pki::{Authority, Validity};
 use farshore_sdk::provision::directory::UP_FILE;
 use futures_util::future::OptionFuture;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// The clients that `ssh` connects to at once. By default, a jump host's `sshd` drops logins beyond ten.
+pub const AT_ONCE: usize = 8;
 
 /// A machine that is about to become a client.
 pub struct Newcomer(Session);
@@ -47,6 +51,18 @@ impl Newcomer {
     pub async fn has_name(&mut self, name: &Name, authority: &Authority) -> bool {
         let read = Request::ReadCertificate { cluster: authority.cluster().to_string(), name: name.clone() };
         self.0.call::<String>(read).await.is_ok()
+    }
+
+    /// Whether its profile of this name reaches the cluster.
+    pub async fn is_connected(&mut self, name: &Name, authority: &Authority) -> bool {
+        self.0
+            .ask(Request::Connect { cluster: authority.cluster().to_string(), name: name.clone() })
+            .await
+            .is_ok()
+    }
+
+    pub async fn close(self) {
+        self.0.close().await;
     }
 
     /// Refuses a user who has another cluster, or a program that knows no operators.
@@ -83,14 +99,22 @@ fn account(uses_sudo: bool) -> Account {
 }
 
 /// Connects as the user who makes a client's backups.
-pub(super) async fn reach(
-    roster: &Roster,
-    name: &Name,
-    is_upgrade: bool,
-    global: &Global,
-) -> Result<Session, Exit> {
+async fn reach(roster: &Roster, name: &Name, is_upgrade: bool, global: &Global) -> Result<Session, Exit> {
     Session::open(&roster.clients[name], account(roster.sudo_clients.contains(name)), is_upgrade, global)
         .await
+}
+
+/// Makes one request of a client.
+pub(super) async fn ask_client<T: DeserializeOwned>(
+    roster: &Roster,
+    name: &Name,
+    request: Request,
+    global: &Global,
+) -> Result<T, Exit> {
+    let mut session = reach(roster, name, false, global).await?;
+    let answer = session.call(request).await;
+    session.close().await;
+    answer
 }
 
 /// Gives each client this program. Returns the names of those that have not got it.
@@ -150,13 +174,7 @@ pub(super) async fn redirect(
             name: name.clone(),
             endpoints: endpoints.clone(),
         };
-        let update = async {
-            let mut session = reach(roster, name, false, global).await?;
-            session.ask(request).await?;
-            session.close().await;
-            Ok::<_, Exit>(())
-        };
-        match update.await {
+        match ask_client(roster, name, request, global).await {
             Ok(()) => {
                 known.endpoints = endpoints;
                 updated.insert(name.clone(), known.clone());

@@ -86,7 +86,7 @@ pub(super) async fn run<'a>(
             break holders;
         }
         roster = holders.roster.clone();
-        survey = holders.into_survey().await;
+        survey = holders.survey;
         survey.refresh().await;
     };
     holders.share(dir).await?;
@@ -96,7 +96,7 @@ pub(super) async fn run<'a>(
          The old CA works until you finish the rotation; see docs/cluster/certificates.md.",
     );
     let mut missed = holders.missed.clone();
-    let mut survey = holders.into_survey().await;
+    let mut survey = holders.survey;
     // A node is lost if its port is closed too. Nothing tells that of a client.
     for node in &roster.nodes {
         if let Some(at) = missed.iter().position(|name| name == node.name.as_str())

@@ -1,9 +1,10 @@
 //! Takes certificates to the machines: those of the CA, and renewed ones for the machines' own keys.
 
+use super::clients::{AT_ONCE, ask_client};
 use super::remote::Request;
 use super::session::Session;
 use super::survey::Survey;
-use super::{clients, list, sync};
+use super::{list, sync};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::membership::enrolments::name_in;
@@ -15,9 +16,14 @@ use crate::ssh::NodeAddress;
 use farshore_core::topology::Name;
 use farshore_proto::pki::{Authority, Validity, pem_blocks, public_key_of};
 use farshore_proto::tls::{Credentials, Expiry};
+use farshore_sdk::__private::fleet::some_names;
 use farshore_sdk::files::read_pem;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::path::Path;
+
+/// The machines that a message of success names.
+const NAMED_MAX: usize = 20;
 
 fn keys(ca_pem: &str) -> BTreeSet<Vec<u8>> {
     pem_blocks(ca_pem).filter_map(|block| public_key_of(block).ok()).collect()
@@ -57,7 +63,8 @@ struct Holder {
 
 enum Place {
     Node(NodeAddress, Box<Installed>),
-    Client(Box<Session>),
+    /// Its connection is not kept, because there may be thousands.
+    Client,
 }
 
 /// The machines of a roster.
@@ -86,9 +93,12 @@ impl<'a> Holders<'a> {
         let mut reached = Vec::new();
         let mut missed = Vec::new();
         // Clients come first, because they must trust a CA before a node shows a certificate of it.
-        for name in roster.clients.keys() {
-            match reach_client(&roster, name, &cluster, survey.global).await {
-                Ok(holder) => reached.push(holder),
+        let read = |name| read_certificate(&roster, name, &cluster, survey.global);
+        let certificates: Vec<_> =
+            stream::iter(roster.clients.keys()).map(read).buffered(AT_ONCE).collect().await;
+        for (name, certificate) in roster.clients.keys().zip(certificates) {
+            match certificate {
+                Ok(cert_pem) => reached.push(Holder { name: name.clone(), cert_pem, place: Place::Client }),
                 Err(exit) => {
                     warn(survey.global, &exit.message);
                     missed.push(name.to_string());
@@ -116,7 +126,7 @@ impl<'a> Holders<'a> {
     pub fn check_current(&self, dir: &Path) -> Result<(), Exit> {
         self.reached.iter().try_for_each(|holder| match &holder.place {
             Place::Node(address, node) => check_current(dir, node, address),
-            Place::Client(_) => Ok(()),
+            Place::Client => Ok(()),
         })
     }
 
@@ -162,28 +172,30 @@ impl<'a> Holders<'a> {
         let ca_pem = authority.ca_cert_pem();
         // No node may show a certificate of a new CA before all others trust that.
         for validity in [None].into_iter().chain(validity.map(Some)) {
-            for Holder { name, cert_pem, place } in &mut self.reached {
+            let certificate = |Holder { name, cert_pem, place }: &Holder| {
                 let public = public_key_of(cert_pem).map_err(Exit::failure)?;
                 let renewed = validity.map(|validity| match place {
                     Place::Node(..) => authority.certify_node(public, validity),
-                    Place::Client(_) => authority.certify_client(name, public, validity),
+                    Place::Client => authority.certify_client(name, public, validity),
                 });
-                let cert_pem =
-                    renewed.transpose().map_err(Exit::failure)?.map_or(cert_pem.clone(), |(_, new)| new);
-                match place {
-                    Place::Node(address, node) => {
-                        let files = vec![("ca.pem".into(), ca_pem.into()), ("node.pem".into(), cert_pem)];
-                        self.survey
-                            .session(&address.login)?
-                            .ask(Request::Update { dir: node.dir.clone(), files })
-                            .await?;
-                    }
-                    Place::Client(session) => {
-                        let cluster = cluster.clone();
-                        let name = name.clone();
-                        let ca_pem = ca_pem.into();
-                        session.ask(Request::UpdateProfile { cluster, name, ca_pem, cert_pem }).await?;
-                    }
+                Ok::<_, Exit>(
+                    renewed.transpose().map_err(Exit::failure)?.map_or(cert_pem.clone(), |(_, new)| new),
+                )
+            };
+            let update = async |holder: &Holder| {
+                let request = update_of(&cluster, &holder.name, ca_pem, certificate(holder)?);
+                ask_client(&self.roster, &holder.name, request, self.survey.global).await
+            };
+            let clients = self.reached.iter().filter(|holder| matches!(holder.place, Place::Client));
+            stream::iter(clients).map(Ok).try_for_each_concurrent(AT_ONCE, |holder| update(holder)).await?;
+            for holder in &self.reached {
+                if let Place::Node(address, node) = &holder.place {
+                    let files =
+                        vec![("ca.pem".into(), ca_pem.into()), ("node.pem".into(), certificate(holder)?)];
+                    self.survey
+                        .session(&address.login)?
+                        .ask(Request::Update { dir: node.dir.clone(), files })
+                        .await?;
                 }
             }
         }
@@ -193,23 +205,17 @@ impl<'a> Holders<'a> {
     pub(super) async fn share(&mut self, dir: &Path) -> Result<(), Exit> {
         if !self.reached.is_empty() {
             sync::share(dir, &mut self.roster, &[], &mut self.survey).await?;
-            let names = Vec::from_iter(self.reached.iter().map(|holder| holder.name.as_str())).join(", ");
+            let names = some_names(
+                &Vec::from_iter(self.reached.iter().map(|holder| holder.name.as_str())),
+                NAMED_MAX,
+            );
             print_info(self.survey.global, &format!("Updated through SSH: {names}."));
         }
         Ok(())
     }
 
     pub async fn close(self) {
-        self.into_survey().await.close().await;
-    }
-
-    pub(super) async fn into_survey(self) -> Survey<'a> {
-        for holder in self.reached {
-            if let Place::Client(session) = holder.place {
-                session.close().await;
-            }
-        }
-        self.survey
+        self.survey.close().await;
     }
 }
 
@@ -225,31 +231,29 @@ pub(super) async fn update_clients(
     let mut missed = Vec::new();
     if keys(&ca_pem).len() > 1 {
         for name in roster.clients.keys() {
-            let Ok(Holder { name, cert_pem, place: Place::Client(mut session) }) =
-                reach_client(roster, name, &cluster, global).await
-            else {
-                missed.push(name.to_string());
-                continue;
-            };
-            session
-                .ask(Request::UpdateProfile {
-                    cluster: cluster.clone(),
-                    name,
-                    ca_pem: ca_pem.clone(),
-                    cert_pem,
-                })
-                .await?;
-            session.close().await;
+            match read_certificate(roster, name, &cluster, global).await {
+                Ok(cert_pem) => {
+                    ask_client(roster, name, update_of(&cluster, name, &ca_pem, cert_pem), global).await?
+                }
+                Err(_) => missed.push(name.to_string()),
+            }
         }
     }
     Ok(missed)
 }
 
-async fn reach_client(roster: &Roster, name: &Name, cluster: &str, global: &Global) -> Result<Holder, Exit> {
-    let mut session = clients::reach(roster, name, false, global).await?;
-    let cert_pem =
-        session.call(Request::ReadCertificate { cluster: cluster.into(), name: name.clone() }).await?;
-    Ok(Holder { name: name.clone(), cert_pem, place: Place::Client(session.into()) })
+fn update_of(cluster: &str, name: &Name, ca_pem: &str, cert_pem: String) -> Request {
+    Request::UpdateProfile { cluster: cluster.into(), name: name.clone(), ca_pem: ca_pem.into(), cert_pem }
+}
+
+async fn read_certificate(
+    roster: &Roster,
+    name: &Name,
+    cluster: &str,
+    global: &Global,
+) -> Result<String, Exit> {
+    ask_client(roster, name, Request::ReadCertificate { cluster: cluster.into(), name: name.clone() }, global)
+        .await
 }
 
 pub(super) fn is_signed_by(authority: &Authority, cert_pem: &str) -> bool {

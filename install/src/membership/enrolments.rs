@@ -55,26 +55,31 @@ impl Enrolment {
         Enrolment { login, ..self }
     }
 
-    /// Records it for a client that has just joined, and that `displaces` another machine or not. That has worked,
-    /// so a failure only warns.
-    pub async fn record(mut self, client: &Client, name: &Name, displaces: bool, global: &Global) {
-        let replace = async {
-            let old = read(client).await?.remove(name);
-            self.namesake = match old {
+    /// Records it for a client that has just joined, and that `displaces` another machine or not.
+    pub async fn record(self, client: &Client, name: &Name, displaces: bool, global: &Global) {
+        record_joined(client, vec![(name.clone(), self, displaces)], global).await;
+    }
+}
+
+/// Like [`Enrolment::record`] for several. Their joining has worked, so a failure only warns.
+pub async fn record_joined(client: &Client, joined: Vec<(Name, Enrolment, bool)>, global: &Global) {
+    let names = Vec::from_iter(joined.iter().map(|(name, ..)| name.as_str())).join(", ");
+    let replace = async {
+        let mut all = read(client).await?;
+        let with_namesake = |(name, new, displaces): (Name, Enrolment, bool)| {
+            let namesake = match all.remove(&name) {
                 Some(old) if displaces => Some(Enrolment { namesake: None, ..old }.into()),
                 None if displaces => {
-                    Some(Enrolment { signer: self.signer.clone(), ..Enrolment::default() }.into())
+                    Some(Enrolment { signer: new.signer.clone(), ..Enrolment::default() }.into())
                 }
                 old => old.and_then(|old| old.namesake),
             };
-            record(client, [(name.clone(), self)].into()).await
+            (name, Enrolment { namesake, ..new })
         };
-        if let Err(exit) = replace.await {
-            warn(
-                global,
-                &format!("the list of members does not show that {name} has joined: {}", exit.message),
-            );
-        }
+        record(client, joined.into_iter().map(with_namesake).collect()).await
+    };
+    if let Err(exit) = replace.await {
+        warn(global, &format!("the list of members does not show that {names} has joined: {}", exit.message));
     }
 }
 

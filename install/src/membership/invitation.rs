@@ -17,6 +17,7 @@ use farshore_proto::tls::Caller;
 use farshore_sdk::up::state::State;
 use farshore_sdk::{local_cluster, on_demand};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -150,38 +151,53 @@ pub fn validity(authority: &Authority, args: &InvitationArgs) -> Validity {
     authority.limit(Validity::days(SystemClock.now_ms(), args.days.unwrap_or(u64::MAX)))
 }
 
-/// Refuses to invite a revoked name. A client is identified by the name in its certificate, and
-/// certificates last for years, so a stolen one would get its access back.
+/// Refuses to invite a revoked name.
 pub async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
-    let operator = client.operator()?;
     // The name has a grant now, so an old certificate gains nothing from the invitation.
-    if operator.clients().await?.iter().any(|known| known.name == *name) {
+    if client.operator()?.clients().await?.iter().any(|known| known.name == *name) {
         return Ok(());
     }
-    let mut revoked = None;
-    let note = |record: AuditRecord| {
-        if is_revocation(&record.entry, name) {
-            revoked = Some(record.entry.time_ms);
+    Revoked::load(client).await?.refuse(name)
+}
+
+/// When each name last lost a grant. A client is identified by the name in its certificate, and certificates last
+/// for years, so a stolen one would get its access back with a new invitation.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Revoked(BTreeMap<Name, u64>);
+
+impl Revoked {
+    pub async fn load(client: &Client) -> Result<Self, Exit> {
+        let mut revoked = BTreeMap::new();
+        let note = |record: AuditRecord| {
+            revoked.extend(revoked_by(&record.entry).map(|name| (name.clone(), record.entry.time_ms)))
+        };
+        // A broken hash chain is for `cluster audit` to report.
+        if let Err(later @ AuditFault::Newer(..)) = client.operator()?.check_audit(None, note).await? {
+            return Err(Exit::failure(later));
         }
-    };
-    // A broken hash chain is for `cluster audit` to report.
-    if let Err(later @ AuditFault::Newer(..)) = operator.check_audit(None, note).await? {
-        return Err(Exit::failure(later));
+        Ok(Revoked(revoked))
     }
-    match revoked {
-        None => Ok(()),
-        Some(at) => Err(Exit::failure(format!(
-            "{name} was revoked on {}, and inviting it again would also admit its old certificate; \
-             invite another name, or restore its access with `farshore cluster grant`",
-            &rfc3339(at)[..10]
-        ))),
+
+    /// For a name that has no grant now.
+    pub fn refuse(&self, name: &Name) -> Result<(), Exit> {
+        match self.0.get(name) {
+            None => Ok(()),
+            Some(at) => Err(Exit::failure(format!(
+                "{name} was revoked on {}, and inviting it again would also admit its old certificate; \
+                 invite another name, or restore its access with `farshore cluster grant`",
+                &rfc3339(*at)[..10]
+            ))),
+        }
     }
 }
 
-/// Whether this audit entry revoked a grant of the client.
-fn is_revocation(entry: &AuditEntry, name: &Name) -> bool {
-    let its_own = matches!(&entry.act, Act::Revoke { client, .. } if client == name);
-    its_own && entry.outcome != ActOutcome::NotGranted
+/// The client whose grant this audit entry has revoked.
+fn revoked_by(entry: &AuditEntry) -> Option<&Name> {
+    match &entry.act {
+        Act::Revoke { client, .. } if entry.outcome != ActOutcome::NotGranted => Some(client),
+        _ => None,
+    }
 }
 
 /// The endpoints for a new client's profile, one a line.
@@ -219,7 +235,7 @@ mod tests {
         let counts = |client: &Name, repo: Option<&str>, outcome| {
             let act = Act::Revoke { client: client.clone(), repo: repo.map(|repo| repo.parse().unwrap()) };
             let actor = Actor::Client(other.clone());
-            is_revocation(&AuditEntry { seq: 1, time_ms: 1, index: 1, actor, act, outcome }, &name)
+            revoked_by(&AuditEntry { seq: 1, time_ms: 1, index: 1, actor, act, outcome }) == Some(&name)
         };
         let done = || ActOutcome::Changed { count: 1 };
         assert!(counts(&name, None, done()) && counts(&name, Some("docs"), done()));

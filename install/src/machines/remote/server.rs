@@ -118,7 +118,8 @@ impl Server<'_> {
                 joining::finish(&profile, &welcome, self.global).await?;
             }
             Request::ReadCertificate { cluster, name } => {
-                let of_operator = joining::operator_dir(parse_cluster(&cluster)?).map(|dir| dir.join("profile.toml"));
+                let of_operator =
+                    joining::operator_dir(parse_cluster(&cluster)?).map(|dir| dir.join("profile.toml"));
                 let of_operator = of_operator.ok().filter(|path| name_in(path).is_ok_and(|own| own == name));
                 return Ok(profile(&of_operator.unwrap_or(profile_path(&cluster, &name)?))?.cert.into());
             }
