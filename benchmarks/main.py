@@ -12,6 +12,7 @@ from . import (
     data,
     disaster,
     distant,
+    fleet,
     idle,
     isolation,
     line,
@@ -49,6 +50,7 @@ SECTIONS = {
     "year": year.report,
     "nights": nights.report,
     "patches": patches.report,
+    "fleet": fleet.report,
     "vm": vm.report,
 }
 

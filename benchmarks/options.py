@@ -10,7 +10,7 @@ NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.
 LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "terabyte"]
-LARGE_SECTIONS += ["chunks", "year", "nights", "patches", "vm", "slow-source"]
+LARGE_SECTIONS += ["chunks", "year", "nights", "patches", "fleet", "vm", "slow-source"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
@@ -25,6 +25,7 @@ class Options(argparse.Namespace):
     floor: Path
     stores: Path
     small_packs: Path
+    fleet: Path
     tree: Path | None
     sections: list[str]
     sets: list[str]
@@ -70,6 +71,7 @@ def add_programs(parser: argparse.ArgumentParser) -> None:
         ("floor", RELEASE / "examples/floor", "times the kernels alone; left out if missing"),
         ("stores", RELEASE / "examples/stores", "fills the stores of the disaster section"),
         ("small-packs", RELEASE / "examples/small_packs", "creates the repository of the terabyte section"),
+        ("fleet", RELEASE / "examples/fleet", "creates the machines of the fleet section"),
         *[(name, shutil.which(name), "default: from PATH; left out if missing") for name in PEERS],
     ]
     for name, default, text in programs:

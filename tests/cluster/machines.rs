@@ -1,35 +1,10 @@
-//! Other machines, reached through a stand-in for `ssh`. Real hosts are in `tests/systemd/machines.py`.
+//! Other machines, reached through a stand-in for `ssh`.
 
+use crate::harness::ssh::with_ssh;
 use crate::harness::{Dev, farshore, succeed, temp_dir, wait_for};
 use rustix::process::Signal;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
-
-/// Logs its arguments, greets as a login shell may, and runs the command in another home.
-const SSH: &str = r#"#!/bin/sh
-here=$(dirname "$0")
-echo "$*" >>"$here/log"
-case "$*" in -G*) exit ;; *gone*) exit 255 ;; *root*) echo 'Please login as the user "ubuntu"'; exit 142 ;; esac
-for command; do :; done
-printf 'Welcome!\nLast login: today'
-case "$*" in *127.0.0.2*) home=other ;; *) home=home ;; esac
-exec env -i HOME="$here/$home" PATH="$here:/usr/bin:/bin" sh -c "$command"
-"#;
-
-fn with_ssh(work: &Path, args: &[&str]) -> Command {
-    if !work.join("ssh").exists() {
-        ["home", "other"].iter().for_each(|name| fs::create_dir(work.join(name)).unwrap());
-        // A file that this process has had open for writing may be busy.
-        succeed(
-            Command::new("sh").args(["-c", r#"printf %s "$0" >ssh; chmod +x ssh"#, SSH]).current_dir(work),
-        );
-        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_farshore"), work.join("farshore")).unwrap();
-    }
-    let mut command = farshore();
-    command.args(args).env("PATH", format!("{}:/usr/bin:/bin", work.display()));
-    command
-}
 
 #[test]
 fn a_client_is_invited_listed_and_renewed_through_ssh() {

@@ -3,6 +3,7 @@
 mod damage;
 mod disaster;
 mod end_to_end;
+mod fleet;
 mod full;
 mod join;
 mod kill_nine;

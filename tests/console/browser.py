@@ -205,6 +205,33 @@ class Tour(Visitor):
         # A job without a backup would keep the verdict from being "safe".
         self.dev.run("agent", "forget", "laptop.photos")
 
+    def other_machine(self):
+        config = self.dev.home / "web.toml"
+        config.write_text(f'state = "{self.dev.home}/web"\nrepository = "web"\n[[job]]\nname = "web.etc"\nschedule = "daily"\n'
+                          f'paths = ["{self.source}/photos"]\n[job.hooks]\nbefore = "echo no such share; false"\n')
+        self.dev.run("-r", "web", "init")
+        self.dev.run("-r", "web", "backup", "--host", "web-host", self.source / "photos")
+        self.dev.run("schedule", "--config", config, "run", codes=(1,))
+        self.click("Overview")
+        self.sees("the before hook failed")
+        self.click("1 failed")
+        self.look("fleet")
+        self.click("web")
+        self.sees("no such share")
+        self.look("machine")
+        self.click("Restore everything…", "button")
+        self.sees("Restore everything of web")
+        self.page.get_by_label("Directory on this machine").fill(str(self.dev.home / "of-web"))
+        self.page.get_by_role("checkbox").check()
+        self.click("Restore everything", "button")
+        self.click("Go to the overview")
+        assert read_tree(self.dev.home / "of-web" / self.source.relative_to("/") / "photos") == read_tree(self.source / "photos")
+        self.click("Snapshots")
+        self.sees("web-host")
+        self.click("Back to my own", "button")
+        expect(self.page.locator("main")).not_to_contain_text("web-host")
+        self.dev.run("-r", "web", "agent", "forget", "web.etc")
+
     def unlock(self):
         with self.dev.console(without=["FARSHORE_PASSWORD"]) as url:
             self.page.goto(url)
@@ -374,7 +401,7 @@ def main():
         tour.url = url
         dev.run("init")
         page.goto(url)
-        short = [tour.fill, tour.old_version, tour.restore, tour.hostile_names]
+        short = [tour.fill, tour.old_version, tour.restore, tour.hostile_names, tour.other_machine]
         more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.jobs, tour.unlock]
         for step in [tour.empty_states, *short, *more, tour.outage, tour.disaster] if args.all else [*short, tour.outage]:
             step()

@@ -17,6 +17,7 @@ pub mod runner;
 pub mod s3;
 pub mod scratch;
 pub mod smtp;
+pub mod ssh;
 pub mod stores;
 mod temp;
 pub mod terminal;

@@ -1,0 +1,55 @@
+//! Counts the heap of everything but the tasks of named scopes, which are the clients here.
+#![allow(
+    unsafe_code,
+    reason = "an allocator is made of unsafe functions; this one only counts and passes on"
+)]
+
+use farshore_core::host::task::scope_name;
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+thread_local! {
+    /// The present and the greatest number of counted bytes. A simulation has one thread.
+    static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+}
+
+fn count(bytes: isize) {
+    let (now, most) = HELD.get();
+    HELD.set((now + bytes, most.max(now + bytes)));
+}
+
+/// One more byte says whether the block is counted.
+fn tagged(layout: Layout) -> Layout {
+    Layout::from_size_align(layout.size() + 1, layout.align()).unwrap()
+}
+
+// SAFETY: each block is the system allocator's, with the same alignment and one further byte at its end.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let block = unsafe { System.alloc(tagged(layout)) };
+        if !block.is_null() {
+            let is_counted = scope_name().is_none();
+            unsafe { block.add(layout.size()).write(is_counted.into()) };
+            count(isize::from(is_counted) * layout.size() as isize);
+        }
+        block
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        count(-isize::from(unsafe { block.add(layout.size()).read() }) * layout.size() as isize);
+        unsafe { System.dealloc(block, tagged(layout)) }
+    }
+}
+
+/// By how many bytes it grows at most during the call.
+pub fn growth(call: impl FnOnce()) -> usize {
+    let (before, _) = HELD.get();
+    HELD.set((before, before));
+    call();
+    (HELD.get().1 - before).unsigned_abs()
+}
