@@ -18,6 +18,11 @@ variable "nodes" {
   sensitive   = true
   description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
+variable "terabytes" {
+  type        = number
+  default     = 50
+  description = "What the whole cluster will back up, after deduplication and before parity. It sizes the catalogue's disk"
+}
 variable "machine" {
   type    = string
   default = "t3.small"
@@ -118,7 +123,7 @@ resource "aws_instance" "node" {
   }
   root_block_device {
     volume_type = "gp3"
-    volume_size = 30
+    volume_size = max(30, ceil(10 + 0.35 * var.terabytes))
     encrypted   = true
   }
   user_data = templatefile("${path.module}/../start.sh", {

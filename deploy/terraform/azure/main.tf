@@ -22,6 +22,11 @@ variable "nodes" {
   sensitive   = true
   description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
+variable "terabytes" {
+  type        = number
+  default     = 50
+  description = "What the whole cluster will back up, after deduplication and before parity. It sizes the catalogue's disk"
+}
 variable "machine" {
   type    = string
   default = "Standard_B2s"
@@ -139,7 +144,7 @@ resource "azurerm_linux_virtual_machine" "node" {
   os_disk {
     caching              = "ReadWrite"
     storage_account_type = "Premium_LRS"
-    disk_size_gb         = 30
+    disk_size_gb         = max(30, ceil(10 + 0.35 * var.terabytes))
   }
   source_image_reference {
     publisher = "Debian"

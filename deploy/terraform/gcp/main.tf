@@ -19,6 +19,11 @@ variable "nodes" {
   sensitive   = true
   description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
+variable "terabytes" {
+  type        = number
+  default     = 50
+  description = "What the whole cluster will back up, after deduplication and before parity. It sizes the catalogue's disk"
+}
 variable "machine" {
   type    = string
   default = "e2-small"
@@ -109,7 +114,7 @@ resource "google_compute_instance" "node" {
   boot_disk {
     initialize_params {
       image = "debian-cloud/debian-12"
-      size  = 30
+      size  = max(30, ceil(10 + 0.35 * var.terabytes))
       # The default, pd-standard, is too slow for the fsyncs of the Raft log.
       type = "pd-ssd"
     }
