@@ -59,7 +59,8 @@ def show_repository(channel, name):
     catalogue = catalogue_pb2_grpc.CatalogueStub(channel)
     repository = catalogue.GetRepository(catalogue_pb2.GetRepositoryRequest(name=name), timeout=ANSWER_S)
     survives = repository.policy
-    print(f"repository {name} {repository.id.hex()}: survives {survives.regions} regions and {survives.nodes} nodes")
+    losses = f"{survives.providers} providers, {survives.regions} regions and {survives.nodes} nodes"
+    print(f"repository {name} {repository.id.hex()}: survives {losses}")
     for snapshot in snapshots(catalogue, repository.id):
         # Host, paths and labels are in `sealed`, which only a key of the repository opens.
         print(f"  {snapshot.id.hex()}  {time(snapshot.committed_ms)}  {snapshot.kind:<12} {snapshot.label.bytes} bytes")
