@@ -243,7 +243,8 @@ def sequences(network, program, _):
     team.do(bob, "setup", codes=(1,))
 
     say("all nodes are replaced in one day")
-    assert "none of the nodes that stay: coded" in team.replace(ann, 3)
+    said = team.replace(ann, 3)
+    assert "to these clients: coded" in said.split(" is up.")[0] and "none of the nodes that stay: coded" in said
     assert team.named == {("web2", "admin")}
 
 

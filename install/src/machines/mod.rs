@@ -25,6 +25,7 @@ mod session;
 use crate::args::{Global, MachinesArgs, SetupArgs};
 use crate::exit::{self, Exit};
 use crate::input::{profile, prompt};
+use crate::membership::enrolments::predict_stranded;
 use crate::monitor::notify::Target;
 use crate::node::addresses::parse_node;
 use crate::node::roster::{self, Roster};
@@ -128,7 +129,15 @@ async fn converge(
     }
     let client = if roster.is_founded { Some(connect(dir, global).await?) } else { None };
     let plan = Plan::new(dir, &roster, given, &args.remove, survey, client.as_ref()).await?;
-    if !approve(&plan.describe(survey, client.as_ref()).await?, flags, global).await? {
+    let mut text = plan.describe(survey, client.as_ref()).await?;
+    if let Some(client) = &client
+        && !plan.removals.is_empty()
+    {
+        text.extend(
+            predict_stranded(client, dir, &roster, &plan.removals).await?.map(|line| format!("\n{line}")),
+        );
+    }
+    if !approve(&text, flags, global).await? {
         return Ok(stopped);
     }
     let is_clean = strays::take_back(dir, &mut roster, &plan.strays, client.as_ref(), survey).await?;

@@ -187,7 +187,7 @@ impl<'a> Holders<'a> {
                 ask_client(&self.roster, &holder.name, request, self.survey.global).await
             };
             let clients = self.reached.iter().filter(|holder| matches!(holder.place, Place::Client));
-            stream::iter(clients).map(Ok).try_for_each_concurrent(AT_ONCE, |holder| update(holder)).await?;
+            stream::iter(clients).map(Ok).try_for_each_concurrent(AT_ONCE, update).await?;
             for holder in &self.reached {
                 if let Place::Node(address, node) = &holder.place {
                     let files =

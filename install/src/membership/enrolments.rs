@@ -187,11 +187,30 @@ pub(crate) fn warn_of(all: &BTreeMap<Name, Enrolment>, staying: &[String], globa
     let stranded = all.iter().filter(|(_, one)| !one.endpoints.iter().any(|addr| staying.contains(addr)));
     let names = Vec::from_iter(stranded.map(|(name, _)| name.as_str())).join(", ");
     if !names.is_empty() {
-        let advice =
-            format!("Invite each again, or write into its profile: endpoints = {}", to_value(&staying));
+        let advice = format!(
+            "An operator runs `farshore setup`. Invite each other again, or write into its profile: endpoints = {}",
+            to_value(&staying)
+        );
         warn(global, &format!("these clients may know none of the nodes that stay: {names}. {advice}"));
     }
     !names.is_empty()
+}
+
+/// A line for a plan that names the clients which `leaving` would strand, because SSH cannot update them.
+pub(crate) async fn predict_stranded(
+    client: &Client,
+    dir: &Path,
+    roster: &Roster,
+    leaving: &[NodeRecord],
+) -> Result<Option<String>, Exit> {
+    let staying = staying(client, |node| leaving.iter().any(|old| old.id == node.id)).await?;
+    let mut all = of_others(client, &dir.join("profile.toml")).await?;
+    all.retain(|name, one| {
+        !roster.clients.contains_key(name) && !one.endpoints.iter().any(|addr| staying.contains(addr))
+    });
+    let names = Vec::from_iter(all.keys().map(Name::as_str)).join(", ");
+    Ok((!names.is_empty())
+        .then(|| format!("You will have to give the new addresses to these clients: {names}.")))
 }
 
 /// Names the clients that would be stranded without the nodes that leave.
