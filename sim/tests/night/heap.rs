@@ -14,13 +14,12 @@ struct Counting;
 static ALLOCATOR: Counting = Counting;
 
 thread_local! {
-    /// The present and the greatest number of counted bytes. A simulation has one thread.
-    static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+    /// A simulation has one thread.
+    static HELD: Cell<isize> = const { Cell::new(0) };
 }
 
 fn count(bytes: isize) {
-    let (now, most) = HELD.get();
-    HELD.set((now + bytes, most.max(now + bytes)));
+    HELD.set(HELD.get() + bytes);
 }
 
 /// One more byte says whether the block is counted.
@@ -46,10 +45,6 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// By how many bytes it grows at most during the call.
-pub fn growth(call: impl FnOnce()) -> usize {
-    let (before, _) = HELD.get();
-    HELD.set((before, before));
-    call();
-    (HELD.get().1 - before).unsigned_abs()
+pub fn held() -> isize {
+    HELD.get()
 }

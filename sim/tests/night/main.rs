@@ -19,10 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// What the night may take for each machine, on all nodes together and with their simulated disks.
-const BYTES_PER_MACHINE_MAX: usize = 100 << 10;
-/// What it may take besides, whatever the number of machines.
-const BYTES_MAX: usize = 96 << 20;
+/// Most that a leader may hold besides its disks, whatever the number of machines.
+const LEADER_BYTES_MAX: isize = 32 << 20;
 
 fn names(machine: usize) -> (Name, Name) {
     (format!("m{machine}").parse().unwrap(), format!("m{machine}.job").parse().unwrap())
@@ -42,10 +40,7 @@ async fn enrol(site: &Site, machines: usize) -> Vec<RepoId> {
     };
     let mut repos = Vec::new();
     for first in (0..machines).step_by(50) {
-        repos.extend(
-            futures_util::future::join_all((first..machines.min(first + 50)).map(|machine| one(machine)))
-                .await,
-        );
+        repos.extend(futures_util::future::join_all((first..machines.min(first + 50)).map(&one)).await);
     }
     repos
 }
@@ -73,9 +68,20 @@ async fn run_job(client: Client, machine: usize, repo: RepoId) -> farshore_clien
     fleet::report(&client, repo, &job, Default::default(), vec![0; 3 << 10]).await.map(|()| is_saved)
 }
 
+/// Kills the leader's machine, and returns it. What that frees was the memory of its process.
+async fn kill_leader(site: &mut Site) -> usize {
+    let leader = site.cluster.machine_of(site.until(|_| true).await.leader.unwrap()).unwrap();
+    let before = heap::held();
+    site.kill(&[leader]);
+    sleep(Duration::from_millis(1)).await;
+    let bytes = before - heap::held();
+    println!("the leader held {} KiB", bytes >> 10);
+    assert!((1..LEADER_BYTES_MAX).contains(&bytes), "{bytes} bytes");
+    leader
+}
+
 /// A tenth starts at midnight, and the others one a second. The leader's provider is lost when a third have started.
 async fn night(site: &mut Site, repos: &[RepoId]) -> Vec<bool> {
-    let leader = site.cluster.machine_of(site.settle().await.leader.unwrap()).unwrap();
     let mut runs = Vec::new();
     for (machine, repo) in repos.iter().copied().enumerate() {
         let profile = site.cluster.profile(names(machine).0.as_str()).unwrap();
@@ -87,7 +93,8 @@ async fn night(site: &mut Site, repos: &[RepoId]) -> Vec<bool> {
         });
         runs.push(run);
         if machine == repos.len() / 3 {
-            site.kill(&[leader / 2 * 2, leader / 2 * 2 + 1]);
+            let neighbour = kill_leader(site).await ^ 1;
+            site.kill(&[neighbour]);
         }
         if machine >= repos.len() / 10 {
             sleep(Duration::from_secs(1)).await;
@@ -100,18 +107,15 @@ async fn night(site: &mut Site, repos: &[RepoId]) -> Vec<bool> {
     saved
 }
 
-fn all_succeed_or_are_reported(machines: usize) {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    let mut site = runtime.block_on(Site::new(2, Timing::default()));
-    let repos = runtime.block_on(enrol(&site, machines));
-    let mut saved = Vec::new();
-    let bytes = heap::growth(|| saved = runtime.block_on(night(&mut site, &repos)));
-    let fleet = runtime.block_on(Fleet::load(site.agent.client())).unwrap();
+async fn all_succeed_or_are_reported(machines: usize) {
+    let mut site = Site::new(2, Timing::default()).await;
+    let repos = enrol(&site, machines).await;
+    let saved = night(&mut site, &repos).await;
+    let fleet = Fleet::load(site.agent.client()).await.unwrap();
     let findings = farshore_sdk::__private::fleet::findings(&fleet, &Default::default());
     for (machine, is_saved) in saved.iter().enumerate() {
-        let subject =
-            farshore_sdk::health::Subject::job(names(machine).1.as_str(), names(machine).0.as_str());
+        let (name, job) = names(machine);
+        let subject = farshore_sdk::health::Subject::job(job.as_str(), name.as_str());
         let has_backup =
             fleet.jobs.iter().any(|known| known.repo == repos[machine] && known.job.saved.is_some());
         assert!(
@@ -120,20 +124,19 @@ fn all_succeed_or_are_reported(machines: usize) {
         );
     }
     let succeeded = saved.iter().filter(|is_saved| **is_saved).count();
-    println!("{succeeded} of {machines} succeeded; the nodes' heap grew by {} MiB at most", bytes >> 20);
+    println!("{succeeded} of {machines} succeeded");
     assert!(fleet.machines.len() == machines && succeeded * 100 >= machines * 95, "{succeeded}");
-    assert!(bytes < BYTES_MAX + machines * BYTES_PER_MACHINE_MAX, "{bytes} bytes");
-    runtime.block_on(async { drop(site) });
+    kill_leader(&mut site).await;
 }
 
-#[test]
+#[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-fn a_hundred_machines_back_up_while_a_provider_is_lost() {
-    all_succeed_or_are_reported(100);
+async fn a_hundred_machines_back_up_while_a_provider_is_lost() {
+    all_succeed_or_are_reported(100).await;
 }
 
-#[test]
+#[tokio::test(start_paused = true)]
 #[ignore = "takes minutes: .ci/long slow"]
-fn ci_long_two_thousand_machines_back_up_while_a_provider_is_lost() {
-    all_succeed_or_are_reported(2_000);
+async fn ci_long_two_thousand_machines_back_up_while_a_provider_is_lost() {
+    all_succeed_or_are_reported(2_000).await;
 }
