@@ -15,7 +15,13 @@ pub(crate) async fn repositories(client: &Client) -> Result<Vec<String>, Exit> {
 }
 
 /// What a command that `verb`s only `own` leaves out. `None` if nothing, or if this client may not list that.
-pub(crate) async fn describe(client: &Client, own: &str, verb: &str, advice: &str) -> Option<String> {
+/// The `advice` gets the first of the others.
+pub(crate) async fn describe(
+    client: &Client,
+    own: &str,
+    verb: &str,
+    advice: impl Fn(&str) -> String,
+) -> Option<String> {
     let mut others = repositories(client).await.ok()?;
     others.retain(|name| name != own);
     let which = match others.len() {
@@ -24,15 +30,16 @@ pub(crate) async fn describe(client: &Client, own: &str, verb: &str, advice: &st
         many => format!("the {many} other repositories"),
     };
     Some(format!(
-        "This {verb} only the repository {own}, not {which}: {}. {advice}",
-        some_names(&others, SINGLE_MAX)
+        "This {verb} only the repository {own}, not {which}: {}. {}",
+        some_names(&others, SINGLE_MAX),
+        advice(&others[0])
     ))
 }
 
 /// Prints that.
 pub(crate) async fn note(client: &Client, own: &str, verb: &str, advice: &str, global: &Global) {
     if !global.json && !global.quiet {
-        describe(client, own, verb, advice).await.inspect(|text| print_info(global, text));
+        describe(client, own, verb, |_| advice.into()).await.inspect(|text| print_info(global, text));
     }
 }
 

@@ -129,7 +129,7 @@ pub mod __private {
     pub mod fleet {
         pub use crate::health::cause::Cause;
         pub use crate::health::fleet::{
-            NO_BACKUP, Route, findings, machine_subject, repo_of, route, without_backup,
+            NO_BACKUP, NO_JOB_LEFT, Route, findings, machine_subject, repo_of, route, without_backup,
         };
         pub use crate::health::groups::{SINGLE_MAX, grouped, some_names};
         use crate::health::report::Report;

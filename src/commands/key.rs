@@ -45,7 +45,11 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
         }
         KeyCommand::Passwd { new, .. } => {
             let code = Box::pin(change(&repository, new_secret(&new)?, new, global)).await?;
-            let advice = "They keep their OLD passphrase until you run this with that: farshore -r REPOSITORY key passwd --all";
+            let advice = |other: &str| {
+                format!(
+                    "For those that keep the OLD passphrase, give that to: farshore -r {other} key passwd --all"
+                )
+            };
             let left_out =
                 others::describe(repository.client(), repository.name().as_str(), "changes", advice).await;
             left_out.inspect(|text| warn(global, text));
@@ -100,7 +104,13 @@ async fn change_all(args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
     let mut names = others::repositories(client).await?;
     let sealed = client.find_repository(profile::repo_name(global)?).await?;
     let old = &secret::candidates(global)?;
-    let own = profile::unlock_with(old.clone(), |secret| client.unlock_with(sealed.clone(), secret)).await?;
+    let own = profile::unlock_with(old.clone(), |secret| client.unlock_with(sealed.clone(), secret)).await;
+    let own = own.map_err(|exit| match exit.code {
+        exit::WRONG_CREDENTIAL => {
+            Exit::code(exit.code, format!("{exit}; if an earlier run has changed this one, it has finished"))
+        }
+        _ => exit,
+    })?;
     names.retain(|name| name != own.name().as_str());
     let secret = match args.new_key_file.as_deref().filter(|path| path.exists()) {
         Some(path) => NewSecret { secret: secret::key_file(path)?, groups: None, passphrase: None },

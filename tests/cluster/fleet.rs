@@ -104,11 +104,15 @@ fn a_hardened_machine_cannot_forget_and_nothing_is_forgotten_without_a_word() {
         fleet.on(1, &["backup", "private"]).ends(0, "");
     }
     fleet.dev.ok(&["fleet", "set", "--only", "m2", "--keep-last", "9"]);
+    fleet.dev.ok(&["fleet", "set", "--lock", "1d"]);
     let harden = ["fleet", "set", "--hardened", "--keep-last", "2"];
     let said = fleet.operate(&harden).ends(1, "add --yes");
     assert!(said.contains("FORGETS 1 snapshot of m1") && said.contains("--override: m2"), "{said}");
     assert_eq!(fleet.dev.json(&["fleet"])["settings"]["role"], "backup");
     fleet.dev.ok(&[&harden[..], &["--yes"]].concat());
+    let unlock = ["fleet", "set", "--lock", "none", "--bypass-governance"];
+    assert!(fleet.operate(&unlock).ends(1, "add --yes").contains("FORGETS 1 snapshot of m1"));
+    fleet.dev.ok(&[&unlock[..], &["--yes"]].concat());
     wait_for("the cluster applies its retention", || fleet.snapshots("m1") == 2);
     assert_eq!(fleet.selected("differs"), ["m2"]);
 
@@ -121,6 +125,9 @@ fn a_hardened_machine_cannot_forget_and_nothing_is_forgotten_without_a_word() {
         fleet.on(machine, &["forget", "latest"]).ends(16, "");
     }
     assert_eq!(fleet.snapshots("m3"), 2);
+    fleet.dev.ok(&["cluster", "grant", "m3", "backup"]);
+    assert!(fleet.dev.ok(&["fleet", "set", "--hardened"]).contains("CAN STILL FORGET"));
+    assert_eq!(fleet.selected("differs"), ["m2", "m3"]);
     assert!(fleet.on(3, &["schedule", "--name=job", "--no-timer"]).out.contains("daily, within 4 h"));
     assert!(!fleet.on(3, &["schedule", "--name=job", "--no-timer", "--at=02:30"]).out.contains("within"));
 }

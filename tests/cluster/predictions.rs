@@ -89,7 +89,7 @@ fn predictions_match_a_real_outage() {
     dev.fails(&["cluster", "what-if"], 1, "no outage given");
 
     // `explain` on a healthy cluster.
-    for code in alerts::known().keys().map(String::as_str) {
+    for code in farshore_sdk::health::Code::of_cluster().map(|code| code.name()) {
         let why = ask(&dev, &["explain", code], "explain_code");
         assert!(
             why["meaning"].as_str().unwrap().len() > 40 && !why["numbers"].as_object().unwrap().is_empty()

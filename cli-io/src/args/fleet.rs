@@ -79,7 +79,7 @@ pub struct FleetSetArgs {
     /// Only say what would change
     #[arg(short = 'n', long)]
     pub dry_run: bool,
-    /// Do not ask, even if snapshots would be forgotten or a lock cannot be undone
+    /// Do not ask, even if snapshots are forgotten, a quota stops backups, or a lock cannot be undone
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]

@@ -3,7 +3,7 @@
 use super::MachineBackup;
 use crate::exit::Exit;
 use farshore_client::pattern::{Case, Pattern};
-use farshore_sdk::__private::fleet::{Cause, NO_BACKUP};
+use farshore_sdk::__private::fleet::{Cause, NO_BACKUP, NO_JOB_LEFT};
 use farshore_sdk::health::Code;
 
 const LABELS: &str = "ok, running, waiting, unscheduled, incomplete, failed, late, encrypted, collapsed, stalled, \
@@ -65,8 +65,10 @@ fn has_state(row: &MachineBackup, state: &str) -> bool {
 
 fn parse_state(word: &str) -> Result<String, Exit> {
     let state = word.to_lowercase().replace('-', "_");
-    let mut known =
-        LABELS.split(", ").chain([PROBLEM, DIFFERS, NO_BACKUP]).chain(Cause::all().map(Cause::word));
+    let mut known = LABELS
+        .split(", ")
+        .chain([PROBLEM, DIFFERS, NO_BACKUP, NO_JOB_LEFT])
+        .chain(Cause::all().map(Cause::word));
     if known.any(|known| known == state) || Code::named(&state).is_some() {
         return Ok(state);
     }

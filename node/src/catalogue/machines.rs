@@ -4,11 +4,11 @@ use super::error::CatalogueError;
 use super::grants::role_of_machine;
 use super::read::Read;
 use super::tables::{
-    Admissions, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
+    Admissions, Clients, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
 };
 use super::view::View;
 use farshore_core::__private::{FLEET_PREFIX, SUSPICION_HOLD_MS};
-use farshore_core::catalogue::{RepoRecord, Role};
+use farshore_core::catalogue::{Grants, RepoRecord, Role};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::retention::ENCRYPTED_TAG_HASH;
 use std::collections::BTreeMap;
@@ -17,6 +17,10 @@ impl View {
     /// `None` unless the repository is a machine's.
     pub(crate) fn role_of_machine(&self, repo: &RepoRecord) -> Result<Option<Role>, CatalogueError> {
         role_of_machine(self, repo)
+    }
+
+    pub(crate) fn grants_of_machine(&self, repo: &RepoRecord) -> Result<Grants, CatalogueError> {
+        Ok(self.get::<Clients>(&NameKey(repo.name.to_string()))?.unwrap_or_default())
     }
 
     /// `None` for a machine that was invited below feature level 15.

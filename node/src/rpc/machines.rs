@@ -4,7 +4,7 @@ use super::internal;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::gc::retention::expired;
 use bytes::Bytes;
-use farshore_core::catalogue::{Recoding, RepoRecord};
+use farshore_core::catalogue::{Reach, Recoding, RepoRecord, RepoSettings, Right};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -58,14 +58,19 @@ fn describe(view: &View, repo: &RepoRecord, now_ms: u64) -> Result<Option<wire::
     let mut row = wire::Machine::default();
     row.repo = Bytes::copy_from_slice(repo.id.as_bytes());
     row.name = repo.name.to_string();
-    row.role = role.to_string();
+    let grants = view.grants_of_machine(repo)?;
+    row.has_cluster_role = grants.allow(Right::Forget, Reach::Cluster);
+    row.role = if row.has_cluster_role { grants.cluster.unwrap_or(role) } else { role }.to_string();
     row.policy = view.is_policy_chosen(repo.id)?.then(|| repo.policy.into());
     row.retention = settings.retention;
     row.lock = settings.lock.map(Into::into);
     row.quota = usage.map(|usage| usage.quota.into());
     row.stored_bytes = usage.map(|usage| usage.bytes);
-    row.lacks_backup =
-        view.jobs_of(repo.id)?.is_empty() && view.last_good(repo.id, None, u64::MAX, |_| true)?.is_none();
+    if view.jobs_of(repo.id)?.is_empty() {
+        let last = view.last_good(repo.id, None, u64::MAX, |_| true)?;
+        row.lacks_backup = last.is_none();
+        row.unscheduled_ago_ms = last.map(|saved| now_ms.saturating_sub(saved.at_ms));
+    }
     row.encrypted_snapshot =
         view.recently_encrypted(repo.id, now_ms)?.map(|id| id.short()).unwrap_or_default();
     row.admitted_ago_ms = view.admitted_ms(repo.id)?.map(|at_ms| now_ms.saturating_sub(at_ms));
@@ -84,7 +89,9 @@ pub(super) async fn preview(
     }
     if let Some(text) = request.retention {
         let policy = text.parse().map_err(|why: BadPolicy| ApiError::Invalid(why.to_string()))?;
-        reply.forgotten_snapshots = expired(view, repo, &policy).map_err(internal)?.len() as u64;
+        // The repository's lock only delays it.
+        let unlocked = RepoSettings { lock: None, ..view.settings(repo).map_err(internal)? };
+        reply.forgotten_snapshots = expired(view, repo, &unlocked, &policy).map_err(internal)?.len() as u64;
     }
     Ok(reply)
 }

@@ -5,14 +5,22 @@ use super::codes::Code;
 use super::finding::{Finding, NO_JOB, Subject};
 use super::jobs;
 use super::machine::Machine;
+use crate::text::span;
 use farshore_client::__private::fleet::{self, Fleet, Reported};
 use farshore_client::transport::jobs::KnownJob;
+use farshore_core::units::DAY_MS;
 use std::collections::BTreeSet;
 
 /// The cause of a machine that has neither a job nor a backup.
 pub const NO_BACKUP: &str = "no_backup";
+/// The cause of one that has no job, and whose last backup is old.
+pub const NO_JOB_LEFT: &str = "no_job";
+/// A machine without a job promises nothing, but is overdue after this long. A weekly `farshore backup` is not.
+const UNSCHEDULED_MS: u64 = 8 * DAY_MS;
 /// For this long after its invitation, a machine without a backup is named but does not change the verdict.
 const FIRST_BACKUP_MS: u64 = 3_600_000;
+
+const SCHEDULE: &str = "on that machine, with sudo if it was invited so: farshore schedule PATH";
 
 /// How a finding reaches the operator of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,6 +63,7 @@ pub fn findings(fleet: &Fleet, local: &Machine) -> Vec<Finding> {
         all.extend(
             machine.lacks_backup.then(|| Finding { is_recent, ..without_backup(machine.name.as_str()) }),
         );
+        all.extend(of_unscheduled(machine.name.as_str(), machine.unscheduled_ago_ms));
         if !encrypted.contains(machine.name.as_str()) {
             all.extend(of_snapshot(machine));
         }
@@ -82,9 +91,19 @@ pub(super) fn short_name(finding: &Finding) -> &str {
 }
 
 pub fn without_backup(machine: &str) -> Finding {
-    let next = "on that machine, with sudo if it was invited so: farshore schedule PATH";
-    let finding = Finding::new(Code::JobNew, format!("machine {machine} has no backup and no job"), next);
+    let finding = Finding::new(Code::JobNew, format!("machine {machine} has no backup and no job"), SCHEDULE);
     finding.about(machine_subject(machine)).because(NO_BACKUP)
+}
+
+/// Otherwise a machine could end its backups unnoticed, by removing its job.
+fn of_unscheduled(machine: &str, ago_ms: Option<u64>) -> Option<Finding> {
+    let age = span(ago_ms.filter(|ago_ms| *ago_ms > UNSCHEDULED_MS)?);
+    let finding = Finding::new(
+        Code::RpoMissed,
+        format!("machine {machine} has no job, and no backup for {age}"),
+        SCHEDULE,
+    );
+    Some(finding.about(machine_subject(machine)).because(NO_JOB_LEFT))
 }
 
 /// A manual backup or an earlier release reports nothing, but its snapshot has the tag.
@@ -138,5 +157,29 @@ fn advice(code: Code, repo: &str) -> String {
             "check that machine for ransomware; see docs/one-machine/ransomware.md".into()
         }
         _ => format!("read what its machine says: farshore fleet runs {repo}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_proto::wire;
+
+    #[test]
+    fn a_machine_without_a_job_is_overdue_after_more_than_a_week() {
+        let found = |days| {
+            let mut row = wire::Machine::default();
+            row.repo = vec![1; 16].into();
+            row.name = "web".into();
+            row.role = "backup".into();
+            row.unscheduled_ago_ms = Some(days * DAY_MS);
+            let mut page = wire::ListMachinesReply::default();
+            page.machines = vec![row];
+            let mut fleet = Fleet::default();
+            fleet.add_page(&Default::default(), page).unwrap();
+            Vec::from_iter(findings(&fleet, &Machine::default()).into_iter().map(|found| found.text))
+        };
+        assert!(found(7).is_empty());
+        assert_eq!(found(9), ["machine web has no job, and no backup for 9 days"]);
     }
 }

@@ -3,7 +3,7 @@
 use super::cause::Cause;
 use super::codes::Code;
 use super::finding::Finding;
-use super::fleet::{NO_BACKUP, short_name};
+use super::fleet::{NO_BACKUP, NO_JOB_LEFT, short_name};
 use std::collections::BTreeMap;
 
 /// Up to this many findings of one cause are shown singly, and this many of a group are named.
@@ -39,6 +39,9 @@ fn summarize(group: &[&Finding]) -> Finding {
         (_, Some(cause)) => format!("{all} jobs failed because {}", cause.text()),
         (Code::JobFailed, _) => format!("{all} jobs failed"),
         (Code::JobIncomplete, _) => format!("{all} jobs made an incomplete backup"),
+        (Code::RpoMissed, _) if cause == NO_JOB_LEFT => {
+            format!("{all} machines have no job and no recent backup")
+        }
         (Code::RpoMissed, _) => format!("{all} jobs are overdue"),
         (Code::JobPaused, _) => format!("{all} jobs are paused"),
         (Code::JobNew, _) if cause == NO_BACKUP => format!("{all} machines have no backup and no job"),

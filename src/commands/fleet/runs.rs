@@ -1,7 +1,7 @@
 //! `farshore fleet runs`: what a machine has said of its jobs, opened with the operator's passphrase.
 
 use crate::args::Global;
-use crate::exit::Exit;
+use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::jobs::agent::publish::{Details, NO_DETAILS};
 use crate::jobs::agent::state::Run;
@@ -14,7 +14,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 pub(super) async fn run(machine: &Name, global: &Global) -> Result<(), Exit> {
-    let repository = profile::open(&Global { repo: Some(machine.to_string()), ..global.clone() }).await?;
+    let opened = profile::open(&Global { repo: Some(machine.to_string()), ..global.clone() }).await;
+    let repository = opened.map_err(|exit| match exit.code {
+        exit::NO_REPOSITORY => {
+            Exit::code(exit.code, format!("there is no machine {machine}; `farshore status` lists them"))
+        }
+        _ => exit,
+    })?;
     let all = Details::of_jobs(&repository).await?;
     if global.json {
         json::print(&Output(all.into_iter().map(|(job, details)| Job::new(&job, details)).collect()));

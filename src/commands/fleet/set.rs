@@ -21,6 +21,9 @@ use std::cell::Cell;
 /// The retention of `--hardened`, if neither the flags nor the fleet have one.
 const HARDENED_RETENTION: &str = "daily=30 monthly=12";
 
+const CLUSTER_ROLE: &str = "a role in the whole cluster, and CAN STILL FORGET, until you run `farshore cluster revoke \
+                            NAME` and `farshore cluster grant NAME append-only --repo NAME`";
+
 pub(super) async fn run(args: &FleetSetArgs, global: &Global) -> Result<(), Exit> {
     let mut change = Change::default();
     change.settings = settings(args)?;
@@ -72,6 +75,9 @@ fn settings(args: &FleetSetArgs) -> Result<Vec<Setting>, Exit> {
     let bad = |flag: &str, why: &dyn std::fmt::Display| Exit::failure(format!("--{flag}: {why}"));
     let size = |flag: &str, text: &str| match text.trim() {
         "none" => Ok(None),
+        text if text.parse::<u32>().is_ok_and(|bytes| bytes < 1 << 20) => {
+            Err(bad(flag, &"give a unit, as in 500G, or `none`"))
+        }
         text => text.parse::<Bytes>().map(|bytes| Some(bytes.0)).map_err(|why| bad(flag, &why)),
     };
     let mut all = Vec::new();
@@ -109,7 +115,7 @@ fn settings(args: &FleetSetArgs) -> Result<Vec<Setting>, Exit> {
     });
     if all.is_empty() {
         return Err(Exit::failure(
-            "nothing says what to change: give --hardened, --survive, --keep-daily or another flag",
+            "nothing says what to change: give --hardened, --survive, --keep-daily N with N above 0, --no-retention or another flag",
         ));
     }
     Ok(all)
@@ -148,26 +154,19 @@ fn describe(plan: &Plan, change: &Change, output: &Output) -> String {
                 names(&|step| step.recode_bytes > 0)
             )),
             Setting::Survive(_) => lines.push("  re-encodes nothing".into()),
-            Setting::Retention(Some(_)) if output.forgotten_snapshots > 0 => lines.push(format!(
-                "  FORGETS {} of {}, whatever their jobs would keep; they go to the trash",
-                count(output.forgotten_snapshots, "snapshot"),
-                names(&|step| step.forgotten_snapshots > 0)
-            )),
             Setting::Retention(Some(_)) => {
-                lines.push("  forgets nothing now; later it applies whatever the jobs would keep".into())
+                lines.push("  applies even to snapshots that a job's own rules would keep".into())
             }
-            Setting::Quota(Some(limit)) => {
-                let over = names(&|step| step.machine.stored_bytes.is_some_and(|bytes| bytes >= *limit));
-                lines.extend(
-                    (!over.is_empty())
-                        .then(|| format!("  STOPS the backups of those that store more: {over}")),
-                );
+            Setting::Quota(Some(_)) if plan.steps.iter().any(is_over_quota) => {
+                lines
+                    .push(format!("  STOPS the backups of those that store more: {}", names(&is_over_quota)));
             }
             _ => {}
         }
         for (why, text) in [
             (Kept::Differs, "a value of their own, unless you add --override"),
             (Kept::Compliance, "their compliance lock"),
+            (Kept::ClusterRole, CLUSTER_ROLE),
         ] {
             let kept = plan.kept.iter().filter(|(_, own, because)| own.key() == new.key() && *because == why);
             let kept = Vec::from_iter(kept.map(|(name, ..)| name.as_str()));
@@ -176,7 +175,23 @@ fn describe(plan: &Plan, change: &Change, output: &Output) -> String {
             );
         }
     }
+    match output.forgotten_snapshots {
+        0 if change.settings.iter().any(|new| matches!(new, Setting::Retention(Some(_)))) => {
+            lines.push("It forgets none of today's snapshots.".into());
+        }
+        0 => {}
+        snapshots => lines.push(format!(
+            "It FORGETS {} of {}. They go to the trash as soon as no lock holds them.",
+            count(snapshots, "snapshot"),
+            names(&|step| step.forgotten_snapshots > 0)
+        )),
+    }
     lines.join("\n")
+}
+
+fn is_over_quota(step: &Step) -> bool {
+    let is_reached = |new: &Setting| matches!(new, Setting::Quota(Some(limit)) if step.machine.stored_bytes >= Some(*limit));
+    step.settings.iter().any(is_reached)
 }
 
 /// A script must say `--yes` to what cannot be undone.
@@ -184,6 +199,7 @@ async fn confirm(plan: &Plan, output: &Output, args: &FleetSetArgs) -> Result<()
     let is_final = match (output.forgotten_snapshots, args.lock_mode) {
         (1.., _) => Some(format!("this would forget {}", count(output.forgotten_snapshots, "snapshot"))),
         (_, LockModeArg::Compliance) => Some("nobody can shorten or lift a compliance lock".into()),
+        _ if plan.steps.iter().any(is_over_quota) => Some("this would stop some backups".into()),
         _ => None,
     };
     if args.yes || plan.steps.is_empty() && !plan.changes_fleet() {
@@ -210,7 +226,7 @@ pub(super) struct Output {
     kept: Vec<String>,
     /// Bytes that are re-encoded, before erasure coding.
     recode_bytes: u64,
-    /// Snapshots that the new retention moves to the trash.
+    /// Snapshots that retention moves to the trash, now or once no lock holds them.
     forgotten_snapshots: u64,
 }
 

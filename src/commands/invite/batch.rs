@@ -113,7 +113,7 @@ impl Batch<'_> {
             let enrolled = self.inviter.enrol(newcomer, &repository, &self.authority).await;
             (repository.name().clone(), enrolled, displaces)
         };
-        let mut enrolled = stream::iter(ready).map(|prepared| enrol(prepared)).buffer_unordered(AT_ONCE);
+        let mut enrolled = stream::iter(ready).map(enrol).buffer_unordered(AT_ONCE);
         let mut joined = Vec::new();
         while let Some((name, enrolment, displaces)) = enrolled.next().await {
             match enrolment {

@@ -93,6 +93,12 @@ impl<'a> Inviter<'a> {
                 ))),
             };
         }
+        if known.is_some_and(|known| known.grants.cluster == Some(Role::Admin)) {
+            let advice = "choose another, or add --operator if that is meant";
+            return Err(Exit::failure(format!(
+                "the name {name} would give access to other backups, as an operator's; {advice}"
+            )));
+        }
         let has_more = known.is_some_and(|known| {
             known.grants.cluster.is_some() || known.names.values().any(|repo| repo != name.as_str())
         });

@@ -53,7 +53,7 @@ pub struct Step {
     pub settings: Vec<Setting>,
     /// Before erasure coding.
     pub recode_bytes: u64,
-    /// The snapshots that the new retention would move to the trash.
+    /// The snapshots that retention would move to the trash, now or once the lock lets them go.
     pub forgotten_snapshots: u64,
 }
 
@@ -65,6 +65,8 @@ pub enum Kept {
     Differs,
     /// Nobody can weaken its compliance lock.
     Compliance,
+    /// Its role in the whole cluster outweighs that in its repository.
+    ClusterRole,
 }
 
 /// A durability policy, and its scheme on today's nodes.
@@ -140,7 +142,9 @@ impl Change {
         new: &Setting,
         before: &Settings,
     ) -> Result<Option<Kept>> {
-        if !before.has(old) && !self.overrides && self.only.is_empty() {
+        if machine.has_cluster_role && matches!(new, Setting::Role(_)) {
+            return Ok(Some(Kept::ClusterRole));
+        } else if !before.has(old) && !self.overrides && self.only.is_empty() {
             return Ok(Some(Kept::Differs));
         }
         let (Setting::Lock(Some(old)), Setting::Lock(new)) = (old, new) else { return Ok(None) };
@@ -187,11 +191,19 @@ impl Plan {
                 .await
                 .inspect(|()| on_step())
         };
-        stream::iter(steps).map(Ok).try_for_each_concurrent(AT_ONCE, |step| take(step)).await
+        stream::iter(steps).map(Ok).try_for_each_concurrent(AT_ONCE, take).await
     }
 }
 
 impl Step {
+    /// A shorter lock lets go of snapshots that the present retention has only been waiting for.
+    fn may_forget(&self) -> bool {
+        self.settings.iter().any(|new| match (self.machine.settings.like(new), new) {
+            (Setting::Lock(Some(old)), Setting::Lock(new)) => new.is_none_or(|new| new.for_ms < old.for_ms),
+            _ => matches!(new, Setting::Retention(_)),
+        })
+    }
+
     async fn preview(&mut self, client: &Client, target: Option<Target>) -> Result<()> {
         let mut request = wire::PreviewSettingsRequest::default();
         for setting in &self.settings {
@@ -200,7 +212,12 @@ impl Step {
                     request.policy = Some(policy.into());
                     request.scheme = Some(scheme.into());
                 }
-                (Setting::Retention(text), _) => request.retention.clone_from(text),
+                (Setting::Retention(_) | Setting::Lock(_), _) if self.may_forget() => {
+                    let all = self.machine.settings.clone().with(self.settings.clone());
+                    if let Setting::Retention(text) = all.like(&Setting::Retention(None)) {
+                        request.retention.clone_from(text);
+                    }
+                }
                 _ => {}
             }
         }

@@ -46,6 +46,10 @@ pub struct Machine {
     /// The short id of a recent snapshot that looks encrypted.
     pub encrypted_snapshot: Option<String>,
     pub admitted_ago_ms: Option<u64>,
+    /// The age of its last good snapshot, if it has no job.
+    pub unscheduled_ago_ms: Option<u64>,
+    /// Whether its role is one in the whole cluster, which lets it forget.
+    has_cluster_role: bool,
     /// The part of its quota that is no setting of the fleet.
     sessions: Option<u32>,
 }
@@ -131,6 +135,8 @@ impl Machine {
             lacks_backup: row.lacks_backup,
             encrypted_snapshot: Some(row.encrypted_snapshot).filter(|id| !id.is_empty()),
             admitted_ago_ms: row.admitted_ago_ms,
+            unscheduled_ago_ms: row.unscheduled_ago_ms,
+            has_cluster_role: row.has_cluster_role,
             sessions: quota.sessions,
         })
     }

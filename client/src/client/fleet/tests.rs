@@ -14,6 +14,8 @@ fn fleet(own: &[(&str, Setting)]) -> Fleet {
             lacks_backup: false,
             encrypted_snapshot: None,
             admitted_ago_ms: None,
+            unscheduled_ago_ms: None,
+            has_cluster_role: false,
             sessions: None,
         };
         (name.to_string(), machine)

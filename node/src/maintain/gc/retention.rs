@@ -47,7 +47,7 @@ impl RetentionEnforcer {
         }
         match policy.parse() {
             Ok(policy) => {
-                let mut due = expired(&view, repo, &policy)?;
+                let mut due = expired(&view, repo, &settings, &policy)?;
                 let kept = snapshots_to_keep(ctx, repo, &due).await?;
                 due.retain(|id| !kept.contains_key(id));
                 forget(ctx, repo, &due).await?;
@@ -65,9 +65,14 @@ impl RetentionEnforcer {
 }
 
 /// The snapshots that a policy does not keep.
-pub(crate) fn expired(view: &View, repo: RepoId, policy: &Policy) -> Result<Vec<SnapshotId>, CatalogueError> {
+pub(crate) fn expired(
+    view: &View,
+    repo: RepoId,
+    settings: &RepoSettings,
+    policy: &Policy,
+) -> Result<Vec<SnapshotId>, CatalogueError> {
     let now_ms = view.witnessed_ms()?;
-    let mut candidates = candidates(view, repo, &view.settings(repo)?)?;
+    let mut candidates = candidates(view, repo, settings)?;
     if now_ms < view.time_ms() {
         // A snapshot whose date may be wrong must not push others out.
         candidates.retain(|candidate| candidate.committed_ms <= now_ms);
