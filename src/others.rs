@@ -2,8 +2,8 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
-use crate::output::terminal::print_info;
-use farshore_client::Client;
+use crate::output::terminal::{print_info, warn};
+use farshore_client::{Client, Repository};
 use farshore_sdk::__private::fleet::{SINGLE_MAX, some_names};
 
 /// The names of all repositories, in order.
@@ -47,4 +47,14 @@ pub(crate) async fn note(client: &Client, own: &str, verb: &str, advice: &str, g
 pub(crate) async fn note_change(client: &Client, own: &str, flags: &str, global: &Global) {
     note(client, own, "changes", &format!("For all invited machines: farshore fleet set {flags}"), global)
         .await;
+}
+
+/// The same for a command that has no form for all. Its standard output may be saved, as a recovery key is.
+pub(crate) async fn note_each(repository: &Repository, verb: &str, global: &Global) {
+    if !global.json && !global.quiet {
+        let advice = |other: &str| format!("For another, add -r {other}");
+        describe(repository.client(), repository.name().as_str(), verb, advice)
+            .await
+            .inspect(|text| warn(global, text));
+    }
 }

@@ -37,6 +37,9 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
         return Box::pin(change_all(new, global)).await;
     }
     let repository = profile::open(global).await?;
+    if matches!(&command, KeyCommand::Rotate | KeyCommand::Add(_)) {
+        others::note_each(&repository, "changes", global).await;
+    }
     match command {
         KeyCommand::List => list(&repository, global).await,
         KeyCommand::Add(args) => {

@@ -10,6 +10,7 @@ use crate::input::filter::parse_filter;
 use crate::input::profile::{self, connect};
 use crate::input::signals::run_with_progress;
 use crate::monitor::drill::{Loss, Request, SAMPLE_DEFAULT};
+use crate::others;
 use crate::output::progress::{Meter, Work};
 use crate::output::{json, terminal};
 use farshore_client::drill::Options;
@@ -43,6 +44,7 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     let options = Options { root, sample: None, dir: args.target, name: args.name };
     let request = Request { began, loss, snapshot, sample, options };
     let mut drill = run_with_progress(&meter, request.run(&repository, &meter)).await?;
+    others::note_each(&repository, "tests", global).await;
     drill.missing = meter.failed_paths();
     if let Some(file) = &args.report {
         std::fs::write(file, page::render(&drill))
