@@ -166,10 +166,9 @@ async fn reconcile_dir(
             report.strangers += 1;
             continue;
         };
-        let len = match len {
-            Some(len) => len,
-            None => host.disk.len(&super::file_name(id)).await?.unwrap_or(0),
-        };
+        let len = if len.is_some() { len } else { host.disk.len(&super::file_name(id)).await? };
+        // A name without a file, such as a dangling link, must not keep the whole store away.
+        let Some(len) = len else { continue };
         match entries.remove(&id) {
             Some(entry) if entry.file_len == len && entry.payload_len > 0 => report.count(id, &entry),
             // Truncated, grown, previously unreadable, or replaced just before a crash: re-read the

@@ -91,7 +91,9 @@ impl Files {
         if *newest < covered.number {
             *newest = covered.number;
             self.durable_names.retain(|name, _| dir_of(name) != dir);
-            self.durable_names.extend(covered.names);
+            // An accident may have deleted a file since the sync began.
+            self.durable_names
+                .extend(covered.names.into_iter().filter(|(_, id)| self.inodes.contains_key(id)));
         }
     }
     /// Frees inodes that are unlinked and not open. Returns the total size of the rest.
