@@ -47,6 +47,8 @@ pub mod host;
 #[doc(hidden)]
 pub mod transfer;
 
+mod waits;
+
 mod os;
 
 pub mod units;
@@ -74,6 +76,12 @@ pub mod __private {
     pub use crate::retention::lineage::{Lineage, Succession, has_collapsed, has_failed, owners};
     pub use crate::retention::result::UNCONFIRMED_TAG;
     pub use crate::retention_planner::{Hold, Member, Plan, Planner};
+    pub use crate::scatter::layout::{Handicap, Layout};
+
+    /// What this process is waiting for.
+    pub mod waits {
+        pub use crate::waits::*;
+    }
 
     /// Support for the tests of all crates.
     #[cfg(any(test, feature = "testing"))]

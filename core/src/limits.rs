@@ -140,9 +140,9 @@ pub const GARBAGE_CHUNKS_MAX: usize = 2_048;
 /// Compacted packs that one garbage collection round writes. A round whose scan was slow may write
 /// more.
 pub const COMPACTIONS_PER_ROUND: usize = 4;
-/// The leader writes one compacted pack at a time per this many storage nodes.
-pub const NODES_PER_COMPACTION: usize = 8;
-/// Most compacted packs that the leader writes at a time. Each is in memory with its shards.
+/// A cluster writes one compacted pack at a time per this many storage nodes.
+pub const NODES_PER_COMPACTION: usize = 3;
+/// Most compacted packs that one node writes at a time. Each is in memory with its shards.
 pub const COMPACTIONS_IN_FLIGHT_MAX: usize = 4;
 /// A pack is worth compacting when less than this percentage of its chunks is live.
 pub const SPARSE_PERCENT_DEFAULT: u64 = 60;

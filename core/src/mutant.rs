@@ -238,6 +238,8 @@ defects! {
         "A write that a store has refused is tried again without a pause.";
     BaseNotLive, "base-not-live", "durable",
         "The chunk that a patch changes is left out of the snapshot's live set.";
+    CompactUnpaid, "compact-unpaid", "budgeted",
+        "Compaction starts without asking the budgets.";
 }
 
 impl Defect {

@@ -4,6 +4,7 @@
 //! with [`floor_holds`]. Shards left on abandoned nodes are not deleted here: each node sweeps its
 //! own orphans.
 
+pub(crate) mod layout;
 mod narrow;
 
 #[doc(hidden)]

@@ -1,5 +1,6 @@
 //! Decides when a read is hedged. A remote store reports its progress, and is compared with the other stores,
-//! since a hedge only adds load to a full line. A read from a node's disk has a deadline instead.
+//! since a hedge only adds load to a full line. A read from a node's disk has a deadline instead, which comes
+//! sooner once most other shards of its pack have arrived.
 
 use crate::health::{NodeHealth, ReadPenalty, ReadSpeed};
 use crate::id::NodeId;
@@ -8,7 +9,7 @@ use crate::limits::{
 };
 use crate::peer::{ShardError, ShardIo};
 use crate::transfer::Tracker;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +17,9 @@ use tokio::time::{Instant, sleep};
 const STEP_MIN: Duration = Duration::from_millis(1);
 /// A store is slow if the others are this many times faster.
 const SLOWER: u32 = 4;
-/// Half of that suffices while a read has less than one such part of its bytes, if little else is wasted.
+/// A read from a disk is slow if it takes this many times as long as most others of its pack.
+const SLOWER_THAN_SIBLINGS: u32 = 2;
+/// Half of [`SLOWER`] suffices while a read has less than one such part of its bytes, if little else is wasted.
 const EARLY_PARTS: u64 = 10;
 /// How long a read is observed before it is compared.
 const OBSERVED_MIN: Duration = Duration::from_millis(1_500);
@@ -33,6 +36,9 @@ pub(super) enum Lag {
     SlowStore,
 }
 
+/// How long the large reads of one gather have taken.
+pub(super) type Siblings = Arc<Mutex<Vec<Duration>>>;
+
 /// Observes one read.
 pub(super) struct Watch<'a> {
     health: &'a NodeHealth,
@@ -44,6 +50,7 @@ pub(super) struct Watch<'a> {
     is_cheap: bool,
     began: Instant,
     tracker: Arc<Tracker>,
+    siblings: Siblings,
 }
 
 /// The progress of a read since it left its queue. Each sample is a time and the bytes by then.
@@ -73,7 +80,14 @@ impl Samples {
 
 impl<'a> Watch<'a> {
     /// `total` is the bytes that are wanted of the whole stripe.
-    pub fn new(health: &'a NodeHealth, node: NodeId, bytes: u64, k: usize, total: u64) -> Self {
+    pub fn new(
+        health: &'a NodeHealth,
+        node: NodeId,
+        bytes: u64,
+        k: usize,
+        total: u64,
+        siblings: Siblings,
+    ) -> Self {
         let tracker = Tracker::new(Tracker::current().is_foreground());
         Watch {
             health,
@@ -83,6 +97,7 @@ impl<'a> Watch<'a> {
             is_cheap: total + bytes / 2 >= bytes * k as u64,
             began: Instant::now(),
             tracker,
+            siblings,
         }
     }
 
@@ -91,6 +106,9 @@ impl<'a> Watch<'a> {
         let pieces = self.tracker.follow(read).await?;
         let took = self.began.elapsed();
         self.health.record_read(self.bytes, took);
+        if self.bytes >= THROUGHPUT_SAMPLE_BYTES_MIN {
+            self.siblings.lock().expect("lock poisoned").push(took);
+        }
         // A longer one has been sampled. A local disk is no measure for a remote store.
         if self.tracker.is_remote() && took < 2 * OBSERVED_MIN {
             let rate = (self.bytes >= THROUGHPUT_SAMPLE_BYTES_MIN).then(|| rate(self.bytes, took));
@@ -105,6 +123,8 @@ impl<'a> Watch<'a> {
         // The estimates may change while waiting.
         while !self.tracker.is_remote() {
             let (due, lag) = self.deadline(io.last_heard(self.node));
+            let overtaken = self.overtaken_at().filter(|at| *at < due);
+            let (due, lag) = overtaken.map_or((due, lag), |at| (at, Lag::SlowStore));
             let Some(left) = (due + extra_delay).checked_duration_since(Instant::now()) else { return lag };
             sleep(left.clamp(STEP_MIN, Duration::from_millis(HEDGE_MS))).await;
         }
@@ -160,6 +180,14 @@ impl<'a> Watch<'a> {
         };
         let has_stalled = samples.last_change.0.elapsed() >= Duration::from_millis(SHARD_STALL_MS);
         is_slow.then_some(Lag::SlowStore).or(has_stalled.then_some(Lag::Silent))
+    }
+
+    /// When the read counts as slow beside the others of its pack, if most of those have ended.
+    fn overtaken_at(&self) -> Option<Instant> {
+        let ended = self.siblings.lock().expect("lock poisoned");
+        let are_most = 2 * ended.len() as u64 * self.bytes > self.hedge_bytes;
+        let longest = ended.iter().max().filter(|_| self.is_cheap && are_most)?;
+        Some(self.began + 2 * Duration::from_millis(HEDGE_MS) + *longest * SLOWER_THAN_SIBLINGS)
     }
 
     /// `heard` is when the node last sent anything, if that is known.

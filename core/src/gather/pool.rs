@@ -5,7 +5,7 @@
 //! only their bad blocks are erasures.
 
 use super::extents::{Extents, merge, split_at_blocks, subtract};
-use super::hedge::{Lag, Watch};
+use super::hedge::{Lag, Siblings, Watch};
 use super::{GatherError, Prefer};
 use crate::catalogue::StripeRecord;
 use crate::erasure::Codec;
@@ -16,6 +16,7 @@ use crate::limits::{
 };
 use crate::peer::{ShardError, ShardIo};
 use crate::shard::{ShardRange, block_span};
+use crate::waits::Wait;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
@@ -72,6 +73,7 @@ pub struct Pool<'a> {
     reads: BTreeMap<u64, (u8, [AbortHandle; 2])>,
     reads_made: u64,
     wanted_bytes: u64,
+    siblings: Siblings,
 }
 
 impl<'a> Pool<'a> {
@@ -117,6 +119,7 @@ impl<'a> Pool<'a> {
             reads: BTreeMap::new(),
             reads_made: 0,
             wanted_bytes: 0,
+            siblings: Siblings::default(),
         }
     }
 
@@ -183,6 +186,7 @@ impl<'a> Pool<'a> {
         let wanted: Wanted = wanted.into_iter().map(|(index, ranges)| (index, merge(ranges))).collect();
         self.wanted_bytes = wanted.values().flatten().map(|range| range.len).sum();
         let mut stuck = None;
+        let _wait = Wait::for_stores();
         loop {
             let open = self.open(&wanted);
             if open.is_empty() {
@@ -294,7 +298,14 @@ impl<'a> Pool<'a> {
             self.reads_made += 1;
             let io = self.io;
             let bytes = ranges.iter().map(|range| range.len).sum();
-            let watch = Arc::new(Watch::new(self.health, node, bytes, self.codec.k(), self.wanted_bytes));
+            let watch = Arc::new(Watch::new(
+                self.health,
+                node,
+                bytes,
+                self.codec.k(),
+                self.wanted_bytes,
+                self.siblings.clone(),
+            ));
             let watched = watch.clone();
             let read = self.start(Box::pin(async move {
                 let result = watched.run(io.get(node, shard, &ranges)).await;

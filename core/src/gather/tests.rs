@@ -255,6 +255,19 @@ async fn a_slow_node_costs_one_wait_and_not_one_for_each_pack() {
     assert!(waited().await >= HEDGE_MS, "it is given another chance now and then");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_trickles_is_overtaken_by_its_siblings_and_then_avoided() {
+    let s = setup(8 << 20);
+    let whole = [PackRange { offset: 0, len: 8 << 20 }];
+    (1..6).for_each(|i| s.io.set(holder(i), Fault::Trickle(Duration::from_secs(1))));
+    s.io.set(holder(0), Fault::Trickle(Duration::from_secs(50)));
+    let start = Instant::now();
+    for _ in 0..20 {
+        assert_eq!(s.ranges(&whole).await.unwrap().bytes[0], s.pack);
+    }
+    assert!(start.elapsed() < Duration::from_secs(25) && s.io.calls(holder(0)) == 1, "{:?}", start.elapsed());
+}
+
 /// During a region outage, a slow read must not be hedged when too few shards remain to decode.
 #[tokio::test(start_paused = true)]
 async fn an_indispensable_slow_node_is_waited_for() {

@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+/// A node's own checks renew or end this. It expires for a process that runs no node.
+const GIVEN_UP_FOR: Duration = Duration::from_secs(60);
+
 /// The direction of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -60,6 +63,9 @@ struct Store {
     name: String,
     connections: usize,
     progress_at: Option<Instant>,
+    answered_at: Option<Instant>,
+    /// When it was last given up, unless it has answered since.
+    given_up_at: Option<Instant>,
     running: usize,
     /// Its large transfers in each direction.
     large: [usize; 2],
@@ -139,6 +145,23 @@ impl Admission {
 
     pub fn progress_at(&self, store: usize) -> Option<Instant> {
         self.stores[store].progress_at
+    }
+
+    pub fn note_answer(&mut self, store: usize) {
+        self.stores[store].answered_at = Some(Instant::now());
+        self.stores[store].given_up_at = None;
+    }
+
+    pub fn heard_at(&self, store: usize) -> Option<Instant> {
+        self.stores[store].answered_at.max(self.stores[store].progress_at)
+    }
+
+    pub fn give_up(&mut self, store: usize) {
+        self.stores[store].given_up_at = Some(Instant::now());
+    }
+
+    pub fn is_given_up(&self, store: usize) -> bool {
+        self.stores[store].given_up_at.is_some_and(|at| at.elapsed() < GIVEN_UP_FOR)
     }
 
     pub fn has_large(&self) -> bool {

@@ -121,9 +121,28 @@ impl Queue {
     pub fn may_be_late(&self) -> bool {
         let State { admission, outage, .. } = &*self.scheduler.state();
         let is_recent = |at: Instant| at.elapsed() < Duration::from_millis(BUCKET_REQUEST_MS);
-        admission.progress_at(self.store).is_some_and(is_recent)
-            || admission.has_large()
-            || outage.is_awaited()
+        let is_active = admission.progress_at(self.store).is_some_and(is_recent) || admission.has_large();
+        (is_active && !admission.is_given_up(self.store)) || outage.is_awaited()
+    }
+
+    /// When the store last took or sent bytes, or answered.
+    pub fn heard_at(&self) -> Option<Instant> {
+        self.scheduler.state().admission.heard_at(self.store)
+    }
+
+    /// Records that the store has answered a request, if only with an error.
+    pub fn note_answer(&self) {
+        self.scheduler.state().admission.note_answer(self.store);
+    }
+
+    /// Records that the store is silent, so that no further caller waits to find that out.
+    pub fn give_up(&self) {
+        self.scheduler.state().admission.give_up(self.store);
+    }
+
+    /// Whether the store was given up lately, and has not answered since.
+    pub fn is_given_up(&self) -> bool {
+        self.scheduler.state().admission.is_given_up(self.store)
     }
 
     /// Whether callers should keep waiting. Each request ends by itself once it makes no progress.
@@ -150,6 +169,11 @@ impl Slot {
         self.tracker.set_remote();
         let tracker = if self.request == Request::Control { Arc::default() } else { self.tracker.clone() };
         METER.scope(Meter(Some((self.queue.clone(), self.request, tracker))), request)
+    }
+
+    /// Whether it is a node's own small request, which may go to a store that was given up.
+    pub fn is_check(&self) -> bool {
+        self.request == Request::Control && !self.tracker.is_foreground()
     }
 
     /// Ends a request that has succeeded. Its duration adapts the window.
@@ -184,6 +208,11 @@ impl Meter {
     /// The current limit in bytes a second, for a transport that cannot be paused.
     pub fn limit(&self, direction: Direction) -> Option<u64> {
         self.0.as_ref()?.0.scheduler.state().limits[direction as usize].as_ref()?.0()
+    }
+
+    /// See [`Queue::note_answer`].
+    pub fn note_answer(&self) {
+        self.0.iter().for_each(|(queue, ..)| queue.note_answer());
     }
 
     /// Counts bytes, and waits until the limit allows them. Control requests do not wait.

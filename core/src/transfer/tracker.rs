@@ -59,7 +59,8 @@ impl Tracker {
         self.is_remote.store(true, Relaxed);
     }
 
-    pub(crate) fn is_remote(&self) -> bool {
+    /// Whether a remote store serves it.
+    pub fn is_remote(&self) -> bool {
         self.is_remote.load(Relaxed) || self.is_queued()
     }
 
