@@ -2,7 +2,8 @@
 #![expect(clippy::disallowed_methods, reason = "a build script writes what is built from it")]
 
 /// The files and messages that may gain fields. The other messages were released as exhaustive structs.
-const GROWING: [&str; 11] = [
+const GROWING: [&str; 12] = [
+    "compaction.proto",
     "members.proto",
     "rewrite.proto",
     "observer.proto",
@@ -44,6 +45,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "farshore/v1/observer.proto",
         "farshore/v1/rewrite.proto",
         "farshore/v1/members.proto",
+        "farshore/v1/compaction.proto",
     ];
     let descriptors = protox::compile(files, ["."])?;
     // List every RPC, so that none can be added without an authorization rule.

@@ -3,6 +3,8 @@
 //! Modules are listed top-down: each uses only those below it. This crate makes no decisions about
 //! backups or placement.
 
+mod compaction;
+
 mod members;
 
 pub mod shard_client;
@@ -43,6 +45,7 @@ mod version;
 /// For this project's crates only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::compaction::{compaction_client, compaction_server};
     pub use crate::members::{members_client, members_server};
     pub use crate::pki::order::{generation, key_id, newest_authority, next_authority};
 

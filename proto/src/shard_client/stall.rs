@@ -6,6 +6,7 @@ use crate::channel;
 use crate::peers::Peers;
 use crate::status::ApiError;
 use crate::wire::{GetTransferRequest, Transfer};
+use farshore_core::__private::waits::Wait;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{SHARD_STALL_MS, STATUS_CONFIRM_MS, TRANSFER_POLL_MS};
 use farshore_core::peer::ShardError;
@@ -40,6 +41,7 @@ pub(super) struct Call {
     tracker: Arc<Tracker>,
     /// The bytes that the tracker has been told of.
     counted: AtomicU64,
+    _wait: Wait,
 }
 
 impl Call {
@@ -51,6 +53,7 @@ impl Call {
             stores,
             tracker: Tracker::current(),
             counted: AtomicU64::new(0),
+            _wait: Wait::for_node(at.node),
         };
         if call.is_remote() == Some(true) {
             call.tracker.set_remote();
