@@ -70,6 +70,7 @@ impl HttpService for Link {
                 return Err(timed_out());
             }
         };
+        Meter::current().note_answer();
         if bytes >= FRAME_BYTES as u64 && response.status().is_success() {
             self.bytes_per_ms.store(bytes / began.elapsed().as_millis().max(1) as u64, Ordering::Relaxed);
         }

@@ -18,6 +18,7 @@ use crate::provider::{BucketOptions, BucketUrl, ConnectError, Connected, connect
 use crate::remote::ShardOptions;
 use crate::transport::{ESCAPED, RetainUntil, Server, Transport};
 use bytes::Bytes;
+use farshore_core::__private::waits::Wait;
 use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_CLASS_BYTES_MIN, BUCKET_RETRY_MS};
 use http::{Extensions, Method};
 use jiff::Timestamp;
@@ -28,7 +29,7 @@ use percent_encoding::utf8_percent_encode;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,6 +45,8 @@ pub struct VersionedBucket {
     url: BucketUrl,
     shards: ShardOptions,
     is_anonymous: bool,
+    has_versions: AtomicBool,
+    refused_bytes: AtomicU64,
 }
 
 impl VersionedBucket {
@@ -63,7 +66,40 @@ impl VersionedBucket {
         };
         server.needs_checksums.store(shards.lock.is_some(), Ordering::Relaxed);
         let is_anonymous = env.get("AWS_SKIP_SIGNATURE").is_some_and(|skip| skip != "false");
-        Ok(VersionedBucket { store, http, server, url: options.url.clone(), shards, is_anonymous })
+        Ok(VersionedBucket {
+            store,
+            http,
+            server,
+            url: options.url.clone(),
+            shards,
+            is_anonymous,
+            has_versions: false.into(),
+            refused_bytes: 0.into(),
+        })
+    }
+
+    /// Records the version id that a read has returned. Unversioned buckets thus cost no extra requests.
+    #[doc(hidden)]
+    pub fn note_version(&self, id: Option<&str>) {
+        self.has_versions.fetch_or(id.is_some_and(|id| id != "null"), Ordering::Relaxed);
+    }
+
+    /// Whether a read has shown that the bucket is versioned.
+    #[doc(hidden)]
+    pub fn has_versions(&self) -> bool {
+        self.has_versions.load(Ordering::Relaxed)
+    }
+
+    /// Records the size of a version that the server has refused to delete.
+    #[doc(hidden)]
+    pub fn note_refused(&self, bytes: u64) {
+        self.refused_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// The sum of those sizes since the last call.
+    #[doc(hidden)]
+    pub fn take_refused_bytes(&self) -> u64 {
+        self.refused_bytes.swap(0, Ordering::Relaxed)
     }
 
     /// The clients for all other requests.
@@ -225,6 +261,7 @@ impl VersionedBucket {
     /// Retries while the server is unavailable. A refusal's status becomes the kind of the error.
     async fn send(&self, request: HttpRequest) -> io::Result<Bytes> {
         let began = Instant::now();
+        let _wait = Wait::for_named(&format!("bucket {}", self.url));
         let mut pause = Duration::from_millis(100);
         loop {
             match self.exchange(request.clone()).await {

@@ -40,11 +40,16 @@ impl VersionedBucket {
         if !is_removed {
             warnings.push("it refuses to delete versions whose lock has ended, so garbage stays; allow s3:DeleteObjectVersion".into());
         }
-        if self.ask(Method::GET, None, "object-lock=").await.is_ok_and(|xml| element(&xml, "Mode").is_some())
-        {
+        if self.has_default_retention().await {
             warnings.push("its default retention also locks the small files that nodes rewrite all day; remove that setting".into());
         }
         Ok(warnings)
+    }
+
+    /// Whether the bucket says that it locks every new object.
+    #[doc(hidden)]
+    pub async fn has_default_retention(&self) -> bool {
+        self.ask(Method::GET, None, "object-lock=").await.is_ok_and(|xml| element(&xml, "Mode").is_some())
     }
 
     /// Whether the bucket says that it supports locks.
