@@ -374,6 +374,12 @@ pub struct NodeFacts {
     pub has_resumed_writes: bool,
     /// Whether it deletes nothing, because the cluster was recovered within the last day.
     pub is_recently_recovered: bool,
+    /// The median rate of the latest large uploads of clients, in bytes a second.
+    pub upload_bytes_s: Option<u64>,
+    /// Bytes of deleted objects that its bucket still keeps, and bills.
+    pub old_version_bytes: u64,
+    /// The budget that compaction waits for. Only the leader knows it.
+    pub held_compaction: Option<String>,
 }
 
 impl NodeFacts {
@@ -572,6 +578,13 @@ pub trait CatalogueApi: Send + Sync {
     /// The nodes whose stores are known to refuse writes.
     async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
         Ok(Vec::new())
+    }
+    /// The same, with the space of the nodes that report it.
+    #[doc(hidden)]
+    async fn space_of_nodes(&self) -> Result<farshore_proto::wire::UnwritableNodes> {
+        let mut found = farshore_proto::wire::UnwritableNodes::default();
+        found.nodes = self.unwritable_nodes().await?.into_iter().map(|node| node.0).collect();
+        Ok(found)
     }
     /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too
     /// low.

@@ -3,6 +3,7 @@
 use super::Context;
 use crate::api::Topology;
 use crate::error::{Error, Result};
+use farshore_core::__private::{Handicap, Layout};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::id::NodeId;
@@ -12,6 +13,7 @@ use farshore_core::placement::{Candidate, Level, candidates};
 use farshore_core::policy::{Policy, can_place, compile_at};
 use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scheme_without};
 use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_proto::wire::NodeSpace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,6 +23,10 @@ use tokio::time::Instant;
 /// How long packs are coded without a node that has failed this client. Each new attempt may upload the
 /// packs in flight twice.
 const EXCLUDED_FOR: Duration = Duration::from_secs(1_800);
+/// How long packs go around a node whose region has others.
+const HANDICAPPED_FOR: Duration = Duration::from_secs(300);
+/// A node with less space, in bytes and as a share of its size, is about to refuse a shard.
+const FULL_BELOW: (u64, u64) = (8 << 20, 16);
 
 /// The scheme for all nodes. If the policy needs the lost ones, it counts them too, and then those of the
 /// regions that a recovery has gone without.
@@ -47,6 +53,10 @@ pub(super) struct ClusterView {
     excluded: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     /// Those of them whose stores refuse writes. They are sent nothing while the others will do.
     refusing: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// The nodes that get no shard as long as the packs stay fully redundant, and since when.
+    handicaps: Arc<Mutex<BTreeMap<NodeId, (Handicap, Instant)>>>,
+    /// The bytes that each node can hold in all. Its disk may be smaller than its capacity.
+    sizes: Arc<Mutex<BTreeMap<NodeId, u64>>>,
 }
 
 impl ClusterView {
@@ -60,6 +70,8 @@ impl ClusterView {
             health: ctx.health.clone(),
             excluded: Arc::default(),
             refusing: Arc::default(),
+            handicaps: Arc::default(),
+            sizes: Arc::default(),
             topology,
             policy,
         })
@@ -76,6 +88,8 @@ impl ClusterView {
             candidates: new.with_down.clone(),
             excluded: self.excluded.clone(),
             refusing: self.refusing.clone(),
+            handicaps: self.handicaps.clone(),
+            sizes: self.sizes.clone(),
             ..new
         })
     }
@@ -93,6 +107,56 @@ impl ClusterView {
             self.excluded().extend(refusing.iter().map(|node| (*node, Instant::now())));
             self.refusing().extend(refusing);
         }
+    }
+
+    pub fn note_space(&self, spaces: &[NodeSpace]) {
+        for NodeSpace { node, used, free, .. } in spaces {
+            let size = used.saturating_add(*free);
+            self.sizes.lock().expect("lock poisoned").insert(NodeId(*node), size.max(1));
+            if *free < FULL_BELOW.0.min(size / FULL_BELOW.1) {
+                self.handicaps().insert(NodeId(*node), (Handicap::Full, Instant::now()));
+            }
+        }
+    }
+
+    /// Leaves out nodes that the cluster has found down, as if they had failed this client.
+    pub fn give_up(&self, down: &[NodeId]) {
+        for node in down {
+            self.health.record_failure(*node, &ShardError::Unreachable(*node, "it is down".into()));
+            self.excluded().insert(*node, Instant::now());
+        }
+    }
+
+    /// Leaves out a straggler if the pack stays fully redundant without it, and returns whether it does.
+    pub fn pass_over(&self, node: NodeId) -> bool {
+        let before = self.handicaps().insert(node, (Handicap::Late, Instant::now()));
+        let is_dispensable = self.full_layout(0).is_some();
+        if !is_dispensable && before.is_none() {
+            self.handicaps().remove(&node);
+        }
+        is_dispensable
+    }
+
+    pub fn is_handicapped(&self, node: NodeId) -> bool {
+        self.handicaps().contains_key(&node)
+    }
+
+    /// Notes which nodes could not take their share of a pack, and which could.
+    pub fn note_result(&self, scattered: &Scattered) {
+        let mut handicaps = self.handicaps();
+        for holder in scattered.shards.iter().filter_map(|shard| shard.node) {
+            handicaps.remove(&holder);
+        }
+        for node in self.failed(scattered).filter(|_| scattered.level > Level::Full) {
+            let handicap = if scattered.full.contains(&node) { Handicap::Full } else { Handicap::Late };
+            handicaps.insert(node, (handicap, Instant::now()));
+        }
+    }
+
+    fn handicaps(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Handicap, Instant)>> {
+        let mut handicaps = self.handicaps.lock().expect("lock poisoned");
+        handicaps.retain(|_, (_, since)| since.elapsed() < HANDICAPPED_FOR);
+        handicaps
     }
 
     pub fn refusing(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
@@ -114,7 +178,21 @@ impl ClusterView {
             .collect()
     }
 
-    /// The scheme of the next pack.
+    /// A layout in which the next pack is fully redundant, if there is one. See [`Layout::choose`].
+    pub fn full_layout(&self, draw: u32) -> Option<Layout> {
+        let unusable = self.unusable(self.excluded().keys().copied());
+        let sizes = self.sizes.lock().expect("lock poisoned");
+        let sized = |node: &NodeRecord| NodeRecord {
+            capacity: sizes.get(&node.id).copied().unwrap_or(node.capacity),
+            ..node.clone()
+        };
+        let nodes =
+            Vec::from_iter(self.topology.nodes.iter().filter(|node| !unusable.contains(&node.id)).map(sized));
+        let handicaps = self.handicaps().iter().map(|(node, (handicap, _))| (*node, *handicap)).collect();
+        Layout::choose(&self.policy, self.scheme(), &nodes, &handicaps, draw)
+    }
+
+    /// The scheme for all nodes that are present.
     pub fn scheme(&self) -> Scheme {
         let unusable = self.unusable(self.excluded().keys().copied());
         scheme_without(&self.policy, &self.topology.nodes, &unusable, self.full_scheme)

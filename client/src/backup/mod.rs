@@ -66,6 +66,7 @@ pub mod scan;
 #[doc(hidden)]
 pub mod seal;
 mod store;
+mod stragglers;
 #[doc(hidden)]
 pub mod tracker;
 #[doc(hidden)]

@@ -1,11 +1,12 @@
 //! Erasure-codes packs and uploads their shards, a bounded number of packs at a time. Each is
-//! coded for the nodes that are present. Below the write floor, the backup fails with an
-//! error that names the unavailable nodes.
+//! coded for the nodes that are present, and again if one of them fails or lags behind. Below the write
+//! floor, the backup fails with an error that names the unavailable nodes.
 
 use super::Context;
 use super::cluster_view::ClusterView;
 use super::pack::FullPack;
 use super::parity::ParityBuffers;
+use super::stragglers::{Late, PATIENCE, Stragglers};
 use super::upload_progress::PackProgress;
 use super::verify::Verifier;
 use crate::api::Topology;
@@ -13,17 +14,20 @@ use crate::budget;
 use crate::error::{Error, Result};
 use crate::format::Pool;
 use crate::outage::OutageGuard;
+use farshore_core::__private::Layout;
+use farshore_core::__private::waits::Wait;
 use farshore_core::catalogue::{PackCommit, PackKind};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::compute;
-use farshore_core::id::SessionId;
-use farshore_core::limits::{NODE_SLOW_REPORTED_MS, SHARD_STALL_MS};
+use farshore_core::id::{NodeId, SessionId, StripeId};
+use farshore_core::limits::{NODE_SLOW_REPORTED_MS, SHARD_STALL_MS, TRANSFER_POLL_MS};
 use farshore_core::peer::{ShardError, ShardPut};
 use farshore_core::placement::Level;
 use farshore_core::retry::Budget;
 use farshore_core::scatter::{Scattered, scatter};
 use farshore_core::stripe::{Coding, Stripe, encode_in, shards_of};
-use farshore_core::topology::NodeState;
+use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::transfer::Tracker;
 use futures_util::future::FusedFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -46,6 +50,20 @@ const FAST_UPLOAD: Duration = Duration::from_secs(1);
 
 /// How long the first pack waits to learn which stores refuse writes.
 const REFUSALS_WAIT: Duration = Duration::from_secs(2);
+
+/// While an upload has taken this long, the cluster is asked so often whether its node is down.
+const DOWN_POLL: Duration = Duration::from_secs(5);
+
+/// Steps of 2^32 divided by the golden ratio spread even a few draws evenly.
+const DRAW_STEP: u32 = 0x9e37_79b9;
+
+/// What the packs of one backup share.
+struct Shared<'a> {
+    buffers: ParityBuffers,
+    verifier: Verifier,
+    stragglers: Stragglers<'a>,
+    began: Instant,
+}
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
@@ -75,13 +93,17 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Runs until the last pack is uploaded. The packs' slots bound the concurrency.
     pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
-        let began = Instant::now();
         self.ctx.health.reset_backoffs();
         let mut nodes = Arc::new(self.first_view()?);
         let mut refresh = pin!(self.refresh_topology(nodes.clone()));
         let mut avoiding = pin!(self.avoid_refusing_nodes(nodes.clone()).fuse());
-        let buffers = ParityBuffers::new(self.ctx.host.compute.width());
-        let verifier = Verifier::default();
+        let shared = Shared {
+            buffers: ParityBuffers::new(self.ctx.host.compute.width()),
+            verifier: Verifier::default(),
+            stragglers: Stragglers::new(&*self.ctx.shards),
+            began: Instant::now(),
+        };
+        let mut draw = self.first_draw();
         let mut in_flight = FuturesUnordered::new();
         let mut open = true;
         let mut extra_slots = 0;
@@ -116,7 +138,10 @@ impl Upload<'_> {
                             }
                         }
                         let arrived = Instant::now();
-                        let upload = self.upload(pack, nodes.clone(), &buffers, &verifier, began);
+                        // Trees are small, and every restore needs them, so they get the widest stripe.
+                        let is_data = pack.pack.kind() == PackKind::Data;
+                        draw = draw.wrapping_add(if is_data { DRAW_STEP } else { 0 });
+                        let upload = self.upload(pack, nodes.clone(), &shared, if is_data { draw } else { 0 });
                         in_flight.push(upload.map(move |done| (done, arrived.elapsed())));
                     }
                     None => open = false,
@@ -124,6 +149,12 @@ impl Upload<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The session's id is random.
+    fn first_draw(&self) -> u32 {
+        let session = self.coding.lock().expect("lock poisoned").session;
+        session.and_then(|id| id.0.last_chunk().copied()).map_or(0, u32::from_le_bytes)
     }
 
     /// A busy machine makes nodes suspect, so they count as slow: a pack avoids them only if it stays fully
@@ -139,10 +170,10 @@ impl Upload<'_> {
 
     /// Otherwise each backup would send its first packs twice, the second time in a narrower scheme.
     async fn avoid_refusing_nodes(&self, nodes: Arc<ClusterView>) {
-        if let Ok(Ok(refusing)) =
-            tokio::time::timeout(REFUSALS_WAIT, self.ctx.catalogue.unwritable_nodes()).await
+        if let Ok(Ok(found)) = tokio::time::timeout(REFUSALS_WAIT, self.ctx.catalogue.space_of_nodes()).await
         {
-            nodes.avoid(refusing);
+            nodes.note_space(&found.spaces);
+            nodes.avoid(found.nodes.into_iter().map(NodeId).collect());
         }
     }
 
@@ -175,38 +206,65 @@ impl Upload<'_> {
         &self,
         full: FullPack,
         nodes: Arc<ClusterView>,
-        buffers: &ParityBuffers,
-        verifier: &Verifier,
-        began: Instant,
+        shared: &Shared<'_>,
+        draw: u32,
     ) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
+        let Shared { buffers, verifier, stragglers, .. } = shared;
         let (parity, permit) = buffers.take(!self.ctx.health.link().is_long()).await;
-        let mut coding = Coding { scheme: nodes.scheme(), ..*self.coding.lock().expect("lock poisoned") };
+        let anywhere = |scheme| Layout::new(scheme, nodes.candidates.clone());
+        let mut layout = nodes.full_layout(draw).unwrap_or_else(|| anywhere(nodes.scheme()));
+        let mut coding = Coding { scheme: layout.scheme, ..*self.coding.lock().expect("lock poisoned") };
         let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
         let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         verifier.verify(self.ctx, &stripe.pack).await?;
+        let _wait = Wait::for_stores();
         let sending = Instant::now();
         let mut progress = PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64);
+        let mut failed_layouts = Vec::new();
+        let mut given_up = Vec::new();
         let scattered = loop {
+            if layout.scheme != coding.scheme {
+                coding.scheme = layout.scheme;
+                stripe.puts.clear();
+                let id = stripe.pack.id;
+                let bytes = stripe.pack.bytes.clone();
+                let puts = compute(&*self.ctx.host.compute, move || shards_of(coding, id, bytes)).await;
+                stripe.puts = puts.map_err(|e| Error::corrupt("stripe", e))?;
+            }
             let outages = self.outages();
-            let scattered =
-                progress.follow(&stripe.puts, self.send(&nodes, coding.scheme, &stripe.puts, began)).await;
+            let attempt = async {
+                tokio::select! {
+                    biased;
+                    scattered = self.send(&nodes, &layout, &stripe.puts, shared) => Some(scattered),
+                    () = self.give_up_node(&nodes, stragglers, stripe.puts[0].header.id.stripe, &mut given_up) => None,
+                }
+            };
+            let Some(scattered) = progress.follow(&stripe.puts, attempt).await else {
+                layout = nodes.full_layout(draw).unwrap_or_else(|| anywhere(nodes.scheme()));
+                continue;
+            };
             if scattered.failed.iter().any(|(_, error)| matches!(error, ShardError::Unreachable(..)))
                 && self.was_offline(outages, coding.session).await?
             {
                 self.ctx.health.reset_backoffs();
                 continue;
             }
-            match nodes.adapt(&scattered, coding.scheme) {
-                Some(scheme) => coding.scheme = scheme,
-                None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
-                None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
+            nodes.note_result(&scattered);
+            if scattered.level == Level::Full && nodes.meets_floor(&scattered, coding.scheme) {
+                break scattered;
             }
-            stripe.puts.clear();
-            let id = stripe.pack.id;
-            let bytes = stripe.pack.bytes.clone();
-            let puts = compute(&*self.ctx.host.compute, move || shards_of(coding, id, bytes)).await;
-            stripe.puts = puts.map_err(|e| Error::corrupt("stripe", e))?;
+            let was_selective = layout.candidates.len() < nodes.candidates.len();
+            failed_layouts.push(layout);
+            layout = match nodes.full_layout(draw).filter(|other| !failed_layouts.contains(other)) {
+                Some(other) => other,
+                None if was_selective => anywhere(nodes.scheme()),
+                None => match nodes.adapt(&scattered, coding.scheme) {
+                    Some(scheme) => anywhere(scheme),
+                    None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
+                    None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
+                },
+            };
         };
         *self.coding.lock().expect("lock poisoned") = coding;
         let uploaded = describe(&stripe, scattered);
@@ -218,6 +276,59 @@ impl Upload<'_> {
         pack.into_memory().filter(|_| is_data).into_iter().for_each(|memory| self.memory.give(memory));
         drop(slot);
         Ok(uploaded)
+    }
+
+    /// Resolves when the stripe should be laid out again, without a node that it waits for: a straggler that
+    /// it can spare, or a node that is down while others work. That happens once for each node.
+    async fn give_up_node(
+        &self,
+        nodes: &ClusterView,
+        stragglers: &Stragglers<'_>,
+        stripe: StripeId,
+        given_up: &mut Vec<NodeId>,
+    ) {
+        let mut asked = Instant::now();
+        tokio::time::sleep(PATIENCE).await;
+        loop {
+            let mut late = stragglers.late(stripe);
+            late.retain(|late| !given_up.contains(&late.node));
+            let idle = stragglers.idle();
+            let is_straggler = |late: &&Late| {
+                (late.is_behind && idle.iter().any(|other| self.are_comparable(nodes, late.node, *other)))
+                    || (nodes.is_handicapped(late.node) && late.waited >= PATIENCE)
+            };
+            if let Some(late) = late.iter().filter(is_straggler).find(|late| nodes.pass_over(late.node)) {
+                tracing::info!(node = nodes.topology.name_of(late.node), "going on without a slow node");
+                return given_up.push(late.node);
+            }
+            let is_due = asked.elapsed() >= DOWN_POLL && late.iter().any(|late| late.waited >= DOWN_POLL);
+            if is_due && idle.len() > usize::from(nodes.policy.floor_nodes) {
+                let mut down = self.down_nodes().await;
+                asked = Instant::now();
+                down.retain(|node| late.iter().any(|late| late.node == *node));
+                if !down.is_empty() {
+                    nodes.give_up(&down);
+                    return given_up.extend(down);
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(TRANSFER_POLL_MS)).await;
+        }
+    }
+
+    /// Whether two nodes of a region should be equally fast. The two of one store on this machine take turns.
+    fn are_comparable(&self, nodes: &ClusterView, one: NodeId, other: NodeId) -> bool {
+        let record = |id| nodes.topology.nodes.iter().find(|node| node.id == id);
+        let host = |node: &NodeRecord| node.addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let may_share_store = self.ctx.host.net.socket_dir().is_some() || Tracker::current().is_remote();
+        record(one).zip(record(other)).is_some_and(|(one, other)| {
+            one.region == other.region && !(may_share_store && host(one) == host(other))
+        })
+    }
+
+    async fn down_nodes(&self) -> Vec<NodeId> {
+        let topology = tokio::time::timeout(DOWN_POLL, self.ctx.catalogue.topology()).await;
+        let nodes = topology.into_iter().flatten().flat_map(|topology| topology.nodes);
+        nodes.filter(|node| !node.state.answers()).map(|node| node.id).collect()
     }
 
     fn outages(&self) -> Option<u64> {
@@ -234,23 +345,27 @@ impl Upload<'_> {
 
     /// Scatters the shards until the write floor is met, or a narrower scheme would keep the policy.
     /// Unreachable nodes are retried like any other cluster call, because data from a stream cannot be
-    /// read again.
+    /// read again. A layout on only some of the nodes gets one attempt.
     async fn send(
         &self,
         nodes: &ClusterView,
-        scheme: Scheme,
+        layout: &Layout,
         puts: &[ShardPut],
-        began: Instant,
+        shared: &Shared<'_>,
     ) -> Scattered {
+        let scheme = layout.scheme;
         let per_node = nodes.policy.per_node(scheme);
+        if layout.candidates.len() < nodes.candidates.len() {
+            return scatter(&shared.stragglers, &self.ctx.health, per_node, &layout.candidates, puts).await;
+        }
         let mut budget = None;
         loop {
             let tried =
-                if nodes.needs_down.load(Ordering::Relaxed) { &nodes.with_down } else { &nodes.candidates };
+                if nodes.needs_down.load(Ordering::Relaxed) { &nodes.with_down } else { &layout.candidates };
             let attempted = Instant::now();
             let mut willing = tried.clone();
             willing.retain(|node| !nodes.refusing().contains(&node.id));
-            let mut scattered = scatter(&*self.ctx.shards, &self.ctx.health, per_node, &willing, puts).await;
+            let mut scattered = scatter(&shared.stragglers, &self.ctx.health, per_node, &willing, puts).await;
             if scattered.level > Level::Shared && willing.len() < tried.len() {
                 nodes.refusing().clear();
                 continue;
@@ -267,7 +382,7 @@ impl Upload<'_> {
             scattered
                 .failed
                 .retain(|(node, _)| has_stalled || nodes.candidates.iter().any(|up| up.id == *node));
-            let retry_timeout = nodes.retry_timeout(&scattered, began);
+            let retry_timeout = nodes.retry_timeout(&scattered, shared.began);
             let budget = budget.get_or_insert_with(|| Budget::new(retry_timeout));
             if retry_timeout.is_zero() || !budget.pause(&*self.ctx.host.entropy).await {
                 return scattered;

@@ -6,20 +6,21 @@
 use crate::api::Topology;
 use crate::error::Error;
 use crate::outage::OutageGuard;
+use farshore_core::__private::waits::Wait;
 use farshore_core::host::{Entropy, Net};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
     CATALOGUE_CALL_MS, CONNECT_MS, CONTACT_STEP_MS, EXPORT_MAKE_MS, FIRST_CONTACT_MS, LOCATE_HEDGE_MS,
-    RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS, ROWS_CALL_MS, SCAN_CALL_MS,
+    RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS, ROWS_CALL_MS, SCAN_CALL_MS, STATUS_CONFIRM_MS,
 };
 use farshore_core::retry::{Budget, Retry};
 use farshore_proto::channel::{Answering, Channel, connect_tracked};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::{Expect, Tls, TlsError};
 use farshore_proto::wire::GetTransferRequest;
-use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::{FutureExt, TryFutureExt};
 use std::error::Error as _;
 use std::future::Future;
 use std::io::{self, ErrorKind};
@@ -215,6 +216,30 @@ impl FailoverConnection {
         self.call_with_timeout(Timeout::HedgedRows, ask).await
     }
 
+    /// Asks all other endpoints at once, and those at these `addresses`. Stays with the first that has an answer.
+    pub(super) async fn find_other<T, F>(&self, addresses: &[String], ask: impl Fn(Channel) -> F) -> Option<T>
+    where
+        F: Future<Output = Option<T>>,
+    {
+        let others = {
+            let mut ring = self.ring();
+            for addr in addresses.iter().filter(|addr| !addr.is_empty()) {
+                if ring.endpoints.iter().all(|endpoint| endpoint.addr != *addr) {
+                    ring.endpoints.push(Endpoint { gone: true, ..Endpoint::at(addr) });
+                }
+            }
+            Vec::from_iter((0..ring.endpoints.len()).filter(|at| *at != ring.current))
+        };
+        let answers =
+            others.into_iter().map(|at| ask(self.channel_at(at)).map(move |answer| Some((at, answer?))));
+        let mut answers = FuturesUnordered::from_iter(answers).filter_map(std::future::ready);
+        // A node may take this long to find that it has no leader.
+        let limit = Duration::from_millis(CONNECT_MS + 2 * STATUS_CONFIRM_MS);
+        let (at, answer) = tokio::time::timeout(limit, answers.next()).await.ok()??;
+        self.stick_to(at);
+        Some(answer)
+    }
+
     /// The channel to the node that the next call will try first.
     pub fn channel(&self) -> Channel {
         self.current().2
@@ -234,6 +259,7 @@ impl FailoverConnection {
             Timeout::Rows | Timeout::HedgedRows => ROWS_CALL_MS,
             Timeout::Scan => SCAN_CALL_MS,
         };
+        let _wait = Wait::for_named("the cluster");
         let began = Instant::now();
         let mut budget = Budget::new(self.retry_budget());
         // A busy node may be waiting for a throttled store.
@@ -340,8 +366,13 @@ impl FailoverConnection {
 
     /// Returns the index, address and channel of the current endpoint.
     fn current(&self) -> (usize, String, Channel) {
+        let at = self.ring().current;
+        let addr = self.ring().endpoints[at].addr.clone();
+        (at, addr, self.channel_at(at))
+    }
+
+    fn channel_at(&self, at: usize) -> Channel {
         let mut ring = self.ring();
-        let at = ring.current;
         let endpoint = &mut ring.endpoints[at];
         let fresh = || {
             let net = self.net.clone();
@@ -349,7 +380,7 @@ impl FailoverConnection {
             let answering = endpoint.answering.clone();
             connect_tracked(net, tls, endpoint.addr.clone(), self.expect, answering)
         };
-        (at, endpoint.addr.clone(), endpoint.channel.get_or_insert_with(fresh).clone())
+        endpoint.channel.get_or_insert_with(fresh).clone()
     }
 
     /// Returns how long to wait before a parallel attempt, if there is to be one. Until a node has

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::outage::OutageGuard;
 use async_trait::async_trait;
 use bytes::Bytes;
+use farshore_core::__private::waits;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::live_parts::{encode_manifest, part_id};
 use farshore_core::catalogue::{
@@ -23,7 +24,7 @@ use farshore_core::limits::{
     COMMIT_PACKS_MAX, LOOKUP_CHUNKS_MAX, MIGRATIONS_MAX, NODES_LISTED_MAX, PAGE_ROWS_MAX,
     SNAPSHOTS_PER_COMMAND_MAX,
 };
-use farshore_core::topology::{Name, NodeRecord};
+use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::channel::{admin, catalogue, rewrite};
 use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
@@ -91,7 +92,30 @@ impl GrpcCatalogue {
         self.learn(&Topology { cluster, nodes, leader, applied, slow: Vec::new() });
     }
 
+    /// The status from a node that has a leader, if any can be reached. The node that answers first may be cut
+    /// off from the majority. Also returns whether it was.
+    async fn majority_status(&self) -> Result<(wire::StatusReply, bool)> {
+        let freshness = self.freshness;
+        let first = self.connection.send(Timeout::Short, move |channel| async move {
+            admin(channel).status(GrpcCatalogue::ask(wire::StatusRequest {}, freshness)).await
+        });
+        let first = first.await?;
+        if !first.stale || self.freshness == Freshness::AsFound {
+            return Ok((first, false));
+        }
+        let nodes = first.nodes.iter().filter_map(|known| NodeRecord::try_from(known.node.clone()?).ok());
+        let addresses =
+            Vec::from_iter(nodes.filter(|node| node.state != NodeState::Retired).map(|node| node.addr));
+        let ask = |channel| async move {
+            let reply = admin(channel).status(wire::StatusRequest {}).await.ok()?.into_inner();
+            (!reply.stale).then_some(reply)
+        };
+        let confirmed = self.connection.find_other(&addresses, ask).await;
+        Ok(confirmed.map_or((first, false), |confirmed| (confirmed, true)))
+    }
+
     fn learn(&self, topology: &Topology) {
+        waits::name_nodes(topology.nodes.iter().map(|node| (node.id, topology.place_of(node.id))));
         self.connection.learn(topology);
         for node in &topology.nodes {
             self.peers.set(node.id, &node.addr);
@@ -492,18 +516,25 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn status(&self) -> Result<ClusterStatus> {
-        let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
+        let (reply, _) = self.majority_status().await?;
         status_of(reply).map_err(protocol_error).inspect(|status| self.learn_from_status(status))
     }
 
     async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
+        Ok(self.space_of_nodes().await?.nodes.into_iter().map(NodeId).collect())
+    }
+
+    async fn space_of_nodes(&self) -> Result<wire::UnwritableNodes> {
         observer::unwritable_nodes(&self.connection).await
     }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         // The facts come first. A shard that a node reports in between is then in the status.
-        let facts = observer::facts(&self.connection, self.feature_level()).await?;
-        let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
+        let mut facts = observer::facts(&self.connection, self.feature_level()).await?;
+        let (reply, has_moved) = self.majority_status().await?;
+        if has_moved {
+            facts = observer::facts(&self.connection, self.feature_level()).await?;
+        }
         let (status, details) = detailed_status_of(reply).map_err(protocol_error)?;
         self.learn_from_status(&status);
         Ok((status, StatusDetails { facts, ..details }))

@@ -2,6 +2,7 @@
 
 use crate::api::StoreListing;
 use bytes::Bytes;
+use farshore_core::__private::waits::Wait;
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, STORE_LISTING_CALL_MS};
 use farshore_core::topology::NodeRecord;
@@ -38,6 +39,7 @@ pub(super) async fn list_stores(
 
 async fn list_store(peers: &Peers, node: NodeId, repo: RepoId, stale: bool) -> StoreListing {
     let Some(channel) = peers.channel(node) else { return StoreListing::Failed("it has no address".into()) };
+    let _wait = Wait::for_node(node);
     let mut client = catalogue(channel);
     let mut page = ListStoreRequest::default();
     let mut missing = BTreeMap::new();

@@ -54,11 +54,11 @@ pub(super) async fn facts(
     Ok(reply.await?.map(facts_of).unwrap_or_default())
 }
 
-pub(super) async fn unwritable_nodes(connection: &FailoverConnection) -> Result<Vec<NodeId>> {
+pub(super) async fn unwritable_nodes(connection: &FailoverConnection) -> Result<wire::UnwritableNodes> {
     let reply = connection.send(Timeout::Short, |channel| async move {
         if_served(LEVEL_FIRST, observer(channel).list_unwritable(wire::GetFactsRequest::default()).await)
     });
-    Ok(reply.await?.unwrap_or_default().nodes.into_iter().map(NodeId).collect())
+    Ok(reply.await?.unwrap_or_default())
 }
 
 pub(super) async fn probe_snapshot(
@@ -118,6 +118,9 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         is_over_quota: facts.is_over_quota,
         has_resumed_writes: facts.has_resumed_writes,
         is_recently_recovered: facts.is_recently_recovered,
+        upload_bytes_s: facts.upload_bytes_s,
+        old_version_bytes: facts.old_version_bytes,
+        held_compaction: facts.held_compaction,
         unconfirmed_ms: facts.unconfirmed_ms,
         export_weak: facts.export_weak,
         lock_period_ms: facts.lock_period_ms,

@@ -5,6 +5,7 @@ use super::failover::{Attempt, Failure};
 use super::rpc::rpc;
 use super::topology::Operator;
 use crate::error::{Error, Result};
+use farshore_core::__private::waits::Wait;
 use farshore_core::catalogue::Upkeep;
 use farshore_core::id::NodeId;
 use farshore_core::limits::QUERY_KEEPALIVE_MS;
@@ -84,6 +85,7 @@ async fn last<T>(mut answers: Streaming<T>, mut each: impl FnMut(&T)) -> Result<
     let idle_timeout = Duration::from_millis(QUERY_KEEPALIVE_MS);
     let mut last = None;
     loop {
+        let _wait = Wait::for_named("the cluster");
         let next = tokio::time::timeout(idle_timeout, answers.message()).await.map_err(|_| cut_short())?;
         match next.map_err(|status| failed(ApiError::from_status(status)))? {
             Some(message) => {

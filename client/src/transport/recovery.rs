@@ -2,6 +2,7 @@
 //! available, so only the profile's endpoints are used.
 
 use crate::error::{Error, Result};
+use farshore_core::__private::waits::Wait;
 use farshore_core::host::{Host, Net};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::limits::{REBUILD_KEEPALIVE_MS, RECOVERY_CALL_MS};
@@ -115,6 +116,7 @@ impl Recovery {
             tokio::time::timeout(idle_timeout, client.rebuild(request)).await.map_err(|_| silent())?;
         let mut reports = begun.map_err(answered)?.into_inner();
         loop {
+            let _wait = Wait::for_node(at.node());
             let report = tokio::time::timeout(idle_timeout, reports.message()).await.map_err(|_| silent())?;
             let report = report.map_err(answered)?.ok_or_else(silent)?;
             if let Some(result) = report.result {

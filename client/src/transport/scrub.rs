@@ -1,6 +1,7 @@
 //! On-demand scrubs and scrub status. Each node scrubs its own shards, and the client adds up the
 //! results.
 
+use farshore_core::__private::waits::Wait;
 use farshore_core::id::{NodeId, ShardId, StripeId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, SCRUB_KEEPALIVE_MS, SCRUB_NAMED_MAX};
 use farshore_proto::channel::admin;
@@ -95,6 +96,7 @@ async fn scrub_one(peers: &Peers, node: NodeId) -> Result<wire::ScrubProgress, S
     let failed = |status| ApiError::from_status(status).to_string();
     let channel = peers.channel(node).ok_or("the node has no address")?;
     let idle_timeout = Duration::from_millis(SCRUB_KEEPALIVE_MS);
+    let _wait = Wait::for_node(node);
     let mut client = admin(channel);
     let begin = client.scrub(wire::ScrubRequest {});
     let mut reports =

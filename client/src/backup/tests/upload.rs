@@ -13,13 +13,13 @@ use farshore_core::shard::ShardRange;
 use farshore_core::topology::NodeState;
 
 #[tokio::test(start_paused = true)]
-async fn a_node_down_costs_spares_and_too_many_are_an_error_that_names_them() {
+async fn a_node_down_costs_no_redundancy_and_too_many_are_an_error_that_names_them() {
     let bench = bench();
     sample_tree(&bench.tree);
     let nodes = bench.cluster.node_ids();
     bench.cluster.set_down([nodes[0]]);
     let summary = bench.backup().await;
-    assert!(summary.degraded_packs > 0);
+    assert_eq!(summary.degraded_packs, 0);
     bench.cluster.set_down(nodes[..5].to_vec());
     bench.tree.file("/src/more", noise(100_000, 8));
     let error = bench.backup_paths(SnapshotKind::Full, &["/src"]).await.unwrap_err();
