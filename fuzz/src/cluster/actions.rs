@@ -13,6 +13,7 @@ use farshore_client::transport::recovery::{Order, Recovery};
 use farshore_client::{KdfParams, Lock, LockMode, Region, RepoLock, Result};
 use farshore_core::catalogue::{JobReport, LinkBudget, Quota, Role, Upkeep};
 use farshore_core::id::{NodeId, SessionId};
+use farshore_core::policy::Policy;
 use farshore_core::topology::{Change, Name, NodeRecord};
 use farshore_node::raft::damage::note_damage;
 use farshore_proto::{channel, wire};
@@ -56,6 +57,7 @@ pub enum Action {
     Rewrite,
     Members,
     Fleet,
+    Recode,
 }
 
 impl Action {
@@ -90,6 +92,7 @@ impl Action {
                 Action::Rewrite => harness.rewrite().await,
                 Action::Members => harness.list_members().await,
                 Action::Fleet => harness.fleet().await,
+                Action::Recode => harness.recode().await,
                 Action::Recover => harness.recover().await,
             }
         };
@@ -179,6 +182,11 @@ impl Harness {
         repository.lock(Some(RepoLock { mode: LockMode::Governance, for_ms: 1 }), true).await?;
         operator.set_quota(repository.id(), Quota { bytes: Some(1 << 30), ..Quota::default() }).await?;
         operator.repositories().await.map(drop)
+    }
+
+    async fn recode(&self) -> Result<()> {
+        self.repository.set_policy(Policy { nodes: 1 + self.actions % 2, ..POLICY }).await?;
+        self.repository.prune(false).await.map(drop)
     }
 
     async fn jobs(&self) -> Result<()> {

@@ -122,6 +122,7 @@ const OF_NODES: Calls = &[
     ("History/FlushExports", Action::History),
     ("History/ListShards", Action::History),
     ("History/ReadHeaders", Action::History),
+    ("Compaction/CopyChunks", Action::Recode),
 ];
 
 /// No client request may stop a node.

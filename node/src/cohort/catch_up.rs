@@ -55,13 +55,16 @@ pub struct Maintenance {
     pub rebuilt: u64,
     /// Packs that are degraded.
     pub degraded: u64,
-    /// Bytes of the shards that these nodes hold.
+    /// Bytes of the shards that these nodes hold, and of the deleted ones that their buckets keep.
     pub stored_bytes: u64,
 }
 
 /// Has refusing stores tested without a pause, because the user may have removed the cause.
 pub fn retry_stores(cohort: &Cohort) {
-    cohort.members().nodes().for_each(|node| node.store.request_retry());
+    for node in cohort.members().nodes() {
+        node.store.request_retry();
+        node.store.retry_old_versions();
+    }
 }
 
 /// Ends the pause of the compactions that a short run has cut off, because this run waits for them.
@@ -122,7 +125,7 @@ impl Cohort {
                 .leader()
                 .and_then(|leader| leader.view().ok())
                 .map_or(0, |view| view.count_degraded().unwrap_or(view.counts().under_target)),
-            stored_bytes: sum(|node| node.store.stats().used),
+            stored_bytes: sum(|node| node.store.stats().used + node.store.old_versions().bytes),
         }
     }
 

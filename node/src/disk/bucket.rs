@@ -154,9 +154,9 @@ impl BucketDisk {
     }
 
     /// Deletes or overwrites. That does not wait for the line: the store may have another owner by then.
-    async fn change<T>(&self, request: impl Future<Output = T>) -> T {
+    async fn change<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let slot = self.requests.queue.admit(Request::Control).await;
-        slot.run(request).await
+        self.requests.send_once(&slot, request).await
     }
 
     async fn get(
@@ -208,16 +208,16 @@ impl BucketDisk {
         let key = self.key(OWNER)?;
         let payload = || self.owner.clone().into();
         match self.put_small(&key, payload(), PutMode::Create.into()).await {
-            Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
-            // Servers without conditional PUT refuse it in different ways, Backblaze B2 with 501.
-            // Any other cause fails the plain PUT as well.
+            Ok(_) => Ok(()),
+            // Servers without conditional PUT refuse it in different ways: Backblaze B2 with 501, and some
+            // as if the object existed. Any other cause fails the plain PUT as well.
             Err(_) if self.read_owner().await?.is_some() => Ok(()),
             Err(_) => self.put(OWNER, payload()).await,
         }
     }
 
     fn note_version(&self, meta: &ObjectMeta) {
-        self.versions.iter().for_each(|versions| versions.note(meta.version.as_deref()));
+        self.versioned.iter().for_each(|bucket| bucket.note_version(meta.version.as_deref()));
     }
 
     async fn read_owner(&self) -> io::Result<Option<String>> {
@@ -396,7 +396,7 @@ impl Disk for BucketDisk {
     }
     /// In a versioned bucket, the read finds the version to delete.
     async fn replace_slot(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        if self.versions.as_ref().is_some_and(|versions| versions.are_kept()) {
+        if self.versioned.as_ref().is_some_and(|bucket| bucket.has_versions()) {
             self.write_slot(name, 0, bytes).await
         } else {
             self.put(name, Bytes::copy_from_slice(bytes)).await

@@ -99,10 +99,9 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
         (provider::connect(options, env).await?, None)
     };
     let connection = match connected {
-        Connected::S3(store, http) => Connection {
-            versions: Some(Versions::new(store.clone(), http)),
-            ..Connection::to(Arc::new(store))
-        },
+        Connected::S3(store, _) => {
+            Connection { versions: versioned.clone().map(Versions::new), ..Connection::to(Arc::new(store)) }
+        }
         Connected::Azure(store) => Connection::to(Arc::new(store)),
         Connected::Google(store) => Connection::to(Arc::new(store)),
     };

@@ -1,13 +1,15 @@
 //! Deletes old object versions in versioned S3 buckets, which include all Backblaze B2 buckets.
-//! There a plain DELETE only hides the object, and it is billed indefinitely.
+//! There a plain DELETE only hides the object, and it is billed indefinitely. What the server refuses to
+//! delete is left to `maintain::old_versions`.
 
+use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::limits::{BUCKET_REQUEST_MS, BUCKET_VERSIONS_MAX};
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
 use object_store::path::Path;
 use object_store::signer::{Method, SignedUrlOptions, Signer};
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A signed request is valid for this long, which allows for as much clock skew as S3 itself does.
@@ -17,42 +19,29 @@ const SIGNED_FOR: Duration = Duration::from_millis(15 * 60_000 + BUCKET_REQUEST_
 pub(super) struct Versions {
     store: AmazonS3,
     http: HttpClient,
-    /// The server has returned a version id, so the bucket is versioned.
-    seen: AtomicBool,
-    /// The warning about undeletable versions has been logged.
-    warned: AtomicBool,
+    bucket: Arc<VersionedBucket>,
 }
 
 impl Versions {
-    pub fn new(store: AmazonS3, http: HttpClient) -> Self {
-        Versions { store, http, seen: AtomicBool::new(false), warned: AtomicBool::new(false) }
-    }
-
-    /// Records the version id that a read returned. Unversioned buckets thus cost no extra
-    /// requests.
-    pub fn note(&self, version: Option<&str>) {
-        if version.is_some_and(|version| version != "null") {
-            self.seen.store(true, Ordering::Relaxed);
-        }
-    }
-
-    pub fn are_kept(&self) -> bool {
-        self.seen.load(Ordering::Relaxed)
+    pub fn new(bucket: Arc<VersionedBucket>) -> Self {
+        let (store, http) = bucket.clients();
+        Versions { store, http, bucket }
     }
 
     /// Deletes an object version by version. False if a plain DELETE is still needed.
     pub async fn delete_all(&self, key: &Path) -> Result<bool, Error> {
-        if !self.are_kept() {
+        if !self.bucket.has_versions() {
             return Ok(false);
         }
         for _ in 0..BUCKET_VERSIONS_MAX {
-            let version = match self.store.head(key).await {
-                Ok(meta) => meta.version,
+            let meta = match self.store.head(key).await {
+                Ok(meta) => meta,
                 Err(Error::NotFound { .. }) => return Ok(true),
                 Err(error) => return Err(error),
             };
             // Objects from before versioning was turned on have this version.
-            if !self.delete(key, version.as_deref().unwrap_or("null")).await? {
+            if !self.delete(key, meta.version.as_deref().unwrap_or("null")).await? {
+                self.bucket.note_refused(meta.size);
                 break;
             }
         }
@@ -80,16 +69,7 @@ impl Versions {
         let status = self.http.execute(request).await.map_err(generic)?.status();
         match status.as_u16() {
             200..300 | 404 => Ok(true),
-            400 | 401 | 403 | 405 | 501 => {
-                if !self.warned.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(
-                        %status,
-                        "the bucket keeps old versions and refuses to delete them: they are paid for until a \
-                         lifecycle rule expires them"
-                    );
-                }
-                Ok(false)
-            }
+            400 | 401 | 403 | 405 | 501 => Ok(false),
             _ => Err(generic(format!("deleting a version of {key} was answered with {status}"))),
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps the shards that the leader is writing, of a pack or an export, from being collected as orphans.
+//! Keeps the shards that the cluster is writing, of a pack or an export, from being collected as orphans.
 //!
 //! A claim lasts one term from before the first upload, and each renewal adds a term. A node counts from when
 //! it first sees a shard, adds a margin, and confirms the number of renewals with a linearizable read.
@@ -37,7 +37,29 @@ impl Claims {
         term: Duration,
         upload: impl Future<Output = T>,
     ) -> Result<T, WorkFailed> {
-        let mut until = Instant::now() + term;
+        self.hold_until(ctx, term, Instant::now() + term, upload).await
+    }
+
+    /// Claims a stripe during the `upload` of another node, which starts as soon as that sees the claim.
+    pub async fn hold_one<T>(
+        ctx: &NodeContext,
+        stripe: StripeId,
+        term: Duration,
+        upload: impl Future<Output = T>,
+    ) -> Result<T, WorkFailed> {
+        let claims = Claims::default();
+        let until = Instant::now() + term;
+        claims.add(ctx, stripe).await?;
+        claims.hold_until(ctx, term, until, upload).await
+    }
+
+    async fn hold_until<T>(
+        &self,
+        ctx: &NodeContext,
+        term: Duration,
+        mut until: Instant,
+        upload: impl Future<Output = T>,
+    ) -> Result<T, WorkFailed> {
         let uploaded = tokio::select! {
             biased;
             uploaded = upload => uploaded,

@@ -3,6 +3,7 @@
 
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};
+use crate::maintain::budgets::SharedBudgets;
 use crate::raft::Consensus;
 use crate::store::ShardStore;
 use crate::store::standing::Standing;
@@ -44,6 +45,8 @@ pub(crate) struct NodeContext {
     pub is_unwritable: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Reads and writes shards on any node.
     pub shards: Arc<dyn ShardIo>,
+    /// What the cluster's own traffic is charged to, if this node leads.
+    pub budgets: SharedBudgets,
 }
 
 impl NodeContext {
@@ -127,6 +130,17 @@ pub(crate) struct PeerHealth(Arc<dyn AsRef<NodeHealth> + Send + Sync>);
 impl PeerHealth {
     pub fn new(owner: Arc<impl AsRef<NodeHealth> + Send + Sync + 'static>) -> Self {
         PeerHealth(owner)
+    }
+
+    /// A table of its own, for a caller that cannot keep the node's alive.
+    pub fn unshared() -> Self {
+        struct Owner(NodeHealth);
+        impl AsRef<NodeHealth> for Owner {
+            fn as_ref(&self) -> &NodeHealth {
+                &self.0
+            }
+        }
+        PeerHealth::new(Arc::new(Owner(NodeHealth::new())))
     }
 }
 

@@ -4,6 +4,7 @@
 //! the view into tasks, a worker runs them, and a command records the result. Workers coordinate
 //! through the catalogue. Each receives a `NodeContext` and only the state handles that it uses.
 
+pub(crate) mod budgets;
 mod claim;
 pub(crate) mod context;
 pub mod denials;
@@ -11,7 +12,9 @@ pub mod export;
 pub mod gc;
 pub mod leases;
 pub mod membership;
+mod metered;
 pub(crate) mod object_lock;
+mod old_versions;
 pub mod redundancy;
 pub mod repair;
 pub mod scrub;
@@ -189,6 +192,7 @@ impl Shared {
             peers: self.peers.clone(),
             is_unwritable: Box::new(move |node| health.is_unwritable(node)),
             shards: self.shards.clone(),
+            budgets: self.repairs.budgets(),
         })
     }
 

@@ -4,8 +4,8 @@ use super::Rebuild;
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{
-    BUILDS_IN_FLIGHT_MAX, COMPACTIONS_IN_FLIGHT_MAX, MOVE_QUICK_MS, MOVES_EXTRA_MAX, NODES_PER_COMPACTION,
-    NODES_PER_REBUILD, REBUILDS_IN_FLIGHT_MAX,
+    BUILDS_IN_FLIGHT_MAX, MOVE_QUICK_MS, MOVES_EXTRA_MAX, NODES_PER_COMPACTION, NODES_PER_REBUILD,
+    REBUILDS_IN_FLIGHT_MAX,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,9 @@ pub(crate) fn rebuilds_at_once(nodes: usize, level: u32) -> usize {
     if level < LEVEL_MIGRATE { rebuilds.min(BUILDS_IN_FLIGHT_MAX) } else { rebuilds }
 }
 
-/// Concurrent compactions in a cluster with this many storage nodes.
-pub(crate) fn compactions_at_once(nodes: usize) -> usize {
-    (nodes / NODES_PER_COMPACTION).clamp(1, COMPACTIONS_IN_FLIGHT_MAX)
+/// Concurrent compactions if this many nodes can run them. Repair needs the bandwidth more.
+pub(crate) fn compactions_at_once(nodes: usize, is_repairing: bool) -> usize {
+    if is_repairing { 1 } else { (nodes / NODES_PER_COMPACTION).max(1) }
 }
 
 /// The number of running rebuilds in which each node is the target or a possible source.
@@ -105,7 +105,8 @@ mod tests {
         let sizes = [1, 12, 16, 32, 100, 1_024];
         assert_eq!(sizes.map(|nodes| rebuilds_at_once(nodes, LEVEL_MIGRATE)), [4, 4, 4, 8, 25, 256]);
         assert_eq!(rebuilds_at_once(100, LEVEL_MIGRATE - 1), 8);
-        assert_eq!(sizes.map(compactions_at_once), [1, 1, 2, 4, 4, 4]);
+        assert_eq!(sizes.map(|nodes| compactions_at_once(nodes, false)), [1, 4, 5, 10, 33, 341]);
+        assert_eq!(compactions_at_once(100, true), 1);
     }
 
     #[test]

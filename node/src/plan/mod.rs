@@ -78,6 +78,11 @@ impl Rebuild {
         (self.priority, self.pack, self.index)
     }
 
+    /// Whether it restores a lost shard of a pack that one more failure would destroy.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.priority.spare <= 0 && self.from_holders.iter().all(|(index, _)| *index != self.index)
+    }
+
     /// Like [`Rebuild::urgency`], but a pack's reclaims sort first because they transfer nothing.
     pub fn order(&self) -> (Priority, PackNo, bool, u8) {
         (self.priority, self.pack, !self.reclaims, self.index)

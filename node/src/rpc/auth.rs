@@ -112,6 +112,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Members/PreviewSettings", Clients(Govern)),
     ("Members/ReportFindings", Asked),
     ("Members/GetJobDetails", Clients(Read)),
+    ("Compaction/CopyChunks", Nodes),
     ("Raft/Append", Nodes),
     ("Raft/Vote", Nodes),
     ("Raft/InstallSnapshot", Nodes),

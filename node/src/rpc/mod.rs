@@ -1,6 +1,8 @@
 //! The gRPC services of a node. They share one listener, one authorisation table (`auth`) and one
 //! error type. [`routes`] hands each service the components that it needs.
 
+mod compaction;
+
 mod members;
 
 mod machines;
@@ -61,7 +63,7 @@ use crate::store::ShardStore;
 use auth::Gate;
 use farshore_core::id::ClusterId;
 use farshore_core::topology::{Name, Region};
-use farshore_proto::__private::members_server;
+use farshore_proto::__private::{compaction_server, members_server};
 use farshore_proto::channel::Channel;
 use farshore_proto::serve;
 use farshore_proto::side_channel::SideListener;
@@ -112,6 +114,9 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
     let rewrite = rewrite::RewriteService { ctx: ctx.clone(), gate, gc_requests: shared.collecting.clone() };
     let members =
         members::MembersService { ctx: ctx.clone(), gate: Gate::from_parts(&ctx, shared.refused.clone()) };
+    let gate = Gate::from_parts(&ctx, shared.refused.clone());
+    let compaction =
+        compaction::CompactionService { ctx: ctx.clone(), gate, peer_health: shared.peer_health() };
     let mut routes = RoutesBuilder::from(REFLECTION.clone());
     routes
         .add_service(serve::raft(Arc::new(raft)))
@@ -122,6 +127,7 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         .add_service(serve::admin(Arc::new(admin_service(shared))))
         .add_service(serve::history(Arc::new(history)))
         .add_service(serve::rewrite(Arc::new(rewrite)))
+        .add_service(compaction_server(Arc::new(compaction)))
         .add_service(members_server(Arc::new(members)))
         .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))));
     routes.routes()

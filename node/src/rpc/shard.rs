@@ -12,6 +12,7 @@ use crate::maintain::gc::orphans::is_local_orphan;
 use crate::maintain::repair::rebuild::{BuildFailed, Builder};
 use crate::maintain::repair::throttle::{Foreground, Served};
 use crate::maintain::scrub::suspects::Reports;
+use crate::store::uploads::Receiving;
 use crate::store::{Put, Reader, ShardStore, StoreError};
 use bytes::Bytes;
 use farshore_core::catalogue::{EXPORT_REPO, Reach, Right};
@@ -135,9 +136,11 @@ impl ShardService {
         // The per-caller limit keeps one slow client from blocking all others.
         let own = self.slots_of(&caller);
         let _own = own.acquire().await.map_err(internal)?;
+        let began = tokio::time::Instant::now();
         let Some(put_request::Part::Open(open)) = next_part(&mut parts).await? else {
             return Err(ApiError::Invalid("an upload begins with the shard's header".into()));
         };
+        let for_header = began.elapsed();
         let (header, session) = self.admit(&caller, &open).await?;
         // Nodes send little and have their own limits. Exports must not queue behind backups.
         let _slot = match &caller {
@@ -150,9 +153,14 @@ impl ShardService {
         let mut put =
             self.track(&caller, id, 0).follow(self.store.begin_put(header, session)).await.map_err(to_api)?;
         let late = |_| ApiError::Unreachable("the upload timed out: it is too slow".into());
-        tokio::time::timeout(upload_timeout(len), Self::receive_frames(&mut put, parts, side, len))
-            .await
-            .map_err(late)??;
+        let receiving =
+            (session.is_some() && side.is_none()).then(|| self.store.uploads.begin(len, for_header));
+        tokio::time::timeout(
+            upload_timeout(len),
+            Self::receive_frames(&mut put, parts, side, len, receiving),
+        )
+        .await
+        .map_err(late)??;
         let hash = self.finish(caller, put, id, len).await?;
         Ok(PutReply { hash: Bytes::copy_from_slice(hash.as_bytes()) })
     }
@@ -166,6 +174,7 @@ impl ShardService {
         mut parts: Streaming<PutRequest>,
         side: Option<SideChannel>,
         len: u64,
+        mut receiving: Option<Receiving<'_>>,
     ) -> Result<(), ApiError> {
         if let Some(mut side) = side {
             for offset in (0..len).step_by(SIDE_FRAME_BYTES) {
@@ -183,6 +192,7 @@ impl ShardService {
                     frame.len()
                 )));
             }
+            receiving.iter_mut().for_each(|receiving| receiving.received += frame.len() as u64);
             put.write(frame).await.map_err(to_api)?;
         }
         Ok(())

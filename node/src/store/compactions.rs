@@ -31,11 +31,13 @@ pub(crate) struct Compactions {
     resumed_ms: AtomicU64,
     /// The errors of the tasks that their last round has left undone.
     unfinished: Mutex<BTreeMap<Task, String>>,
+    /// The budget that has held up a compaction in this pass over the repositories.
+    held: Mutex<Option<String>>,
 }
 
 impl Compactions {
     pub(super) fn new(index: Index) -> Self {
-        Compactions { index, resumed_ms: 0.into(), unfinished: Mutex::default() }
+        Compactions { index, resumed_ms: 0.into(), unfinished: Mutex::default(), held: Mutex::default() }
     }
 
     fn attempts(&self, task: Task) -> Result<Attempts, StoreError> {
@@ -74,6 +76,10 @@ impl Compactions {
     /// Ends the pause of the tasks that were merely cut off.
     pub fn resume(&self, now_ms: u64) {
         self.resumed_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub fn held(&self) -> MutexGuard<'_, Option<String>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn unfinished(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {

@@ -52,6 +52,10 @@ mod space;
 
 mod latency;
 
+pub(crate) mod uploads;
+
+pub(crate) mod old_versions;
+
 #[cfg(test)]
 mod tests;
 
@@ -204,6 +208,9 @@ pub struct ShardStore {
     locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Recent disk latency.
     latency: DiskLatency,
+    pub(crate) uploads: uploads::UploadRates,
+    /// The free bytes on the disk at the last heartbeat, unless the store has failed.
+    pub(crate) free: Mutex<Option<u64>>,
     /// Counter for unique temp file names.
     next_temp: AtomicU64,
     /// Limits the readers with a read-ahead buffer, because a slow reader keeps its buffer in
@@ -265,6 +272,8 @@ impl ShardStore {
             trackers: trackers::Trackers::default(),
             locks: Mutex::default(),
             latency: DiskLatency::default(),
+            uploads: uploads::UploadRates::default(),
+            free: Mutex::default(),
             next_temp: AtomicU64::new(0),
             read_ahead: Arc::new(Semaphore::new(READERS_AHEAD_MAX)),
             reads: Semaphore::new(READS_IN_FLIGHT_MAX),
@@ -425,6 +434,7 @@ impl ShardStore {
         self.delete_file(&name).await?;
         self.host.disk.sync_dir(dir_of(&name)).await?;
         self.check_mounted().await?;
+        self.count_old_version(self.entry(id)?.map_or(0, |entry| entry.file_len))?;
         self.drop_entry(id)
     }
 

@@ -72,6 +72,9 @@ impl ShardStore {
         if header.cluster != self.cluster {
             return Err(StoreError::Refused(format!("the shard belongs to cluster {}", header.cluster)));
         }
+        if self.host.disk.queue().is_some_and(|queue| queue.is_given_up()) {
+            return Err(std::io::Error::other("the store does not answer").into());
+        }
         self.history.check_writable().await?;
         let upload = match self.intact_entry(&header)? {
             Some(_) => None,

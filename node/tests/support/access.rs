@@ -84,6 +84,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let mut rewrite = channel::rewrite(connection.clone());
     let mut erasure = wire::ErasureRequest::default();
     erasure.repo = raw(world.repo.as_bytes());
+    let mut compaction = farshore_proto::__private::compaction_client(connection.clone());
     let mut members = farshore_proto::__private::members_client(connection.clone());
     let mut history = channel::history(connection.clone());
     let mut shards = channel::shards(connection.clone());
@@ -250,6 +251,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             request.repo = repo;
             refused(members.get_job_details(request).await)
         }
+        "Compaction/CopyChunks" => refused(compaction.copy_chunks(wire::CopyOrder::default()).await),
         "Rewrite/CompactAll" => refused(rewrite.compact_all(erasure).await),
         "Rewrite/FindRemnants" => refused(rewrite.find_remnants(erasure).await),
         "Observer/GetFacts" => refused(observer.get_facts(wire::GetFactsRequest::default()).await),

@@ -21,9 +21,9 @@ pub use crate::maintain::scrub::suspects as report;
 
 #[doc(hidden)]
 pub mod budget {
-    pub use crate::maintain::repair::budget::BudgetExceeded as Held;
-    pub use crate::maintain::repair::budget::Traffic as Load;
-    pub use crate::maintain::repair::budget::*;
+    pub use crate::maintain::budgets::BudgetExceeded as Held;
+    pub use crate::maintain::budgets::Traffic as Load;
+    pub use crate::maintain::budgets::*;
 }
 
 #[doc(hidden)]
@@ -60,7 +60,7 @@ pub mod compact {
         until: Instant,
     ) -> Result<u64, WorkFailed> {
         let health = &shared.health;
-        let peer_health = &shared.reached;
+        let peer_health = &crate::maintain::context::PeerHealth::unshared();
         let requests = &shared.collecting;
         let ctx = shared.context();
         gc::compact::Compactor {
@@ -72,7 +72,7 @@ pub mod compact {
             repairs: &shared.repairs,
             is_widening: false,
         }
-        .run(of, sparse, earned, until)
+        .run(&mut Default::default(), of, sparse, earned, until)
         .await
     }
 }

@@ -23,8 +23,10 @@ mod large_test;
 
 use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
+use crate::maintain::budgets::Traffic;
 use crate::maintain::claim::Claims;
 use crate::maintain::context::NodeContext;
+use crate::maintain::metered::Metered;
 use crate::plan::export::{Export, export_layout_for, without_unwritable};
 use crate::raft::types::seal_entry;
 use crate::worker::WorkFailed;
@@ -267,9 +269,10 @@ impl<'a> Upload<'a> {
         // A node that finds an export without this claim takes it for another history.
         self.claims.add(self.ctx, puts[0].header.id.stripe).await?;
         // One shard per node, so that any third of the nodes is enough, in any regions.
-        let shards = self.ctx.shards.as_ref();
         let per_node = 1;
-        let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;
+        let shards = Metered::new(self.ctx, self.ctx.view()?.nodes()?);
+        let sent = scatter(&shards, self.peer_health, per_node, &self.candidates, &puts).await;
+        self.ctx.budgets.lock().charge(&Traffic { to: self.ctx.own.id, bytes: 0, links: shards.links() });
         if !floor_holds(&sent.shards, scheme, self.floor) {
             let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));
             return Err(WorkFailed(format!("too few stores take the export{why}")));

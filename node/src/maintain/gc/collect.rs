@@ -7,6 +7,7 @@ use crate::catalogue::{PackUse, RepoUse, View};
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::compact::{Compactor, drop_at_once};
+use crate::maintain::gc::dispatch::Running;
 use crate::maintain::gc::hold::is_held;
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{GcRequests, work_time};
@@ -58,6 +59,14 @@ pub(crate) async fn request_collection(
     Ok(GcReport { busy: true, ..found })
 }
 
+/// What one round leaves to the next.
+#[derive(Default)]
+pub(super) struct Pending {
+    /// Since when drops have waited for an export.
+    waiting: Option<Instant>,
+    pub compactions: Running,
+}
+
 /// Runs rounds of garbage collection.
 #[derive(Clone)]
 pub(crate) struct Collector {
@@ -74,14 +83,13 @@ impl Collector {
     ///
     /// Work that has not started within [`work_time`] after the scan is left to the next round, so
     /// that requests do not wait long. Only compaction may continue, for its `allowance` and while
-    /// no request is queued. `waiting` is since when drops have waited for an export. `on_progress`
-    /// receives interim reports.
+    /// no request is queued. `on_progress` receives interim reports.
     pub(super) async fn run_round(
         &self,
         repo: RepoId,
         sparse_percent: u64,
         is_requested: bool,
-        waiting: &mut Option<Instant>,
+        pending: &mut Pending,
         allowance: impl Fn(&Totals) -> Duration,
         on_progress: impl Fn(GcReport),
     ) -> Result<GcReport, WorkFailed> {
@@ -103,7 +111,7 @@ impl Collector {
         let until = Instant::now() + work_time(looking).max(Duration::from_millis(COLLECT_CALL_MS));
         // Live chunks were copied out of these packs before the packs were condemned.
         let may_drop = match plan.drop.iter().filter_map(|pack| pack.condemned).max() {
-            Some(condemned) => self.export_before_drop(condemned, waiting).await,
+            Some(condemned) => self.export_before_drop(condemned, &mut pending.waiting).await,
             None => true,
         };
         let in_time = || Instant::now() < until;
@@ -138,7 +146,7 @@ impl Collector {
             let began = Instant::now();
             let extended_until = began + allowance(&totals);
             let compactor = Compactor {
-                ctx,
+                ctx: &self.ctx,
                 health: &self.health,
                 peer_health: &self.peer_health,
                 requests: &self.requests,
@@ -146,9 +154,11 @@ impl Collector {
                 is_widening: false,
                 is_requested,
             };
-            done.compacted = compactor.run(&of, &due, extended_until, until).await?;
+            done.compacted =
+                compactor.run(&mut pending.compactions, &of, &due, extended_until, until).await?;
             let widener = Compactor { is_widening: true, ..compactor };
-            done.compacted += widener.run(&of, &narrow, extended_until, until).await?;
+            done.compacted +=
+                widener.run(&mut pending.compactions, &of, &narrow, extended_until, until).await?;
             done.copying = began.elapsed();
         }
         done.busy = purged || !may_drop || !in_time() || done.condemned + done.dropped + done.compacted > 0;

@@ -2,61 +2,55 @@
 //! keep their ordinals, so no keys are needed. The old packs then become ordinary garbage, whose
 //! collection waits for readers and sessions.
 //!
-//! The leader writes up to four new packs at a time, depending on the cluster's size: compaction is
-//! never urgent, and repair needs the bandwidth more. It waits for unreachable nodes if a new pack
-//! would be placed worse without them.
+//! The leader plans each new pack here, and charges it to the budgets of repair. `dispatch` then has the
+//! node for which it costs least `copy` the chunks. Compaction is never urgent, so it waits for unreachable
+//! nodes if a new pack would be placed worse without them.
 
+use super::copy::{Order, Source, bytes_of};
+pub use super::dispatch::STORE_TIMEOUT_PASSES;
+use super::dispatch::{Emptied, Job, POLL, Running, lacks_unreachable_nodes};
 use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
-use crate::maintain::claim::{self, Claims};
-use crate::maintain::context::NodeContext;
+use crate::maintain::budgets::{BudgetExceeded, Traffic};
+use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
-use crate::maintain::repair::budget::Traffic;
 use crate::maintain::repair::status::Repairs;
 use crate::plan::concurrency::compactions_at_once;
-use crate::plan::recoding::Recoder;
+use crate::plan::recoding::{Recoder, cheapest};
 use crate::store::compactions::Task;
 use crate::worker::WorkFailed;
-use bytes::Bytes;
-use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord, Upkeep};
+use farshore_core::__private::{Handicap, Layout};
+use farshore_core::catalogue::{ChunkRecord, ChunkSpan, Command, PackKind, PackRecord, Upkeep};
 use farshore_core::erasure::Scheme;
-use farshore_core::gather::{PackRange, Prefer, gather_ranges};
-use farshore_core::health::{NodeHealth, ReadPenalty};
-use farshore_core::host::{compute, random};
-use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId, sum_parts};
+use farshore_core::health::ReadPenalty;
+use farshore_core::host::random;
+use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId};
+use farshore_core::level::LEVEL_MEMBERS;
 use farshore_core::limits::{
-    COMMIT_CHUNKS, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX,
+    COMMIT_CHUNKS, COMPACTIONS_IN_FLIGHT_MAX, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT,
+    PACK_BYTES_MAX,
 };
-use farshore_core::mutant::{Mutant, mutant};
-use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
-use farshore_core::peer::ShardError;
-use farshore_core::placement::{Candidate, Level, assign, candidates};
+use farshore_core::mutant::{Defect, Mutant, defect, mutant};
+use farshore_core::pack::TRAILER_BYTES;
+use farshore_core::placement::{Candidate, candidates};
 use farshore_core::policy::{self, Policy};
-use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scatter};
+use farshore_core::scatter::narrower_scheme;
 use farshore_core::shard::file_len;
-use farshore_core::stripe::{Coding, Miscoded, Stripe, encode};
-use farshore_core::topology::NodeRecord;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use farshore_core::topology::{NodeRecord, Region};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Free bytes of each node that has reported them.
 pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 
-/// How long the claim of a new pack lasts unless it is renewed, in garbage collection intervals.
-pub const STORE_TIMEOUT_PASSES: u32 = 5;
-
-/// How often a wait checks a rate budget, or the heartbeats.
-const POLL: Duration = Duration::from_millis(200);
-
 /// Compacts packs on behalf of one round of garbage collection.
 pub(crate) struct Compactor<'a> {
-    pub ctx: &'a NodeContext,
+    pub ctx: &'a Arc<NodeContext>,
     pub health: &'a FailureDetector,
-    pub peer_health: &'a NodeHealth,
+    pub peer_health: &'a PeerHealth,
     pub requests: &'a GcRequests,
-    /// Re-encoding shares the budgets and the traffic counters of repair.
+    /// Compaction shares the budgets and the traffic counters of repair.
     pub repairs: &'a Repairs,
     /// Whether the packs are only narrow. Nobody waits for those.
     pub is_widening: bool,
@@ -64,12 +58,24 @@ pub(crate) struct Compactor<'a> {
     pub is_requested: bool,
 }
 
+/// What a new pack is planned from. Compaction may run for hours, so each gets a new one.
+struct Situation {
+    view: View,
+    policy: Policy,
+    nodes: Vec<NodeRecord>,
+    upkeep: Upkeep,
+    free: FreeSpace,
+    /// The policy's scheme on these nodes.
+    scheme: Scheme,
+}
+
 impl Compactor<'_> {
     /// Compacts some of these packs: a few before `until`, and more before `extended_until` while
-    /// no request is queued. Returns how many were compacted. The next round finds the others
-    /// again.
+    /// no request is queued. Returns how many were compacted, or are left `running`. The next round finds
+    /// the others again.
     pub async fn run(
         &self,
+        running: &mut Running,
         of: &RepoUse,
         sparse: &[PackUse],
         extended_until: Instant,
@@ -78,274 +84,246 @@ impl Compactor<'_> {
         let task = (of.repo, self.is_widening);
         let attempts = &self.ctx.store.compactions;
         attempts.unfinished().remove(&task);
-        let recoded = sparse.iter().filter(|pack| self.is_widening || pack.other_code).map(|pack| pack.no);
         let mut groups = groups(sparse);
-        let recoded = &BTreeSet::from_iter(recoded);
         // Start at a random group, so that groups that always fail do not starve the others.
         let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
         groups.rotate_left(first);
-        let mut tally = Tally::default();
-        let mut running = FuturesUnordered::new();
+        let mut tally = Tally { task, emptied: 0, started: 0, skipped: 0, failed: 0 };
         let mut at_once = 1;
         for group in groups {
-            while running.len() >= at_once
-                && let Some(copied) = running.next().await
-            {
-                tally.note(copied);
+            at_once = self.at_once(&self.ctx.view()?)?;
+            while running.len() >= at_once {
+                tally.note(running.next().await);
             }
-            let has_waiting = self.requests.has_waiting();
             // The attempts that are running have been charged, but have not failed.
-            let may_pause = tally.failed > 0 || (running.is_empty() && !self.is_requested);
+            let may_pause = tally.failed > 0 || (!running.has(task) && !self.is_requested);
             let is_over = self.ctx.leading().is_none()
                 || (may_pause && attempts.is_paused(task, self.ctx.host.clock.now_ms())?)
                 || (self.is_widening && tally.skipped >= COMPACTIONS_PER_ROUND)
                 || tally.failed >= COMPACTIONS_PER_ROUND;
             // A round's quota grows with the concurrency.
-            let done = (tally.written + running.len()) / at_once;
-            if is_over || !may_continue(done, has_waiting, extended_until, until) {
+            let done = tally.started.saturating_sub(tally.failed) / at_once;
+            if is_over || !may_continue(done, self.requests.has_waiting(), extended_until, until) {
                 break;
             }
-            // Compaction may run for hours, so reload the nodes and the policy. Chunks that have
-            // become live since the scan stay in their old pack.
-            let view = self.ctx.view()?;
-            let Some(repo) = view.repo(of.repo)? else { break };
-            let nodes = view.nodes()?;
-            if lacks_unreachable_nodes(&repo.policy, &nodes, |id| {
-                self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
-            }) {
-                tracing::debug!(repo = %repo.id, "compaction postponed until unreachable nodes return");
-                break;
+            let Some(now) = self.situation(of.repo)? else { break };
+            let sources = sources(&now, of, &group)?;
+            if sources.is_empty() {
+                tally.skipped += 1;
+                continue;
             }
-            at_once = compactions_at_once(nodes.iter().filter(|node| node.takes_shards()).count());
-            running.push(async move {
-                let copied = self.copy_group(&view, of, &repo, &group, recoded).await;
-                self.record_attempt(task, &copied)?;
-                copied.inspect_err(|error| tracing::warn!(packs = ?group, %error, "packs not compacted"))
-            });
+            let Some(job) = self.admit(running, task, now, sources).await? else { break };
+            if mutant(Mutant::RecodeDropsFirst) && of.recoding.is_some() {
+                self.ctx.propose_leading(Command::CondemnPacks { packs: group.clone() }).await?;
+                drop_at_once(self.ctx, of.repo, &group).await?;
+            }
+            while running.load(job.worker).0 >= COMPACTIONS_IN_FLIGHT_MAX {
+                tally.note(running.next().await);
+            }
+            tally.started += 1;
+            running.start(job);
         }
-        while let Some(copied) = running.next().await {
-            tally.note(copied);
+        // The background pass goes on to the next repository, which may have only a pack or two as well.
+        while (self.is_requested || at_once == 1) && running.has(task) {
+            tally.note(running.next().await);
         }
-        Ok(tally.emptied)
+        Ok(tally.emptied + u64::from(running.has(task)))
     }
 
-    fn record_attempt(&self, task: Task, copied: &Result<u64, WorkFailed>) -> Result<(), WorkFailed> {
+    /// The nodes that may copy chunks. Those on the leader's own machine would share its line and its memory.
+    fn workers<'n>(&self, level: u32, nodes: &'n [NodeRecord]) -> Vec<&'n NodeRecord> {
+        let own = &self.ctx.own;
+        let host = |node: &NodeRecord| node.addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let may_help = |node: &NodeRecord| {
+            let is_beside = self.ctx.waits_for_export && host(node) == host(own);
+            level >= LEVEL_MEMBERS && node.takes_shards() && self.peer_health.readable(node.id) && !is_beside
+        };
+        let is_alone = !nodes.iter().any(|node| node.id != own.id && may_help(node));
+        let is_leader = |node: &NodeRecord| node.id == own.id && (is_alone || node.takes_shards());
+        nodes.iter().filter(|node| is_leader(node) || may_help(node)).collect()
+    }
+
+    fn at_once(&self, view: &View) -> Result<usize, WorkFailed> {
+        let workers = self.workers(view.level(), &view.nodes()?).len();
+        Ok(compactions_at_once(workers, self.repairs.get().running > 0))
+    }
+
+    /// `None` if the repository is gone, or if compaction must wait for nodes.
+    fn situation(&self, repo: RepoId) -> Result<Option<Situation>, WorkFailed> {
+        let view = self.ctx.view()?;
+        let Some(policy) = view.repo(repo)?.map(|repo| repo.policy) else { return Ok(None) };
+        let nodes = view.nodes()?;
+        let is_unreachable = |id| self.peer_health.read_penalty(id) == ReadPenalty::Unreachable;
+        if lacks_unreachable_nodes(&policy, &nodes, is_unreachable) {
+            tracing::debug!(%repo, "compaction postponed until unreachable nodes return");
+            return Ok(None);
+        }
+        let Ok(scheme) = policy::compile_at(view.level(), &policy, &nodes) else {
+            tracing::debug!(%repo, "compaction postponed until the nodes allow the policy");
+            return Ok(None);
+        };
+        let free = self.health.free_space(self.ctx, Instant::now())?;
+        Ok(Some(Situation { upkeep: view.upkeep()?, view, policy, nodes, free, scheme }))
+    }
+
+    /// Chooses the worker, and charges the budgets. If a daily limit is too low, it tries fewer sources.
+    async fn admit(
+        &self,
+        running: &Running,
+        task: Task,
+        now: Situation,
+        sources: Vec<Source>,
+    ) -> Result<Option<Job>, WorkFailed> {
+        let mut order = self.order(&now, sources);
         let attempts = &self.ctx.store.compactions;
-        match copied {
-            Ok(0) => {}
-            Ok(_) => attempts.note_success(task)?,
-            Err(why) => attempts.note_failure(task, &why.0, self.ctx.host.clock.now_ms())?,
+        let (worker, expected) = loop {
+            let Some((worker, expected)) = self.choose_worker(running, &now, &order) else { return Ok(None) };
+            match self.charge(&now.upkeep, &expected).await {
+                Ok(()) => break (worker, expected),
+                Err(exceeded) if exceeded.is_short() || order.sources.len() == 1 => {
+                    *attempts.held() = Some(exceeded.to_string());
+                    return Ok(None);
+                }
+                Err(_) => order.sources.truncate(order.sources.len() / 2),
+            }
+        };
+        attempts.charge(task, pack_len(&order.sources), self.ctx.host.clock.now_ms())?;
+        Ok(Some(Job {
+            ctx: self.ctx.clone(),
+            health: self.health.clone(),
+            peer_health: self.peer_health.clone(),
+            repairs: self.repairs.clone(),
+            task,
+            policy: now.policy,
+            nodes: now.nodes,
+            order,
+            worker,
+            expected,
+        }))
+    }
+
+    /// Lays out the new pack as a backup would.
+    fn order(&self, now: &Situation, sources: Vec<Source>) -> Order {
+        let Situation { policy, nodes, free, .. } = now;
+        let len = pack_len(&sources);
+        let salt = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref()));
+        let draw = if sources[0].0.kind == PackKind::Tree { 0 } else { salt };
+        let sized = |node: &NodeRecord| {
+            let used = self.health.of(node.id, node.state, Instant::now()).load.map(|load| load.used);
+            let size = used.zip(free.get(&node.id)).map(|(used, free)| used + free).filter(|size| *size > 0);
+            NodeRecord { capacity: size.unwrap_or(node.capacity), ..node.clone() }
+        };
+        let full = free.iter().filter(|(_, free)| **free < len).map(|(node, _)| (*node, Handicap::Full));
+        let sized = Vec::from_iter(nodes.iter().map(sized));
+        let layout = Layout::choose(policy, now.scheme, &sized, &full.collect(), draw).unwrap_or_else(|| {
+            Layout::new(scheme_for(policy, nodes, free, now.scheme, len), candidates(nodes))
+        });
+        let weighted = |chosen: &Candidate| {
+            Some(NodeRecord {
+                capacity: chosen.capacity,
+                ..nodes.iter().find(|node| node.id == chosen.id)?.clone()
+            })
+        };
+        let candidates = layout.candidates.iter().filter_map(weighted).collect();
+        Order { sources, salt, scheme: layout.scheme, per_node: policy.per_node(layout.scheme), candidates }
+    }
+
+    /// The node for which the order costs least, and its traffic. The leader has other work, so it comes last.
+    fn choose_worker(&self, running: &Running, now: &Situation, order: &Order) -> Option<(NodeId, Traffic)> {
+        let Situation { view, nodes, upkeep, .. } = now;
+        let leader = self.ctx.own.id;
+        let packs =
+            Vec::from_iter(order.sources.iter().map(|(pack, chunks)| (pack, bytes_of(chunks) as u64)));
+        let targets = Vec::from_iter(order.candidates.iter().map(Candidate::from));
+        let links_from =
+            |home: &Region| Recoder { home, nodes, upkeep }.links(&packs, order.scheme, &targets);
+        let load = |node| {
+            let (jobs, turn) = running.load(node);
+            (jobs, node == leader, turn)
+        };
+        let (worker, links) = cheapest(&self.workers(view.level(), nodes), upkeep, links_from, load)?;
+        // Each target writes one shard, so the leader's rate budget stands for theirs.
+        Some((
+            worker.id,
+            Traffic { to: leader, bytes: order.scheme.shard_len(pack_len(&order.sources)), links },
+        ))
+    }
+
+    /// It waits a while for a rate, but not for the next day.
+    async fn charge(&self, limits: &Upkeep, traffic: &Traffic) -> Result<(), BudgetExceeded> {
+        if defect(Defect::CompactUnpaid) {
+            self.ctx.budgets.lock().charge(traffic);
+            return Ok(());
+        }
+        let until = Instant::now() + self.ctx.timing.collect_every;
+        while let Err(exceeded) = self.ctx.budgets.admit(limits, traffic) {
+            if !exceeded.is_short() || Instant::now() >= until || self.requests.has_waiting() {
+                return Err(exceeded);
+            }
+            tokio::time::sleep(POLL).await;
         }
         Ok(())
     }
+}
 
-    /// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
-    /// Returns the number of packs copied. The `recoded` ones keep to the budgets.
-    async fn copy_group(
-        &self,
-        view: &View,
-        of: &RepoUse,
-        repo: &RepoRecord,
-        group: &[PackNo],
-        recoded: &BTreeSet<PackNo>,
-    ) -> Result<u64, WorkFailed> {
-        let nodes = view.nodes()?;
-        let upkeep = view.upkeep()?;
-        let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
-        let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
-        let free = self.health.free_space(self.ctx, Instant::now())?;
-        let mut new: Option<PackBuilder> = None;
-        let mut from = Vec::new();
-        let mut sums = Vec::new();
-        let mut copied = LiveSet::default();
-        for no in group {
-            let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
-            let pack = view.with_suspects(pack)?;
-            let builder = new.get_or_insert_with(|| PackBuilder::new(pack.kind, PACK_BYTES_DEFAULT));
-            let needed = live_chunks(view, of, &pack)?;
-            let bytes: usize = needed.iter().map(|(_, chunk)| chunk.len as usize + ROW_BYTES).sum();
-            let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
-            // A pack of maximum size may not fit once it has a different chunk table.
-            let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
-            let has_duplicate = needed.iter().any(|(_, chunk)| copied.contains(chunk.ordinal));
-            if needed.is_empty() || has_duplicate || !(fits || builder.is_empty() && is_possible) {
-                continue;
-            }
-            // The shards of a failed attempt would take the remaining space until they are swept.
-            let len = (builder.len() + bytes + TRAILER_BYTES) as u64;
-            if !has_space(&repo.policy, &nodes, &free, scheme, len) {
-                tracing::debug!(pack = no.0, "too little free space to copy the pack");
-                continue;
-            }
-            let recoder = Recoder { leader: &self.ctx.own.region, nodes: &nodes, upkeep: &upkeep };
-            if recoded.contains(no) {
-                // Each target writes one shard, so this node's rate budget stands for theirs.
-                let to = self.ctx.own.id;
-                let links = recoder.links(&pack, bytes as u64, scheme);
-                if !self.admit(&upkeep, Traffic { to, bytes: scheme.shard_len(bytes as u64), links }).await {
-                    break;
-                }
-            }
-            self.ctx.store.compactions.charge(
-                (repo.id, self.is_widening),
-                bytes as u64,
-                self.ctx.host.clock.now_ms(),
-            )?;
-            let cost = |id| recoder.read_cost(id);
-            for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed, &cost).await?) {
-                sums.push(checksum((*id, &sealed)));
-                builder.add(*id, &sealed);
-            }
-            copied.put(&view.ordinals_of(&pack)?);
-            from.push(*no);
-        }
-        let Some(mut new) = new.filter(|new| !new.is_empty()) else { return Ok(0) };
-        if mutant(Mutant::RecodeDropsFirst) && of.recoding.is_some() {
-            self.ctx.propose_leading(Command::CondemnPacks { packs: from.clone() }).await?;
-            drop_at_once(self.ctx, repo.id, &from).await?;
-        }
-        // Randomise the pack id. It must differ from that of an old pack that is copied whole, and
-        // from that of an earlier attempt whose shards may be about to be deleted.
-        new.set_salt(u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())));
-        let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
-        let coding = Coding { cluster: self.ctx.cluster, repo: repo.id, session: None, scheme };
-        let stripe =
-            compute(self.ctx.host.compute.as_ref(), move || encode_unchanged(coding, new, &sums)).await?;
-        let id = stripe.puts[0].header.id.stripe;
-        let candidates = candidates(&nodes);
-        let per_node = repo.policy.per_node(scheme);
-        let upload = scatter(self.ctx.shards.as_ref(), self.peer_health, per_node, &candidates, &stripe.puts);
-        let claims = Claims::default();
-        claims.add(self.ctx, id).await?;
-        let scattered =
-            claims.hold(self.ctx, self.ctx.timing.collect_every * STORE_TIMEOUT_PASSES, upload).await?;
-        if let Some(why) = self.find_weakness(&repo.policy, &nodes, scheme, &scattered) {
-            claim::abandon(self.ctx, id, &scattered.shards).await?;
-            if self.is_due_to_refusal(&scattered).await {
-                return Ok(0);
-            }
-            let cause = scattered.failed.last().map(|(_, error)| format!(": {error}")).unwrap_or_default();
-            return Err(WorkFailed(format!("{why}{cause}")));
-        }
-        let emptied = from.len() as u64;
-        let pack = Box::new(stripe.to_commit(scattered.shards));
-        let compacts = Command::CompactPacks { repo: repo.id, pack, from };
-        match self.ctx.propose_leading(compacts).await? {
-            Reply::PacksCommitted { .. } => Ok(emptied),
-            reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
-        }
-    }
-
-    /// Whether the next heartbeats show that the nodes which failed take no writes. Their stores report that and
-    /// retest it, so it is no failure of compaction, whose pause would outlast the refusal.
-    async fn is_due_to_refusal(&self, scattered: &Scattered) -> bool {
-        let failed = || scattered.failed.iter();
-        if failed().next().is_none() || failed().any(|(_, why)| !matches!(why, ShardError::Refused(..))) {
-            return false;
-        }
-        let is_heard = || failed().all(|(node, _)| self.health.is_unwritable(*node));
-        let until = Instant::now() + 2 * self.ctx.timing.heartbeat;
-        while !is_heard() && Instant::now() < until {
-            tokio::time::sleep(POLL).await;
-        }
-        is_heard()
-    }
-
-    /// Why a new pack must not replace the old ones, if it must not.
-    fn find_weakness(
-        &self,
-        policy: &Policy,
-        nodes: &[NodeRecord],
-        scheme: Scheme,
-        scattered: &Scattered,
-    ) -> Option<&'static str> {
-        // A full node is no reason to wait: compaction frees space on it.
-        let became_unreachable = |id| {
-            let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
-            let mut failed = scattered.failed.iter();
-            !holds
-                && (self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
-                    || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
+/// The live chunks of as many of these packs as fit into one new pack. Chunks that have become live since
+/// the scan stay in their old pack.
+fn sources(now: &Situation, of: &RepoUse, group: &[PackNo]) -> Result<Vec<Source>, WorkFailed> {
+    let Situation { view, policy, nodes, free, scheme, .. } = now;
+    let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
+    let mut sources = Vec::new();
+    let mut copied = LiveSet::default();
+    let mut len = 0;
+    for no in group {
+        let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
+        let needed = live_chunks(view, of, &pack)?;
+        let span = |(id, chunk): &(ChunkId, ChunkRecord)| ChunkSpan {
+            id: *id,
+            offset: chunk.offset,
+            len: chunk.len,
         };
-        if !floor_holds(&scattered.shards, scheme, policy.floor_nodes) {
-            Some("too few nodes took shards of the new pack")
-        } else if scattered.level > Level::Full && lacks_unreachable_nodes(policy, nodes, became_unreachable)
-        {
-            Some("nodes became unreachable")
-        } else if scattered.level > Level::Shared && (scattered.full.is_empty() || self.is_widening) {
-            Some("the new pack would survive fewer losses than the old ones")
-        } else {
-            None
+        let chunks = Vec::from_iter(needed.iter().map(span));
+        let longer = len + bytes_of(&chunks);
+        // A pack of maximum size may not fit once it has a different chunk table.
+        let fits = longer + TRAILER_BYTES <= if len == 0 { PACK_BYTES_MAX } else { PACK_BYTES_DEFAULT };
+        if chunks.is_empty() || !fits || needed.iter().any(|(_, chunk)| copied.contains(chunk.ordinal)) {
+            continue;
         }
-    }
-
-    /// Charges the budgets and counts the traffic. It waits a while for a rate, but not for the next day.
-    async fn admit(&self, limits: &Upkeep, traffic: Traffic) -> bool {
-        let until = Instant::now() + self.ctx.timing.collect_every;
-        while let Err(exceeded) = self.repairs.budgets().admit(limits, &traffic) {
-            if !exceeded.is_short() || Instant::now() >= until || self.requests.has_waiting() {
-                return false;
-            }
-            tokio::time::sleep(POLL).await;
+        // The shards of a failed attempt would take the remaining space until they are swept.
+        if !has_space(policy, nodes, free, *scheme, (longer + TRAILER_BYTES) as u64) {
+            tracing::debug!(pack = no.0, "too little free space to copy the pack");
+            continue;
         }
-        self.repairs.record_recoding(traffic);
-        true
+        len = longer;
+        copied.put(&view.ordinals_of(&pack)?);
+        sources.push((view.with_suspects(pack)?, chunks));
     }
-
-    /// Reads the encrypted chunks, verified against the hashes of their shards.
-    async fn read(
-        &self,
-        pack: &PackRecord,
-        needed: &[(ChunkId, ChunkRecord)],
-        prefer: Prefer<'_>,
-    ) -> Result<Vec<Bytes>, WorkFailed> {
-        let range = |chunk: &ChunkRecord| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
-        let ranges: Vec<_> = needed.iter().map(|(_, chunk)| range(chunk)).collect();
-        let gathered = gather_ranges(
-            self.ctx.shards.as_ref(),
-            &pack.stripe,
-            pack.repo,
-            pack.len,
-            &ranges,
-            prefer,
-            self.peer_health,
-        )
-        .await?;
-        Ok(gathered.bytes)
-    }
+    Ok(sources)
 }
 
-fn checksum((id, sealed): (ChunkId, &[u8])) -> [u8; 8] {
-    sum_parts(&[id.as_bytes(), sealed])
-}
-
-/// Encodes a pack whose chunks had these checksums when they were read. A bit that has flipped since
-/// would get valid hashes and parity, and the good pack would be deleted.
-fn encode_unchanged(coding: Coding, pack: PackBuilder, sums: &[[u8; 8]]) -> Result<Stripe, Miscoded> {
-    let stripe = encode(coding, pack)?;
-    let is_unchanged = stripe.pack.sealed_chunks().map(checksum).eq(sums.iter().copied());
-    if is_unchanged { Ok(stripe) } else { Err(Miscoded(stripe.pack.id)) }
+fn pack_len(sources: &[Source]) -> u64 {
+    sources.iter().map(|(_, chunks)| bytes_of(chunks) as u64).sum()
 }
 
 /// The results of a round's compactions so far.
-#[derive(Default)]
 struct Tally {
+    task: Task,
     /// Old packs whose live chunks were copied.
     emptied: u64,
-    /// New packs.
-    written: usize,
+    started: usize,
+    /// Groups of which no pack can be copied now.
     skipped: usize,
     failed: usize,
 }
 
 impl Tally {
-    fn note(&mut self, copied: Result<u64, WorkFailed>) {
-        match copied {
-            // No pack of the group can be copied now.
-            Ok(0) => self.skipped += 1,
-            Ok(packs) => (self.emptied, self.written) = (self.emptied + packs, self.written + 1),
+    fn note(&mut self, ended: Option<(Task, Emptied)>) {
+        match ended.filter(|(task, _)| *task == self.task).map(|(_, emptied)| emptied) {
+            None => {}
+            Some(Ok(0)) => self.skipped += 1,
+            Some(Ok(packs)) => self.emptied += packs,
             // Repair comes first. The next round plans these packs again.
-            Err(_) => self.failed += 1,
+            Some(Err(_)) => self.failed += 1,
         }
     }
 }
@@ -364,7 +342,7 @@ fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
         let mut group = Vec::new();
         let mut bytes = 0;
         let mut chunks = 0;
-        let of_kind = sparse.iter().filter(|p| tree == (p.kind == farshore_core::catalogue::PackKind::Tree));
+        let of_kind = sparse.iter().filter(|p| tree == (p.kind == PackKind::Tree));
         for pack in of_kind {
             let needed = pack.len * pack.live / pack.chunks.max(1);
             let full = bytes + needed > PACK_BYTES_DEFAULT as u64
@@ -382,20 +360,6 @@ fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
         }
     }
     groups
-}
-
-/// Whether a new pack would be placed below full spread because nodes are temporarily unreachable.
-/// The scheme counts those nodes too, so they are the only possible cause. A well-placed pack must
-/// not be replaced by such a pack, which a permanent loss would hit harder.
-fn lacks_unreachable_nodes(
-    policy: &Policy,
-    nodes: &[NodeRecord],
-    is_unreachable: impl Fn(NodeId) -> bool,
-) -> bool {
-    let Ok(scheme) = policy::compile(policy, nodes) else { return false };
-    let mut answering = candidates(nodes);
-    answering.retain(|node| !is_unreachable(node.id));
-    assign(StripeId([0; 16]), scheme, 1, &answering, &[], &|_, _| false).level > Level::Full
 }
 
 /// The scheme for a new pack of `len` bytes: narrower than `scheme` if nodes are too full for it.
@@ -462,25 +426,10 @@ pub(super) async fn drop_at_once(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farshore_core::catalogue::PackKind;
     use farshore_core::topology::NodeState;
     use std::time::Duration;
 
     /// An operator must not wait for extra compactions that start after the request.
-    #[test]
-    fn a_chunk_that_changed_in_the_open_pack_is_not_stored() {
-        let cluster = farshore_core::id::ClusterId([1; 16]);
-        let scheme = Scheme::new(4, 2, 2).unwrap();
-        let coding = Coding { cluster, repo: RepoId([2; 16]), session: None, scheme };
-        let id = ChunkId([3; 32]);
-        let is_stored = [b"read", b"reae"].map(|held| {
-            let mut pack = PackBuilder::new(farshore_core::catalogue::PackKind::Data, 1_000);
-            pack.add(id, held);
-            encode_unchanged(coding, pack, &[checksum((id, b"read"))]).is_ok()
-        });
-        assert_eq!(is_stored, [true, false]);
-    }
-
     #[test]
     fn compaction_is_extended_only_while_no_request_is_queued() {
         let past = Instant::now();

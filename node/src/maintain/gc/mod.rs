@@ -2,12 +2,14 @@
 //!
 //! On the leader, `schedule` alternates between operators' `requests` and a background pass. For
 //! each repository, `retention` forgets snapshots, `collect` condemns and drops unreferenced packs,
-//! and `compact` rewrites sparse ones and those that `widen` finds. On every node, `orphans` finds shards
-//! that were never committed, and `sweep` deletes condemned shards. `hold` and `stronger` tell them
-//! when to wait.
+//! and `compact` plans new ones for the sparse and for those that `widen` finds, which `dispatch` hands
+//! out. On every node, `copy` writes those, `orphans` finds shards that were never committed, and `sweep`
+//! deletes condemned shards. `hold` and `stronger` tell them when to wait.
 
 pub mod collect;
 pub mod compact;
+pub(crate) mod copy;
+pub(crate) mod dispatch;
 pub(crate) mod hold;
 pub mod orphans;
 mod replacement;

@@ -2,7 +2,7 @@
 //! background pass over all repositories, and pauses between passes in proportion to their cost.
 
 use crate::catalogue::View;
-use crate::maintain::gc::collect::Collector;
+use crate::maintain::gc::collect::{Collector, Pending};
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{Progress, RoundRobin};
 use crate::maintain::gc::retention::RetentionEnforcer;
@@ -82,8 +82,7 @@ pub struct GcWorker {
     /// The current pass; `last` is the previous one.
     pass: Pass,
     last: Pass,
-    /// Since when drops have waited for an export.
-    waiting: Option<Instant>,
+    pending: Pending,
     retention: RetentionEnforcer,
     turns: RoundRobin,
 }
@@ -97,7 +96,7 @@ impl GcWorker {
             next_pass_at: Instant::now(),
             pass: Pass::default(),
             last: Pass::default(),
-            waiting: None,
+            pending: Pending::default(),
             retention: RetentionEnforcer::default(),
             turns: RoundRobin::default(),
         }
@@ -110,6 +109,7 @@ impl GcWorker {
         sparse_percent: u64,
         sender: &watch::Sender<Progress>,
     ) -> Result<GcReport, WorkFailed> {
+        self.pending.compactions.finish().await;
         let mut sum = None;
         let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
         for _ in 0..ROUNDS_MAX {
@@ -121,7 +121,7 @@ impl GcWorker {
             };
             let done = self
                 .collector
-                .run_round(repo, sparse_percent, true, &mut self.waiting, |_| Duration::ZERO, on_progress)
+                .run_round(repo, sparse_percent, true, &mut self.pending, |_| Duration::ZERO, on_progress)
                 .await?
                 .after(before);
             sum = Some(done);
@@ -188,9 +188,12 @@ impl Worker for GcWorker {
         if self.after.is_none() {
             self.began = Instant::now();
             self.last = std::mem::take(&mut self.pass);
+            ctx.store.compactions.held().take();
             self.forget_retired(&view).await?;
         }
         let Some(repo) = view.repos(self.after, 1)?.rows.pop() else {
+            drop(view);
+            self.pending.compactions.finish().await;
             self.after = None;
             let pause = self.pass.pause(self.began.elapsed(), ctx.timing.collect_every);
             self.next_pass_at = Instant::now() + pause;
@@ -208,7 +211,7 @@ impl Worker for GcWorker {
                     repo.id,
                     ctx.timing.compact_below.into(),
                     false,
-                    &mut self.waiting,
+                    &mut self.pending,
                     allowance,
                     |_| {},
                 )

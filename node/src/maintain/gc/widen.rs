@@ -66,12 +66,16 @@ pub(crate) fn usual_scheme(
     })
 }
 
-/// Whether a scheme has more overhead than `wide`, and spans fewer failure domains.
+/// Whether a scheme has more overhead than `wide` and spans fewer failure domains, or has a third more
+/// because absent nodes have cost it data shards.
 pub(crate) fn is_narrower(policy: &Policy, scheme: Scheme, wide: Scheme) -> bool {
     let domains = |scheme: Scheme| {
         let each =
             if policy.names_domains() { scheme.provider_spread().unwrap_or(scheme.spread()) } else { 1 };
         scheme.n().div_ceil(each.into())
     };
-    scheme.n() * wide.k() > wide.n() * scheme.k() && domains(scheme) < domains(wide)
+    let own = scheme.n() * wide.k();
+    let usual = wide.n() * scheme.k();
+    let has_lost_data_shards = scheme.m() == wide.m() && 3 * own >= 4 * usual;
+    has_lost_data_shards || (own > usual && domains(scheme) < domains(wide))
 }

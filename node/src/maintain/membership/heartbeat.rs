@@ -154,6 +154,7 @@ impl HeartbeatWorker {
                 None => self.disk.within(self.ctx.timing.suspect_after, ask).await,
             };
         self.free = free.as_ref().and_then(|free| free.as_ref().ok().copied());
+        *self.ctx.store.free.lock().expect("lock poisoned") = self.free;
         self.store_error = match &free {
             Some(Ok(_)) => String::new(),
             Some(Err(error)) => error.to_string(),

@@ -42,6 +42,7 @@ mod page;
 
 use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::suspects::Reports;
+use crate::store::old_versions::OldVersions;
 use crate::store::standing::Standing;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -116,6 +117,8 @@ impl LockWorker {
         let next_ms = (began_ms.unwrap_or(0) + 1).next_multiple_of(self.period.pass_ms());
         let pause_ms = next_ms.saturating_sub(self.bucket.now_ms()?).min(self.period.pass_ms());
         (self.pause, self.has_postponed) = (Duration::from_millis(pause_ms), outcome.has_postponed);
+        let listed_ms = self.ctx.host.clock.now_ms();
+        self.ctx.store.set_old_versions(OldVersions { bytes: outcome.old_bytes, listed_ms })?;
         Ok(outcome)
     }
 }

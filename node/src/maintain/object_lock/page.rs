@@ -24,11 +24,13 @@ pub(super) struct Outcome {
     /// Why a lock was not extended.
     pub error: Option<String>,
     pub has_postponed: bool,
+    /// The size of the old versions that stay, although they are not needed.
+    pub old_bytes: u64,
 }
 
 impl Outcome {
     fn locked(until_ms: u64, error: Option<String>) -> Self {
-        Outcome { until_ms: Some(until_ms), error, has_postponed: false }
+        Outcome { until_ms: Some(until_ms), error, ..Outcome::default() }
     }
 
     pub fn merge(self, other: Outcome) -> Self {
@@ -36,6 +38,7 @@ impl Outcome {
             until_ms: self.until_ms.into_iter().chain(other.until_ms).min(),
             error: self.error.or(other.error),
             has_postponed: self.has_postponed || other.has_postponed,
+            old_bytes: self.old_bytes + other.old_bytes,
         }
     }
 }
@@ -245,11 +248,14 @@ impl<'a> Page<'a> {
     async fn expire(&self, name: &str, versions: &[Version], kept: &[&Version]) -> Outcome {
         let (expired, recent) = versions.split_at(count_expired(versions, self.worker.period, self.now_ms));
         let expired: Vec<&Version> = expired.iter().filter(|version| !kept.contains(version)).collect();
-        let deleted = if self.may_delete { self.delete(name, &expired).await } else { Ok(()) };
+        let old = versions.iter().rev().skip(1).filter(|version| !kept.contains(version));
+        let mut old_bytes = old.filter_map(|version| version.size).sum();
+        let deleted =
+            if self.may_delete { self.delete(name, &expired, &mut old_bytes).await } else { Ok(()) };
         if let Err(error) = self.lock_recent(name, recent, kept).await.and(deleted) {
             tracing::info!(%error, name, "old versions are left for the next pass");
         }
-        Outcome { has_postponed: !self.may_delete && !expired.is_empty(), ..Outcome::default() }
+        Outcome { has_postponed: !self.may_delete && !expired.is_empty(), old_bytes, ..Outcome::default() }
     }
 
     /// A version that became garbage just after a downtime has missed its last extensions.
@@ -269,8 +275,8 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    /// Deletes from the oldest up, so that no hidden version becomes current.
-    async fn delete(&self, name: &str, versions: &[&Version]) -> Result<(), WorkFailed> {
+    /// Deletes from the oldest up, so that no hidden version becomes current. Their sizes leave `old_bytes`.
+    async fn delete(&self, name: &str, versions: &[&Version], old_bytes: &mut u64) -> Result<(), WorkFailed> {
         let LockWorker { ctx, bucket, .. } = self.worker;
         let shard = id_of_path(name);
         for (at, version) in versions.iter().enumerate() {
@@ -284,6 +290,7 @@ impl<'a> Page<'a> {
                 }
                 break;
             }
+            *old_bytes -= version.size.unwrap_or(0);
             shard.map_or(Ok(()), |shard| ctx.store.object_locks.forget(shard, version))?;
         }
         Ok(())

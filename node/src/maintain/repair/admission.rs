@@ -1,9 +1,9 @@
 //! Admission control for repair: decides which queued task the traffic budgets allow to start.
 //!
 //! A task that hits a rate limit stays in the queue. One that hits a daily limit is deferred, so
-//! that the tasks behind it can run.
+//! that the tasks behind it can run. An urgent task ignores the daily limits.
 
-use crate::maintain::repair::budget::{BudgetExceeded, Budgets, SharedBudgets, Traffic};
+use crate::maintain::budgets::{BudgetExceeded, Budgets, SharedBudgets, Traffic};
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Upkeep;
@@ -62,7 +62,11 @@ impl BudgetGate {
                 continue;
             }
             let traffic = estimate(task)?;
-            let allowed = self.budgets.lock().may_begin(&traffic, Instant::now());
+            let allowed = if task.is_urgent() {
+                self.budgets.lock().check_rates(&traffic, Instant::now())
+            } else {
+                self.budgets.lock().may_begin(&traffic, Instant::now())
+            };
             let Err(exceeded) = allowed else {
                 self.budgets.lock().charge(&traffic);
                 return Ok(queue.remove(at).map(|task| (task, traffic)));
@@ -90,7 +94,7 @@ impl BudgetGate {
 
     /// Whether this traffic has to wait for the next day.
     pub fn exceeds_daily_limit(&mut self, traffic: &Traffic) -> bool {
-        self.budgets.lock().may_begin(traffic, Instant::now()).is_err_and(|exceeded| !exceeded.is_short())
+        self.budgets.lock().check_day(traffic).is_err()
     }
 
     /// Defers a task, or drops it if too many are deferred. A later scan finds it again.

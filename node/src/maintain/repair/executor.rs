@@ -4,8 +4,8 @@
 //!
 //! The old placement stays valid until the record changes, so a failure at any step loses nothing.
 
+use crate::maintain::budgets::Traffic;
 use crate::maintain::context::NodeContext;
-use crate::maintain::repair::budget::Traffic;
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Condemned, Orphan, PackRecord, Upkeep};

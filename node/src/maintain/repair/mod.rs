@@ -7,7 +7,10 @@
 
 mod admission;
 mod backoff;
-pub mod budget;
+/// The budgets, which repair shares with compaction and exports.
+pub mod budget {
+    pub use crate::maintain::budgets::*;
+}
 pub mod executor;
 pub mod local_io;
 mod rebalancer;

@@ -2,11 +2,11 @@
 //! pure planner returns, and keeps some of them running. Its state is disposable: the next leader
 //! plans again from the catalogue.
 
+use crate::maintain::budgets::{BudgetExceeded, Traffic};
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::admission::BudgetGate;
 use crate::maintain::repair::backoff::Backoff;
-use crate::maintain::repair::budget::{BudgetExceeded, Traffic};
 use crate::maintain::repair::executor::{Moved, execute, expected_traffic};
 use crate::maintain::repair::rebalancer::{Rebalancer, leaving_nodes};
 use crate::maintain::repair::status::{Repairs, Workload};
@@ -228,6 +228,7 @@ impl RepairScheduler {
                     continue;
                 }
                 if check_budget
+                    && !task.is_urgent()
                     && self.gate.exceeds_daily_limit(&expected_traffic(&self.ctx, &self.peer_health, &task)?)
                 {
                     self.gate.defer(task);

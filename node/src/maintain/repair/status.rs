@@ -1,7 +1,7 @@
 //! The repair status that the scheduler publishes for the status call and for metrics.
 
+use crate::maintain::budgets::{SharedBudgets, Traffic};
 use crate::maintain::repair::admission::BudgetGate;
-use crate::maintain::repair::budget::{SharedBudgets, Traffic};
 use crate::maintain::repair::executor::Moved;
 use crate::maintain::repair::throughput::Throughput;
 use crate::plan::{Priority, Rebuild};
@@ -115,9 +115,13 @@ impl Repairs {
         }
     }
 
-    /// Re-encoding sends whole shards, so it saves nothing over naive repair.
-    pub(crate) fn record_recoding(&self, traffic: Traffic) {
+    /// Replaces the charge for a compaction by its `traffic`. It sends whole shards, so it saves nothing
+    /// over naive repair.
+    pub(crate) fn record_compaction(&self, expected: &Traffic, traffic: Traffic) {
+        self.1.lock().correct(expected, &traffic);
+        let spent_micros = self.1.lock().spent_micros();
         let mut state = self.state();
+        state.spent_micros = spent_micros;
         for (link, bytes) in traffic.links {
             *state.links.entry(link).or_default() += bytes;
             state.singly += bytes;

@@ -3,6 +3,7 @@
 
 use crate::catalogue::Page;
 use crate::maintain::context::NodeContext;
+use crate::maintain::old_versions;
 use crate::maintain::scrub::shards::{find_missing, recorded_at};
 use crate::maintain::scrub::status::update_last_full_read;
 use crate::maintain::scrub::suspects::Reports;
@@ -87,6 +88,9 @@ impl StoreLister {
             && (Duration::from_millis(age_ms) >= self.period() || ctx.store.awaits_listing()?)
         {
             list_store(ctx, &self.reports).await?;
+        }
+        if ctx.store.is_attached() {
+            old_versions::delete_if_due(ctx).await?;
         }
         Ok(Pace::Idle)
     }

@@ -11,12 +11,12 @@ use crate::plan::export::{chain_keeps, is_chain_durable};
 use crate::rpc::internal;
 use crate::store::object_locks::LockStatus;
 use farshore_core::id::NodeId;
-use farshore_core::limits::STORE_LISTING_MS;
+use farshore_core::limits::{DISK_RESERVE_BYTES, STORE_LISTING_MS};
 use farshore_core::topology::NodeState;
 use farshore_proto::__private::version;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{
-    ClientVersion, ClusterFacts, ExpiringClient, NodeFacts, UncallableNode, UnwritableNodes,
+    ClientVersion, ClusterFacts, ExpiringClient, NodeFacts, NodeSpace, UncallableNode, UnwritableNodes,
 };
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -47,13 +47,24 @@ async fn of_peers(ctx: &NodeContext) -> Result<Vec<NodeFacts>, ApiError> {
     Ok(join_all(others.iter().map(|node| ctx.facts_of(node.id))).await.into_iter().flatten().collect())
 }
 
-/// The nodes whose stores refuse writes.
+/// The nodes whose stores refuse writes, and the space of the others.
 pub(super) async fn unwritable(ctx: &NodeContext) -> Result<UnwritableNodes, ApiError> {
-    let peers = of_peers(ctx).await?.into_iter().filter(|facts| facts.refused_writes.is_some());
+    let peers = of_peers(ctx).await?;
+    let refusing = peers.iter().filter(|facts| facts.refused_writes.is_some()).map(|facts| facts.node);
     let mut reply = UnwritableNodes::default();
-    reply.nodes =
-        peers.map(|facts| facts.node).chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect();
+    reply.nodes = refusing.chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect();
+    reply.spaces = peers.iter().filter_map(|facts| facts.space).chain(space(ctx)).collect();
     Ok(reply)
+}
+
+/// A store that refuses writes reports no free space, whatever it has.
+fn space(ctx: &NodeContext) -> Option<NodeSpace> {
+    let on_disk = (*ctx.store.free.lock().expect("lock poisoned")).filter(|free| *free > 0)?;
+    let mut space = NodeSpace::default();
+    space.node = ctx.own.id.0;
+    space.used = ctx.store.stats().used;
+    space.free = ctx.own.capacity.saturating_sub(space.used).min(on_disk.saturating_sub(DISK_RESERVE_BYTES));
+    Some(space)
 }
 
 pub(super) fn of_this_node(
@@ -71,6 +82,10 @@ pub(super) fn of_this_node(
     facts.refused_deletes = refused.deletes;
     facts.is_over_quota = refused.is_full;
     facts.has_resumed_writes = ctx.store.has_resumed_writes(ctx.timing.suspect_after);
+    facts.space = space(ctx);
+    facts.upload_bytes_s = ctx.store.uploads.median();
+    facts.old_version_bytes = ctx.store.old_versions().bytes;
+    facts.held_compaction = ctx.leading().and(ctx.store.compactions.held().as_ref()).cloned();
     facts.is_recently_recovered = ctx.is_recently_recovered();
     let unexplained = ctx.store.unexplained();
     (facts.unexplained_shards, facts.unexplained_bytes) = (unexplained.shards, unexplained.bytes);

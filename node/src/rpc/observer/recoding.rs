@@ -5,14 +5,15 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::gc::widen::{is_narrower, usual_scheme};
 use crate::maintain::membership::default_policy::Adapter;
 use crate::plan::preview::nodes_after;
-use crate::plan::recoding::Recoder;
+use crate::plan::recoding::{Recoder, cheapest, price};
 use crate::rpc::internal;
-use farshore_core::catalogue::PackRecord;
+use farshore_core::catalogue::{PackRecord, Upkeep};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PAGE_ROWS_MAX, TOPOLOGY_CHANGES_MAX};
+use farshore_core::placement::candidates;
 use farshore_core::policy::{Policy, can_place, compile_at};
-use farshore_core::topology::{Change, NodeRecord};
+use farshore_core::topology::{Change, NodeRecord, Region};
 use farshore_proto::convert::list;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{PlanRecodingRequest, RecodingCost, RecodingPlan};
@@ -36,8 +37,6 @@ async fn scan(
     let view = ctx.view()?;
     let nodes = nodes_after(&view.nodes()?, changes, added);
     let upkeep = view.upkeep()?;
-    let leader = nodes.iter().find(|node| Some(node.id) == ctx.consensus.leader()).unwrap_or(&ctx.own);
-    let recoder = Recoder { leader: &leader.region, nodes: &nodes, upkeep: &upkeep };
     let targets = targets(&view, &nodes)?;
     let mut automatic = RecodingCost::default();
     let mut on_request = RecodingCost::default();
@@ -57,9 +56,9 @@ async fn scan(
                 [usual, new].into_iter().all(|wide| is_narrower(&target.policy, old, wide))
             });
             if target.is_adapted || is_narrow || (is_drained && !can_place(old, &nodes)) {
-                add(&mut automatic, &recoder, pack, new);
+                add(&mut automatic, &nodes, &upkeep, pack, new);
             } else if old.n() * new.k() > new.n() * old.k() {
-                add(&mut on_request, &recoder, pack, new);
+                add(&mut on_request, &nodes, &upkeep, pack, new);
             }
         }
         next = page.next;
@@ -94,13 +93,17 @@ fn targets(view: &View, nodes: &[NodeRecord]) -> Result<BTreeMap<RepoId, Target>
     Ok(targets)
 }
 
-fn add(cost: &mut RecodingCost, recoder: &Recoder<'_>, pack: &PackRecord, scheme: Scheme) {
+fn add(cost: &mut RecodingCost, nodes: &[NodeRecord], upkeep: &Upkeep, pack: &PackRecord, scheme: Scheme) {
     let stored = |scheme: Scheme| scheme.shard_len(pack.len) * scheme.n() as u64;
     cost.packs += 1;
     cost.bytes += pack.len;
     cost.saved_bytes += stored(pack.stripe.scheme).saturating_sub(stored(scheme));
-    for ((from, to), bytes) in recoder.links(pack, pack.len, scheme) {
-        cost.traffic_bytes += bytes;
-        cost.price_micros = cost.price_micros.saturating_add(recoder.upkeep.price_micros(&from, &to, bytes));
-    }
+    let candidates = candidates(nodes);
+    let links_from =
+        |home: &Region| Recoder { home, nodes, upkeep }.links(&[(pack, pack.len)], scheme, &candidates);
+    let workers = Vec::from_iter(nodes.iter().filter(|node| node.takes_shards()));
+    let (_, links) = cheapest(&workers, upkeep, links_from, |_| ()).unzip();
+    let links = links.unwrap_or_default();
+    cost.traffic_bytes += links.values().sum::<u64>();
+    cost.price_micros = cost.price_micros.saturating_add(price(upkeep, &links));
 }

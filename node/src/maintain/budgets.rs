@@ -1,6 +1,6 @@
-//! Traffic budgets for repair, drains, migrations and re-encoding: bytes per second per node and per
-//! link, bytes per day per link, and cost per day. The leader keeps them in memory, so a new
-//! leader starts a new day.
+//! Traffic budgets for all shards that the cluster moves: bytes per second per node and per link, bytes
+//! per day per link, and cost per day. The leader keeps them in memory, so a new leader starts a new
+//! day. Catalogue exports are charged but never wait, and urgent repair waits only for the rates.
 //!
 //! A task is charged its expected traffic when it starts and corrected when it ends. A limit is
 //! therefore exceeded by at most one second's allowance plus one task.
@@ -62,7 +62,7 @@ pub struct Budgets {
     spent_micros: u64,
 }
 
-/// The budgets that repair and re-encoding share.
+/// The budgets that repair, compaction and exports share.
 #[derive(Clone)]
 pub(crate) struct SharedBudgets(Arc<Mutex<Budgets>>);
 
@@ -140,26 +140,39 @@ impl Budgets {
 
     /// Checks whether a task with this traffic may start.
     pub fn may_begin(&mut self, load: &Traffic, now: Instant) -> Result<(), BudgetExceeded> {
+        self.check_day(load)?;
+        self.check_rates(load, now)
+    }
+
+    /// Checks only the limits that clear within moments.
+    pub(crate) fn check_rates(&mut self, load: &Traffic, now: Instant) -> Result<(), BudgetExceeded> {
         if let Some(rate) = self.limits.node_bytes_s {
             let bucket = self.nodes.entry(load.to).or_insert(Bucket { bytes: rate.into(), at: now });
             if bucket.filled(rate, now) <= 0 {
                 return Err(BudgetExceeded::Node(load.to));
             }
         }
+        for link in load.links.keys() {
+            let Some(rate) = self.limits.link(&link.0, &link.1).and_then(|limit| limit.bytes_s) else {
+                continue;
+            };
+            let bucket = self.links.entry(link.clone()).or_insert(Bucket { bytes: rate.into(), at: now });
+            if bucket.filled(rate, now) <= 0 {
+                return Err(BudgetExceeded::Rate(link.0.clone(), link.1.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks only the daily limits.
+    pub(crate) fn check_day(&self, load: &Traffic) -> Result<(), BudgetExceeded> {
         let mut price = 0u64;
         for (link, bytes) in &load.links {
             price = price.saturating_add(self.limits.price_micros(&link.0, &link.1, *bytes));
-            let Some(limit) = self.limits.link(&link.0, &link.1) else { continue };
+            let most = self.limits.link(&link.0, &link.1).and_then(|limit| limit.bytes_day);
             let carried = self.carried.get(link).copied().unwrap_or(0);
-            if limit.bytes_day.is_some_and(|most| carried.saturating_add(*bytes) > most) {
+            if most.is_some_and(|most| carried.saturating_add(*bytes) > most) {
                 return Err(BudgetExceeded::Day(link.0.clone(), link.1.clone()));
-            }
-            if let Some(rate) = limit.bytes_s {
-                let bucket = self.links.entry(link.clone());
-                let bucket = bucket.or_insert(Bucket { bytes: rate.into(), at: now });
-                if bucket.filled(rate, now) <= 0 {
-                    return Err(BudgetExceeded::Rate(link.0.clone(), link.1.clone()));
-                }
             }
         }
         // The spending limit never blocks free traffic.
