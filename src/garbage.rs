@@ -4,13 +4,14 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::input::profile;
 use crate::output::json;
-use crate::output::terminal::warn;
+use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_client::Client;
 use farshore_client::api::GarbageReport;
 use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
-use farshore_sdk::health::report::{Report, load_report};
+use farshore_sdk::__private::describe_old_versions;
+use farshore_sdk::health::report::load_report;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,12 +28,16 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     if is_stuck && client.histories().await.is_ok_and(|found| found.holds_packs()) {
         warn(global, "no data is deleted while another history may need it; see `farshore cluster history`");
     }
-    let is_paused = |all: Report| {
-        all.members().filter_map(|node| all.facts(node)).any(|facts| facts.is_recently_recovered)
-    };
-    if report.unswept > 0 && load_report(client).await.is_ok_and(is_paused) {
+    let may_have_remains = report.unswept + report.dropped + report.sparse + report.recode > 0 && !dry_run;
+    let all = if may_have_remains || report.unswept > 0 { load_report(client).await.ok() } else { None };
+    let facts = Vec::from_iter(all.iter().flat_map(|all| all.members().filter_map(|node| all.facts(node))));
+    if report.unswept > 0 && facts.iter().any(|facts| facts.is_recently_recovered) {
         warn(global, "the stores free no space for a day after a recovery, so that it can be repeated");
     }
+    if let Some(why) = facts.iter().find_map(|facts| facts.held_compaction.as_ref()) {
+        warn(global, &format!("compaction waits, because {why}; see `farshore cluster budget`"));
+    }
+    describe_old_versions(facts).inspect(|text| print_info(global, text));
     Ok(())
 }
 

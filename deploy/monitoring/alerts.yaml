@@ -113,7 +113,7 @@ groups:
           severity: warning
         annotations:
           summary: "BUDGET_HELD in the Farshore cluster"
-          description: "Packs are degraded, and repair is throttled by a budget: a rate limit, or a daily limit on bytes or cost. Wait, or raise the limit. Run: farshore cluster budget"
+          description: "Packs are degraded, and repair is throttled by a budget: a rate limit, or a daily limit on bytes or cost. A pack without any redundancy waits only for the rates. Wait, or raise the limit. Run: farshore cluster budget"
       - alert: FarshoreNodeFull
         expr: "max by (job) (farshore_health{code=\"NODE_FULL\"}) > 0"
         for: 15m
@@ -129,7 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_SLOW in the Farshore cluster"
-          description: "A node's network or disk is far slower than those of the other nodes in its region. Clients and repair read from it last, and it gets new shards only if no other node can take them. This is often the first sign of a failing disk. Check its disk (`smartctl`) and its network connection, and drain it if it stays slow. Run: farshore cluster status"
+          description: "A node's network or disk is far slower than those of the other nodes in its region, or its last uploads took ten times as long as those of other nodes. Backups and restores go around it where they can. This is often the first sign of a failing disk. Check its disk (`smartctl`) and its network connection, and drain it if it stays slow. Run: farshore cluster status"
       - alert: FarshoreNodeFlapping
         expr: "max by (job) (farshore_health{code=\"NODE_FLAPPING\"}) > 0"
         for: 15m

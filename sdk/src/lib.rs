@@ -108,8 +108,9 @@ pub use stores::Stores;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::activity::on_activity;
+    pub use crate::health::capacity::Capacity;
     pub use crate::health::plain::in_plain_words;
-    pub use crate::health::refusals::describe_refusal;
+    pub use crate::health::refusals::{describe_old_versions, describe_refusal};
     pub use crate::local_cluster::keys::{expiring_keys, still_refusing};
     pub use crate::provision::node_config::NodeConfig;
     pub use crate::up::conformance::{Step, try_every_operation};

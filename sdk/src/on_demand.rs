@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::{files, spawn};
 use farshore_bucket::environment::Environment;
 use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
+use farshore_core::__private::waits::Wait;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{WallClock, real::SystemClock};
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,7 @@ pub fn is_running(dir: &Path) -> bool {
 pub async fn hold(dir: PathBuf, starter: Starter) -> Result<Option<Hold>, Error> {
     let late =
         |_| cannot_start(format!("it does not get ready; see the logs in {}", dir.join("nodes").display()));
+    let _wait = Wait::for_named("the cluster to start");
     let connection = tokio::time::timeout(START_MAX, attach(&dir, &starter)).await.map_err(late)??;
     Ok(connection.map(|connection| Hold(Owned::spawn(keep_attached(dir, starter, connection)))))
 }
@@ -97,6 +99,7 @@ pub async fn release(dir: &Path) -> bool {
 }
 
 async fn stops_within(dir: &Path, limit: Duration) -> bool {
+    let _wait = Wait::for_named("the cluster to stop");
     let stopped = async {
         while is_running(dir) {
             sleep(POLL).await;
@@ -211,6 +214,7 @@ pub async fn maintain(dir: &Path, mut on_progress: impl FnMut(&Maintenance)) -> 
     let mut connection = asked
         .map_err(|why| Error::unavailable(format!("cannot reach the cluster in {}: {why}", dir.display())))?;
     loop {
+        let _wait = Wait::for_stores();
         match connection.receive().await {
             Some(Reply::Progress(progress)) => on_progress(&progress),
             Some(Reply::Maintained(done)) => return Ok(done),

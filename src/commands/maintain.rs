@@ -34,6 +34,9 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     print_info(global, &describe(&done, global));
     let report = local_cluster::report(&client, global.profile()).await?;
     let report = if global.verbose == 0 { in_plain_words(report) } else { report };
+    for store in report.stores() {
+        store.old_versions().inspect(|text| print_info(global, &format!("In {}, {text}.", store.info.label)));
+    }
     report.problems().iter().for_each(|problem| warn(global, &problem.text));
     if !done.errors.is_empty() {
         return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));

@@ -2,7 +2,7 @@
 //! modules.
 
 use crate::input::offline::as_of_ms;
-use crate::output::progress::show_activity;
+use crate::output::progress::{show_activity, show_waits};
 mod agent;
 mod backup;
 mod cache;
@@ -71,6 +71,13 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let warned = global.clone();
     farshore_sdk::process::on_warning(move |text| warn(&warned, text));
     show_activity(&global);
+    // These run for good, and have logs of their own.
+    if !matches!(
+        cli.command,
+        Command::Node(NodeCommand::Run(_) | NodeCommand::Recover(_)) | Command::Agent(_) | Command::Up(_)
+    ) {
+        show_waits(&global);
+    }
     // A check must show that the stores alone can supply the catalogue.
     global.no_cache |= !global.stores.is_empty() && matches!(cli.command, Command::Check(_));
     cli.unused.iter().for_each(|warning| warn(&global, warning));

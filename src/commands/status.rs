@@ -6,7 +6,7 @@ use crate::input::profile;
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::{Filter, MachineBackup, MachineVersion, Totals};
 use crate::jobs::view::{self, JobView};
-use crate::monitor::report::json::severities;
+use crate::monitor::report::json::{self as report_json, severities};
 use crate::monitor::report::text::{problem_lines, store_table};
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left, right};
@@ -14,6 +14,7 @@ use crate::output::text::ago;
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::Bytes;
+use farshore_sdk::__private::Capacity;
 use farshore_sdk::__private::fleet::some_names;
 use farshore_sdk::health::Finding;
 use schemars::JsonSchema;
@@ -139,6 +140,9 @@ fn text(all: &Assessment, global: &Global) -> String {
     if !report.stores().is_empty() {
         out += &format!("\nStores\n{}", store_table(report));
     }
+    if let Some(capacity) = Capacity::of(report) {
+        out += &format!("\nSpace\n  {}\n{}", capacity.amount(), problem_lines("  ", &capacity.limit(), ""));
+    }
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
         out += &match all.timer_called_ms {
@@ -189,6 +193,8 @@ struct Output {
     problems: Vec<Problem>,
     /// The stores, if the whole cluster is on this machine.
     stores: Vec<Store>,
+    /// How much fits; null while a store has not reported its space, or if none has a limit.
+    capacity: Option<report_json::Capacity>,
     /// This user's jobs.
     jobs: Vec<JobView>,
     /// The jobs of all machines, as far as this client may list them.
@@ -250,6 +256,7 @@ impl Output {
             timer_called: all.timer_called_ms.map(Time::from_ms),
             problems: all.findings.into_iter().map(Problem::from).collect(),
             stores: stores.collect(),
+            capacity: report_json::Capacity::of(&all.report),
             jobs: all.own_jobs,
             machines: all.machines,
             versions: all.versions,

@@ -47,6 +47,27 @@ impl Protection {
     }
 }
 
+/// An estimate of the backups that fit under the strictest policy, before erasure coding.
+#[derive(Serialize, JsonSchema)]
+pub struct Capacity {
+    /// Bytes that fit on the disks when they are empty.
+    usable_bytes: u64,
+    /// Bytes that fit besides what is stored.
+    free_bytes: u64,
+    /// The providers, regions or nodes that fill first; empty if all fill together.
+    limited_by: Vec<String>,
+    /// The provider or region where one more disk adds most; null if a new one is better.
+    add_at: Option<String>,
+}
+
+impl Capacity {
+    pub fn of(report: &Report) -> Option<Self> {
+        let farshore_sdk::__private::Capacity { usable, free, limited_by, add_at, .. } =
+            farshore_sdk::__private::Capacity::of(report)?;
+        Some(Capacity { usable_bytes: usable, free_bytes: free, limited_by, add_at })
+    }
+}
+
 /// The values of a severity field, for its schema.
 pub fn severities() -> [&'static str; 3] {
     [Severity::Ok, Severity::Warn, Severity::Error].map(Severity::word)
@@ -88,6 +109,8 @@ pub struct Status {
     regions: Vec<Region>,
     /// Redundancy, and the losses that the cluster would survive.
     safety: Safety,
+    /// How much fits; null while a node has not reported its space, or if no store has a limit.
+    capacity: Option<Capacity>,
     /// The protection by S3 Object Lock.
     object_lock: Protection,
     /// The state of repair.
@@ -120,6 +143,7 @@ impl Status {
             nodes: Nodes::new(report).0,
             regions: report.regions().iter().map(|(name, nodes)| Region::new(name, nodes, status)).collect(),
             safety: Safety::new(report),
+            capacity: Capacity::of(report),
             object_lock: Protection::new(report.protection()),
             repair: Repair::new(status),
             export: Export {
@@ -212,8 +236,10 @@ struct Node {
     clock_offset_ms: i64,
     /// The highest feature level that the node supports.
     feature_level: u32,
-    /// Whether the node is slow, and therefore read from last.
+    /// Whether the node is slow, by its latency or by its uploads.
     slow: bool,
+    /// Bytes a second at which the latest large uploads of clients arrived; null if there were few.
+    upload_bytes_s: Option<u64>,
     /// Round-trip time of a heartbeat, in milliseconds; null if unknown.
     rtt_ms: Option<f64>,
     /// Disk time per MiB, in milliseconds; null if unknown.
@@ -235,6 +261,8 @@ struct Node {
     unexplained_shards: Option<u64>,
     /// Bytes of the unexplained shards.
     unexplained_bytes: Option<u64>,
+    /// Bytes of deleted objects that its bucket still keeps, and bills.
+    old_version_bytes: Option<u64>,
     /// Describes snapshots of another history in the stores, for people; null if there are none.
     fork: Option<String>,
     /// What its store refuses although it answers, for people; null if nothing.
@@ -262,7 +290,8 @@ impl Node {
             grace_left_ms: n.grace_left_ms,
             clock_offset_ms: n.clock_offset_ms,
             feature_level: n.feature_level,
-            slow: n.slow,
+            slow: report.is_slow(n),
+            upload_bytes_s: facts.and_then(|facts| facts.upload_bytes_s),
             rtt_ms: latency_ms(n.rtt_us),
             disk_ms: latency_ms(n.disk_us),
             flaps: n.flaps,
@@ -273,6 +302,7 @@ impl Node {
             missing_shards: facts.map(|facts| facts.missing_shards),
             unexplained_shards: facts.map(|facts| facts.unexplained_shards),
             unexplained_bytes: facts.map(|facts| facts.unexplained_bytes),
+            old_version_bytes: facts.map(|facts| facts.old_version_bytes),
             fork: facts.and_then(|facts| facts.fork.clone()),
             refusal: describe_refusal(facts.as_slice()),
         }

@@ -8,6 +8,7 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock, total};
 use farshore_sdk::__private::fleet::grouped;
+use farshore_sdk::__private::{Capacity, describe_old_versions};
 use farshore_sdk::health::checks::names;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
@@ -47,6 +48,7 @@ impl Sections<'_> {
             if is_local { String::new() } else { self.regions_section() },
             if is_local { format!("stores\n{}", self.store_table(true)) } else { self.stores_section() },
             if is_local { self.local_safety_section() } else { self.safety_section() },
+            self.capacity_section(),
             self.lock_section(),
             self.repair_section(),
             self.drains_section(),
@@ -74,7 +76,7 @@ impl Sections<'_> {
         [
             n.node.name.to_string(),
             n.node.region.to_string(),
-            format!("{}{}", n.node.state.as_str(), if n.slow { ", slow" } else { "" }),
+            format!("{}{}", n.node.state.as_str(), if self.is_slow(n) { ", slow" } else { "" }),
             role.into(),
             reported(Bytes(n.used).to_string()),
             reported(n.shards.to_string()),
@@ -132,6 +134,7 @@ impl Sections<'_> {
             let state = if store.is_away() { "away" } else { store.state() };
             table.row([&format!("  {}", store.info.label), state, &used, &store.info.address]);
             store.last_seen().inspect(|line| table.row(["", "", "", line]));
+            store.old_versions().inspect(|line| table.row(["", "", "", line]));
             store.details().iter().filter(|_| details).for_each(|line| table.row(["", "", "", line]));
         }
         lines(&table) + &self.describe_only_copy().map(|line| format!("  {line}\n")).unwrap_or_default()
@@ -184,9 +187,10 @@ impl Sections<'_> {
             if !stores.is_empty() {
                 table.row([format!("  {region}"), facts::describe_ages(&stores)]);
             }
-            for line in
-                protection::describe_locks(&stores).into_iter().chain(facts::describe_unexplained(&stores))
-            {
+            let old_versions = describe_old_versions(stores.iter().flatten().copied());
+            let details =
+                [protection::describe_locks(&stores), facts::describe_unexplained(&stores), old_versions];
+            for line in details.into_iter().flatten() {
                 table.row([String::new(), line]);
             }
         }
@@ -214,6 +218,13 @@ impl Sections<'_> {
         )
     }
 
+    fn capacity_section(&self) -> String {
+        let section = |capacity: Capacity| {
+            format!("capacity\n  {}\n{}", capacity.amount(), problem_lines("  ", &capacity.limit(), ""))
+        };
+        Capacity::of(self).map(section).unwrap_or_default()
+    }
+
     fn lock_section(&self) -> String {
         let section = |[verdict, enough]: [String; 2]| format!("object lock\n  {verdict}\n  {enough}\n");
         self.protection().describe().map(section).unwrap_or_default()
@@ -237,10 +248,13 @@ impl Sections<'_> {
         for (from, to, bytes) in &repair.links {
             out += &format!("    {from} -> {to}   {}\n", Bytes(*bytes));
         }
-        if !repair.held.is_empty() {
-            let mut table = Table::new([left(""), wrapped("")]);
-            table.row(["  throttled:", &repair.held]);
-            out += &lines(&table);
+        let compaction = self.cluster_facts().and_then(|facts| facts.held_compaction.as_ref());
+        for (what, why) in [("  throttled:", Some(&repair.held)), ("  compaction waits:", compaction)] {
+            if let Some(why) = why.filter(|why| !why.is_empty()) {
+                let mut table = Table::new([left(""), wrapped("")]);
+                table.row([what, why]);
+                out += &lines(&table);
+            }
         }
         out
     }

@@ -13,9 +13,9 @@ use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_OPERATIONS;
-use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED};
+use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED, SLOW_FACTOR};
 use farshore_core::topology::NodeState;
-use farshore_core::units::total;
+use farshore_core::units::{Bytes, total};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An export is late after this many export intervals at most.
@@ -37,6 +37,11 @@ pub const NODE_DOWN_ADVICE: &str = "start the node before its grace period ends,
 /// The next step for a draining node that is unreachable.
 pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its shards";
 
+const SLOW_ADVICE: &str = "check its disk and network connection; drain it if it stays slow";
+
+/// A node that takes uploads faster is not reported, however fast the others are.
+const UPLOAD_SLOW_BYTES_S: u64 = 1 << 20;
+
 /// Runs every check, and returns the findings with the most severe first.
 pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -57,7 +62,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
             check_missing(details, node),
             check_listing(details, node),
             check_locks(details, node),
-            check_latency(node),
+            check_latency(node).or_else(|| check_uploads(details, node)),
             // Without a quorum, a leader misses its own heartbeats.
             check_flapping(node).filter(|_| !status.stale),
             check_clock(status, node),
@@ -294,7 +299,25 @@ fn check_export_spread(status: &ClusterStatus, details: &StatusDetails) -> Optio
 fn check_latency(node: &NodeStatus) -> Option<Finding> {
     node.slow.then(|| {
         let text = format!("{} is slow: {}", label(node), describe_latency(node.rtt_us, node.disk_us));
-        Finding::new(Code::NodeSlow, text, "check its disk and network connection; drain it if it stays slow")
+        Finding::new(Code::NodeSlow, text, SLOW_ADVICE)
+    })
+}
+
+/// All nodes get the uploads of the same clients, so a client's own slow line makes none stand out.
+fn check_uploads(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
+    let own = details.facts.get(&node.node.id)?.upload_bytes_s?;
+    let others = details.facts.iter().filter(|(id, _)| **id != node.node.id);
+    let mut others = Vec::from_iter(others.filter_map(|(_, facts)| facts.upload_bytes_s));
+    others.sort_unstable();
+    let usual = *others.get(others.len().checked_sub(1)? / 2)?;
+    (own < UPLOAD_SLOW_BYTES_S && own.saturating_mul(SLOW_FACTOR.into()) <= usual).then(|| {
+        let text = format!(
+            "{} is slow: it takes uploads at {}/s, and others at {}/s",
+            label(node),
+            Bytes(own),
+            Bytes(usual)
+        );
+        Finding::new(Code::NodeSlow, text, SLOW_ADVICE)
     })
 }
 

@@ -29,6 +29,7 @@ pub mod stores;
 pub mod survival;
 
 mod away;
+pub(crate) mod capacity;
 #[doc(hidden)]
 pub(crate) mod cause;
 mod certificates;

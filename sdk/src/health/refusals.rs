@@ -1,6 +1,7 @@
 //! Describes what stores refuse although they answer.
 
 use farshore_client::api::NodeFacts;
+use farshore_core::units::{Bytes, total};
 
 /// What the store of these nodes refuses, with its message. Lack of space has a finding of its own.
 pub fn describe_refusal(nodes: &[&NodeFacts]) -> Option<String> {
@@ -13,6 +14,13 @@ pub fn describe_refusal(nodes: &[&NodeFacts]) -> Option<String> {
     let refused =
         Vec::from_iter(all.into_iter().filter_map(|(what, why)| Some(format!("refuses {what}: {}", why?))));
     (!refused.is_empty()).then(|| refused.join("; and "))
+}
+
+/// The deleted data that the buckets of these nodes still keep, if any.
+pub fn describe_old_versions<'a>(nodes: impl IntoIterator<Item = &'a NodeFacts>) -> Option<String> {
+    let bytes = total(nodes.into_iter().map(|facts| facts.old_version_bytes));
+    (bytes > 0)
+        .then(|| format!("{} of old versions are billed until the bucket lets them be deleted", Bytes(bytes)))
 }
 
 /// Whether a node reports no free space only because its store refuses writes for another or an unknown cause,

@@ -99,6 +99,12 @@ impl Report {
         Report { findings, ..report }
     }
 
+    /// Whether the node is slow by its latency, or by its uploads.
+    pub fn is_slow(&self, node: &NodeStatus) -> bool {
+        self.found(Code::NodeSlow)
+            .any(|found| found.node().is_some_and(|name| name == node.node.name.as_str()))
+    }
+
     pub fn machine(&self) -> &Machine {
         &self.machine
     }

@@ -6,7 +6,7 @@ use super::facts;
 use super::finding::{Finding, Subject};
 use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
-use super::refusals::{describe_refusal, only_seems_full};
+use super::refusals::{describe_old_versions, describe_refusal, only_seems_full};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
 use crate::text::{count, period, span};
@@ -219,6 +219,11 @@ impl StoreStatus<'_> {
     pub fn used(&self) -> Option<u64> {
         (!self.is_down() && self.nodes.iter().all(|node| node.heard))
             .then(|| total(self.nodes.iter().map(|node| node.used)))
+    }
+
+    /// The deleted data that it still keeps.
+    pub fn old_versions(&self) -> Option<String> {
+        describe_old_versions(self.facts())
     }
 
     /// When it was listed and read, its locks, and shards that nothing explains.

@@ -15,7 +15,7 @@ const SHORT_PERIOD_MS: u64 = 86_400_000;
 
 /// Tests a bucket that is to lock its shards, which takes a few seconds. Returns warnings.
 pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
-    let Some(period) = bucket.active_period() else { return Ok(Vec::new()) };
+    let Some(period) = bucket.active_period() else { return Ok(Vec::from_iter(keeps_garbage(bucket).await)) };
     let mut warnings = bucket.prove_locks().await.map_err(|why| {
         Error::failure(format!(
             "lock={period} is refused: {why}. It needs a bucket that enforces Object Lock, and the \
@@ -29,6 +29,22 @@ pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
         ));
     }
     Ok(warnings)
+}
+
+/// Why a bucket in which a test object was just deleted will keep deleted shards, if it will.
+async fn keeps_garbage(bucket: &VersionedBucket) -> Option<String> {
+    if bucket.has_versions() && bucket.has_default_retention().await {
+        return Some(
+            "its default retention keeps deleted data, which is billed until that ends; remove the setting, \
+             and use lock=30d for protection"
+                .into(),
+        );
+    }
+    (bucket.take_refused_bytes() > 0).then(|| {
+        "it refuses to delete old versions, which stay billed; unless that is meant, allow \
+         s3:DeleteObjectVersion and remove any default retention"
+            .into()
+    })
 }
 
 /// Like [`prove`], at a node's first start with locks in this bucket.

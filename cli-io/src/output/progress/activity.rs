@@ -28,7 +28,5 @@ pub fn show_activity(global: &Global) {
 fn new_line(global: &Global, text: &str) -> ProgressBar {
     let style =
         ProgressStyle::with_template("[{elapsed_precise}] {wide_msg}").expect("the template is valid");
-    let line = new_bar(global).with_style(style).with_message(text.to_owned());
-    line.enable_steady_tick(TICK);
-    line
+    new_bar(global, style, Some(TICK)).with_message(text.to_owned())
 }

@@ -104,16 +104,13 @@ impl Meter {
 
     /// Creates a meter and starts its clock.
     pub fn new(global: &Global, work: Work) -> Self {
-        let bar = new_bar(global);
         let style = ProgressStyle::with_template("[{clock}] {prefix}\n{wide_msg}");
         let style = style.expect("the template is a constant that parses");
-        bar.set_style(style.with_key("clock", |state: &ProgressState, out: &mut dyn fmt::Write| {
+        let style = style.with_key("clock", |state: &ProgressState, out: &mut dyn fmt::Write| {
             let _ = out.write_str(&clock(state.elapsed().as_secs()));
-        }));
+        });
+        let bar = new_bar(global, style, Some(Duration::from_millis(200)));
         bar.set_prefix(work.name());
-        if is_live(global) {
-            bar.enable_steady_tick(Duration::from_millis(200));
-        }
         let fps = global.progress_fps.filter(|fps| *fps > 0.0);
         Meter {
             work,

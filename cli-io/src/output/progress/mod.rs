@@ -5,9 +5,11 @@ mod bar;
 pub mod lines;
 mod meter;
 mod status;
+mod waits;
 
 pub use activity::show_activity;
 pub use meter::{Meter, Work};
+pub use waits::show_waits;
 
 use crate::args::Global;
 use crate::output::terminal::warn;
@@ -35,7 +37,7 @@ impl Line {
     pub fn new(global: &Global) -> Self {
         let style = ProgressStyle::with_template("[{elapsed}] {wide_msg}")
             .expect("the template is a constant that parses");
-        Line(new_bar(global).with_style(style).with_finish(indicatif::ProgressFinish::AndClear))
+        Line(new_bar(global, style, None).with_finish(indicatif::ProgressFinish::AndClear))
     }
 
     pub fn show(&self, text: String) {
@@ -49,9 +51,8 @@ pub struct Counter(ProgressBar);
 impl Counter {
     /// Creates a counter. `what` is the plural noun that follows the numbers.
     pub fn new(global: &Global, what: &'static str) -> Self {
-        let bar = new_bar(global);
         let style = ProgressStyle::with_template("{pos} of {len} {msg}");
-        bar.set_style(style.expect("the template is a constant that parses"));
+        let bar = new_bar(global, style.expect("the template is a constant that parses"), None);
         bar.set_message(what);
         Counter(bar)
     }

@@ -212,7 +212,7 @@ pub(super) const TABLE: [Entry; 48] = [
             name: "BUDGET_HELD",
             severity: Severity::Warn,
             meaning: "Packs are degraded, and repair is throttled by a budget: a rate limit, or a \
-                daily limit on bytes or cost.",
+                daily limit on bytes or cost. A pack without any redundancy waits only for the rates.",
             metrics: &["repair.held", "repair.spent_micros", "safety.under_target"],
             command: "farshore cluster budget",
         },
@@ -240,9 +240,9 @@ pub(super) const TABLE: [Entry; 48] = [
             name: "NODE_SLOW",
             severity: Severity::Warn,
             meaning: "A node's network or disk is far slower than those of the other nodes in its \
-                region. Clients and repair read from it last, and it gets new shards only if \
-                no other node can take them. This is often the first sign of a failing disk.",
-            metrics: &["nodes[].slow", "nodes[].rtt_ms", "nodes[].disk_ms"],
+                region, or its last uploads took ten times as long as those of other nodes. Backups and \
+                restores go around it where they can. This is often the first sign of a failing disk.",
+            metrics: &["nodes[].slow", "nodes[].rtt_ms", "nodes[].disk_ms", "nodes[].upload_bytes_s"],
             command: "farshore cluster explain NODE",
         },
         advice: "Check its disk (`smartctl`) and its network connection, and drain it if it stays \
