@@ -24,6 +24,7 @@ use farshore_client::client::Freshness;
 use farshore_client::format::RepoConfig;
 use farshore_client::transport::live_parts::PartSizes;
 use farshore_core::catalogue::AuditCheck;
+use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::host::real::NoStorage;
 use farshore_core::host::task::{Scope, splitmix};
 use farshore_core::host::{Host, WallClock};
@@ -314,6 +315,20 @@ impl Cluster {
             cluster.set_peers(at);
         }
         Ok(cluster)
+    }
+
+    /// The same daily budget for every link between two regions.
+    pub(crate) fn daily_budget(&self, bytes_day: Option<u64>) -> Upkeep {
+        let regions = BTreeSet::from_iter(self.machines.iter().map(|machine| &machine.config.region));
+        let mut upkeep = Upkeep::default();
+        for &from in &regions {
+            for &to in regions.iter().filter(|to| **to != from) {
+                let from = from.clone();
+                let to = to.clone();
+                upkeep.links.push(LinkBudget { from, to, bytes_s: None, bytes_day, micros_gib: 0 });
+            }
+        }
+        upkeep
     }
 
     /// Adds a machine with a new key and empty disks. All existing machines are its peers.

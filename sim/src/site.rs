@@ -3,16 +3,14 @@
 
 use crate::agent::{Agent, Promise};
 use crate::clock::now_secs;
-use crate::cluster::{Cluster, Settings};
+use crate::cluster::{CAPACITY, Cluster, Settings};
 use crate::entropy::Rng;
 use crate::plan::Layout;
 use crate::tree::{self, Tree};
 use crate::world::World;
 use farshore_client::api::{ClusterStatus, NodeStatus};
-use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::topology::NodeState;
 use farshore_node::config::Timing;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -33,12 +31,20 @@ pub struct Site {
 impl Site {
     /// Starts the nodes and creates a repository.
     pub async fn new(nodes_per_region: usize, timing: Timing) -> Self {
+        Site::with_capacities(&vec![CAPACITY; nodes_per_region], timing).await
+    }
+
+    /// Each region gets a node of each capacity.
+    pub(crate) async fn with_capacities(capacities: &[u64], timing: Timing) -> Self {
         let world = World::new(1, None);
         let mut rng = Rng::new(1, 1);
         let files = tree::grow(&mut rng, 0, now_secs(&world));
-        let layout = Layout { regions: vec![nodes_per_region; 3], providers: vec![0, 1, 2, 3] };
+        let layout = Layout { regions: vec![capacities.len(); 3], providers: vec![0, 1, 2, 3] };
         let mut cluster = Cluster::new(world, &layout, Settings { timing, ..Settings::default() }).unwrap();
-        (0..layout.nodes()).for_each(|at| cluster.start(at));
+        for (at, capacity) in (0..layout.nodes()).zip(capacities.iter().cycle()) {
+            cluster.machines[at].config.capacity = *capacity;
+            cluster.start(at);
+        }
         let agent = Agent::create(&mut cluster, layout.nodes(), WAIT_MAX).await.unwrap();
         let site = Site { cluster, agent, files, rng, saved: Vec::new() };
         site.settle().await;
@@ -62,15 +68,7 @@ impl Site {
 
     /// Sets the daily budget of every link between two regions.
     pub async fn limit_links(&self, bytes_day: Option<u64>) {
-        let regions = BTreeSet::from_iter(self.cluster.machines.iter().map(|machine| &machine.config.region));
-        let mut upkeep = Upkeep::default();
-        for &from in &regions {
-            for &to in regions.iter().filter(|to| **to != from) {
-                let from = from.clone();
-                let to = to.clone();
-                upkeep.links.push(LinkBudget { from, to, bytes_s: None, bytes_day, micros_gib: 0 });
-            }
-        }
+        let upkeep = self.cluster.daily_budget(bytes_day);
         self.agent.client().operator().unwrap().set_upkeep(upkeep).await.unwrap();
     }
 

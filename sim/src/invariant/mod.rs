@@ -4,6 +4,7 @@
 pub mod agree;
 pub mod blind;
 pub mod bounded;
+mod budgeted;
 pub mod copy_before_condemn;
 pub mod delete_last;
 pub mod durable;
@@ -82,6 +83,7 @@ pub fn all() -> Vec<Box<dyn Invariant + Send>> {
         Box::new(blind::Blind::default()),
         Box::new(granted::Granted),
         Box::new(bounded::Bounded),
+        Box::new(budgeted::Budgeted::default()),
         Box::new(heals::Heals),
     ]
 }

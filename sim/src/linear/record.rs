@@ -472,6 +472,9 @@ impl CatalogueApi for Recorder {
     async fn unwritable_nodes(&self) -> Result<Vec<NodeId>> {
         self.api.unwritable_nodes().await
     }
+    async fn space_of_nodes(&self) -> Result<farshore_proto::wire::UnwritableNodes> {
+        self.api.space_of_nodes().await
+    }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         self.api.detailed_status().await

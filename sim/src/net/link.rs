@@ -19,7 +19,16 @@ pub(super) struct Links {
     common: Params,
     overrides: BTreeMap<Direction, Overrides>,
     traffic: BTreeMap<Direction, Traffic>,
+    interfaces: BTreeMap<Label, Interface>,
     bytes: u64,
+}
+
+/// A process's network interface, which all of its links share.
+#[derive(Default)]
+struct Interface {
+    bytes_per_ms: Option<u64>,
+    /// The number of connections with data in flight, outgoing and incoming.
+    busy: [u64; 2],
 }
 
 #[derive(Clone, Copy)]
@@ -48,7 +57,13 @@ struct Traffic {
 impl Default for Links {
     fn default() -> Self {
         let common = Params { latency_us: (2_000, 30_000), loss_ppm: 0, bytes_per_ms: 50_000 };
-        Links { common, overrides: BTreeMap::new(), traffic: BTreeMap::new(), bytes: 0 }
+        Links {
+            common,
+            overrides: BTreeMap::new(),
+            traffic: BTreeMap::new(),
+            interfaces: BTreeMap::new(),
+            bytes: 0,
+        }
     }
 }
 
@@ -88,14 +103,22 @@ impl Links {
         let traffic = self.traffic.entry(direction).or_default();
         traffic.bytes += len as u64;
         self.bytes += len as u64;
-        let transmit_us = len as u64 * 1_000 * traffic.busy.max(1) / params.bytes_per_ms.max(1);
+        let shared_us = |busy: u64, bytes_per_ms: u64| len as u64 * 1_000 * busy.max(1) / bytes_per_ms.max(1);
+        let interface_us = |(side, label): (usize, Label)| {
+            let interface = self.interfaces.get(&label)?;
+            Some(shared_us(interface.busy[side], interface.bytes_per_ms?))
+        };
+        let interfaces_us = [direction.0, direction.1].into_iter().enumerate().filter_map(interface_us);
+        let transmit_us = interfaces_us.fold(shared_us(traffic.busy, params.bytes_per_ms), u64::max);
         let sent = now.max(free_us) + transmit_us;
         (sent.max(stalled_until) + self.latency(rng, direction), sent)
     }
     /// Records that a connection now has, or no longer has, data in flight.
     pub(super) fn set_busy(&mut self, direction: Direction, busy: bool) {
-        let traffic = self.traffic.entry(direction).or_default();
-        traffic.busy = traffic.busy.saturating_add_signed(if busy { 1 } else { -1 });
+        let count = |count: &mut u64| *count = count.saturating_add_signed(if busy { 1 } else { -1 });
+        count(&mut self.traffic.entry(direction).or_default().busy);
+        count(&mut self.interfaces.entry(direction.0).or_default().busy[0]);
+        count(&mut self.interfaces.entry(direction.1).or_default().busy[1]);
     }
 }
 
@@ -125,6 +148,11 @@ impl Hub {
     pub fn set_link_speed(&self, from: Label, to: Label, bytes_per_ms: Option<u64>) {
         self.lock().links.overrides.entry((from, to)).or_default().bytes_per_ms = bytes_per_ms;
         event!(self.world, from, "net carries {bytes_per_ms:?} bytes/ms to p{to}");
+    }
+    /// Limits what a process sends over all of its links, and what it receives, in bytes per millisecond.
+    #[cfg(test)]
+    pub(crate) fn set_interface_speed(&self, of: Label, bytes_per_ms: u64) {
+        self.lock().links.interfaces.entry(of).or_default().bytes_per_ms = Some(bytes_per_ms);
     }
     /// Holds back everything sent in one direction until `duration` has passed.
     pub fn stall(&self, from: Label, to: Label, duration: Duration) {

@@ -27,6 +27,12 @@ pub struct Script {
     /// Each client has a large file that changes in places, and a cache of its block hashes.
     #[serde(default)]
     pub patches: bool,
+    /// The machines' capacities are these multiples of the plan's, in turn. Empty if all are equal.
+    #[serde(default)]
+    pub disk_factors: Vec<u64>,
+    /// Each link between regions may carry so many bytes a day, from the start until the faults stop.
+    #[serde(default)]
+    pub link_bytes_day: Option<u64>,
     /// The accidents in order, each with its virtual milliseconds after bootstrap.
     #[serde(default)]
     pub accidents: Vec<(u64, Accident)>,
@@ -56,6 +62,8 @@ pub enum Accident {
     ClockJump { skew_ms: i64 },
     /// Shards are scrubbed yearly, as in buckets, so only listings find what is missing.
     RareScrub,
+    /// The links from the clients to a node carry few bytes, although it answers at once.
+    SlowNode { node: usize, bytes_per_ms: u64, for_ms: u64 },
 }
 
 impl Accident {
@@ -70,6 +78,7 @@ impl Accident {
         "files-deleted",
         "clock-jump",
         "rare-scrub",
+        "slow-node",
     ];
 
     pub(crate) fn kind(self) -> &'static str {
@@ -83,6 +92,7 @@ impl Accident {
             Accident::FilesDeleted { .. } => "files-deleted",
             Accident::ClockJump { .. } => "clock-jump",
             Accident::RareScrub => "rare-scrub",
+            Accident::SlowNode { .. } => "slow-node",
         }
     }
 }
@@ -95,6 +105,8 @@ impl From<Plan> for Script {
             wait_for_export: false,
             one_machine: false,
             patches: false,
+            disk_factors: Vec::new(),
+            link_bytes_day: None,
             accidents: Vec::new(),
         }
     }
@@ -128,8 +140,32 @@ impl Script {
             }
             script.add_accidents(rng);
             script.patches = rng.one_in(3);
+            if !script.one_machine {
+                script.add_weak_parts(rng);
+            }
         }
         script
+    }
+
+    /// Draws unequal disks, a slow node and a daily budget.
+    fn add_weak_parts(&mut self, rng: &mut Rng) {
+        let nodes = self.plan.layout.nodes();
+        if rng.one_in(3) {
+            self.disk_factors = (0..nodes).map(|_| 1 << rng.below(3)).collect();
+        }
+        if rng.one_in(3) {
+            let node = rng.below(nodes as u64) as usize;
+            let slow = Accident::SlowNode {
+                node,
+                bytes_per_ms: rng.range(5, 100),
+                for_ms: rng.range(15_000, 60_000),
+            };
+            self.accidents.push((rng.range(0, 10_000), slow));
+            self.accidents.sort_by_key(|(at_ms, _)| *at_ms);
+        }
+        if (self.plan.knobs.compact || self.plan.knobs.recode) && rng.one_in(3) {
+            self.link_bytes_day = Some(1 << rng.range(8, 20));
+        }
     }
 
     /// Takes the layout and settings of `farshore up` with one to three stores.

@@ -1,6 +1,6 @@
 //! Injects accidents: rollbacks, vanishing files, clock jumps and the loss of every replica.
 
-use super::undo::{Injected, Undo};
+use super::undo::{Hold, Injected, Undo};
 use super::{Newest, Run, STEP};
 use crate::agent::Agent;
 use crate::cluster::{Violation, file_of, is_shard};
@@ -55,9 +55,25 @@ impl Run<'_> {
                 Some(Injected::default())
             }
             Accident::RareScrub => self.scrub_rarely(),
+            Accident::SlowNode { node, bytes_per_ms, for_ms } => {
+                lasts_ms = for_ms;
+                Some(self.slow_down(node % count, bytes_per_ms))
+            }
         };
         self.record_fault(accident.kind(), format!("{accident:?}"), lasts_ms, begun);
         Ok(())
+    }
+
+    fn slow_down(&mut self, at: usize, bytes_per_ms: u64) -> Injected {
+        let to = self.cluster.machines[at].label;
+        let clients = Vec::from_iter(self.slots.iter().filter_map(|slot| Some(slot.agent.as_ref()?.label())));
+        let mut begun = Injected::at([at]);
+        for from in clients {
+            self.faults.hold(Hold::Narrow(from, to));
+            self.cluster.hub.set_link_speed(from, to, Some(bytes_per_ms));
+            begun.undo.push(Undo::Release(Hold::Narrow(from, to)));
+        }
+        begun
     }
 
     fn pick_shards(&mut self, at: usize, one_in: u64) -> BTreeSet<String> {

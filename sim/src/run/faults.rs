@@ -86,7 +86,7 @@ impl Faults {
         self.active.values().map(|fault| fault.kind).collect()
     }
     /// Takes a reference to the condition. Returns true for the first one.
-    fn hold(&mut self, hold: Hold) -> bool {
+    pub(super) fn hold(&mut self, hold: Hold) -> bool {
         let count = self.holds.entry(hold).or_default();
         *count += 1;
         *count == 1
@@ -409,6 +409,7 @@ impl Run<'_> {
                         self.cluster.reset_link(from, to);
                         self.cluster.hub.set_link_speed(from, to, None);
                     }
+                    Hold::Narrow(from, to) => self.cluster.hub.set_link_speed(from, to, None),
                     Hold::Failing(at) => {
                         self.oracle.stop_failing(at);
                         self.cluster.machines[at].disk.fail_rate(0, Ops::Any);

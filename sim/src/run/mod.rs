@@ -189,6 +189,11 @@ impl<'a> Run<'a> {
         if let Some(ordinals) = knobs.part_ordinals {
             cluster.part_sizes = PartSizes { whole_bytes_max: 0, ordinals };
         }
+        for (machine, factor) in cluster.machines.iter_mut().zip(&script.disk_factors) {
+            // The default capacity is half of a simulated disk.
+            let unit = knobs.capacity_kib.map_or(CAPACITY / 4, |kib| kib << 10);
+            machine.config.capacity = unit * factor;
+        }
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
         let mut rng = Rng::new(plan.seed, 0x5255);
         world.taint().keep("a passphrase", crate::agent::PASSPHRASE.as_bytes());
@@ -257,6 +262,7 @@ impl<'a> Run<'a> {
     async fn bootstrap(&mut self) -> Result<(), Violation> {
         let nodes = self.plan.layout.nodes();
         let knobs = self.plan.knobs.clone();
+        let budget = self.script.link_bytes_day.map(|bytes| self.cluster.daily_budget(Some(bytes)));
         let creating = Agent::begin(&mut self.cluster, "operator", move |client| async move {
             while client.status().await.map_or(0, |s| s.nodes.len()) < nodes {
                 tokio::time::sleep(STEP).await;
@@ -269,6 +275,10 @@ impl<'a> Run<'a> {
                 let made =
                     client.create_repository_as(&name, policy, pass, KdfParams::CHEAPEST, config).await;
                 made.map_err(|e| format!("live: no repository: {e}"))?;
+            }
+            if let Some(budget) = budget {
+                let set = async { client.operator()?.set_upkeep(budget).await };
+                set.await.map_err(|e| format!("live: no budget: {e}"))?;
             }
             Ok(Vec::new())
         })?;

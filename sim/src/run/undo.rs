@@ -32,6 +32,7 @@ pub(super) enum Hold {
     Slow(usize),
     Full(usize),
     Jitter(Label, Label),
+    Narrow(Label, Label),
     Failing(usize),
     ShelfAway(usize),
     Asleep(usize),

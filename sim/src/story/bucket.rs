@@ -38,6 +38,8 @@ pub struct SimBucket {
     objects: Arc<InMemory>,
     line: Arc<Line>,
     is_away: Arc<AtomicBool>,
+    /// Its server takes connections, and never answers.
+    pub is_frozen: Arc<AtomicBool>,
     refusal: Arc<Mutex<Option<Refusal>>>,
     has_refused: Arc<AtomicBool>,
     /// Whether it refuses with a server error, which is retried first.
@@ -52,6 +54,7 @@ impl SimBucket {
             objects: Arc::default(),
             line,
             is_away: Arc::default(),
+            is_frozen: Arc::default(),
             refusal: Arc::default(),
             has_refused: Arc::default(),
             is_retried: Arc::default(),
@@ -93,6 +96,9 @@ impl SimBucket {
     async fn request(&self, bytes: u64) -> Result<()> {
         let is_away = self.is_away.load(Ordering::Relaxed);
         self.line.request(if is_away { 0 } else { bytes }).await;
+        while self.is_frozen.load(Ordering::Relaxed) {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
         self.check_reachable()
     }
 

@@ -11,6 +11,8 @@ mod refusals;
 #[cfg(test)]
 mod away_test;
 #[cfg(test)]
+mod compaction_test;
+#[cfg(test)]
 mod exports_test;
 #[cfg(test)]
 mod growth_test;
@@ -20,6 +22,8 @@ mod guests_test;
 mod line_test;
 #[cfg(test)]
 mod outages_test;
+#[cfg(test)]
+mod pace_test;
 #[cfg(test)]
 mod patches_test;
 #[cfg(test)]
