@@ -223,9 +223,11 @@ impl Upload<'_> {
         let mut progress = PackProgress::new(&*self.ctx.progress, stripe.pack.bytes.len() as u64);
         let mut failed_layouts = Vec::new();
         let mut given_up = Vec::new();
+        let mut codes = Vec::new();
         let scattered = loop {
-            if layout.scheme != coding.scheme {
-                coding.scheme = layout.scheme;
+            let scheme = first_with_code(&mut codes, layout.scheme);
+            if scheme != coding.scheme {
+                coding.scheme = scheme;
                 stripe.puts.clear();
                 let id = stripe.pack.id;
                 let bytes = stripe.pack.bytes.clone();
@@ -255,11 +257,12 @@ impl Upload<'_> {
                 break scattered;
             }
             let was_selective = layout.candidates.len() < nodes.candidates.len();
+            let tried = layout.scheme;
             failed_layouts.push(layout);
             layout = match nodes.full_layout(draw).filter(|other| !failed_layouts.contains(other)) {
                 Some(other) => other,
                 None if was_selective => anywhere(nodes.scheme()),
-                None => match nodes.adapt(&scattered, coding.scheme) {
+                None => match nodes.adapt(&scattered, tried) {
                     Some(scheme) => anywhere(scheme),
                     None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
                     None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
@@ -417,6 +420,14 @@ impl Upload<'_> {
             false => format!("cannot write to {}", missing.join(", ")),
         })
     }
+}
+
+/// The scheme with which a pack was first coded like this. A shard's name leaves out the limits of its
+/// placement, and its header has them, so other limits would give one name two contents.
+fn first_with_code(used: &mut Vec<Scheme>, wanted: Scheme) -> Scheme {
+    let first = used.iter().copied().find(|used| (used.k(), used.m()) == (wanted.k(), wanted.m()));
+    used.extend(first.is_none().then_some(wanted));
+    first.unwrap_or(wanted)
 }
 
 /// A node's failure in a few words, to show next to its name.

@@ -308,13 +308,16 @@ impl Packs {
 impl Pack {
     /// Checks a placement. Generations never decrease, and each has exactly one placement. For a
     /// shard without a holder, a reader may be given the node that has a suspect copy. For one that
-    /// has moved, it may be given the node that it was `sent` to, whose old copy stands in during an outage.
+    /// has moved, it may be given an earlier holder, whose old copy stands in during an outage. After one
+    /// change, that is the node that it was `sent` to.
     fn placed_as(&mut self, row: &PackRecord, sent: &PackCommit, suspects: bool) -> bool {
         let nodes: Vec<_> = row.stripe.shards.iter().map(|shard| shard.node).collect();
         let generation = row.stripe.generation;
         let possible = self.placed.as_ref().is_none_or(|(known, at, had_suspects)| {
             let agree = |((now, was), first): ((&Option<NodeId>, &Option<NodeId>), Option<NodeId>)| {
-                let is_old_copy = |node: &Option<NodeId>| generation > 0 && node.is_some() && *node == first;
+                let is_old_copy = |node: &Option<NodeId>| {
+                    node.is_some() && (generation > 1 || generation == 1 && *node == first)
+                };
                 match (suspects, had_suspects) {
                     (true, true) => true,
                     (true, false) => now == was || was.is_none() || is_old_copy(now),

@@ -43,6 +43,8 @@ const FURTHER: &[(&str, &str)] = &[
     ("patched-file-outlives-base", include_str!("../../scenarios/patched-file-outlives-base.json")),
     ("repair-undone", include_str!("../../scenarios/repair-undone.json")),
     ("retired-before-rebuild", include_str!("../../scenarios/retired-before-rebuild.json")),
+    ("same-code-other-spread", include_str!("../../scenarios/same-code-other-spread.json")),
+    ("old-copy-of-second-holder", include_str!("../../scenarios/old-copy-of-second-holder.json")),
     ("slow-failed-compaction", include_str!("../../scenarios/slow-failed-compaction.json")),
     ("sole-voter-rolled-back", include_str!("../../scenarios/sole-voter-rolled-back.json")),
     ("suspect-last-shard", include_str!("../../scenarios/suspect-last-shard.json")),
