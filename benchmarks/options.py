@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 RELEASE = Path(__file__).resolve().parents[1] / "target/release"
-NETWORK_SECTIONS = ["aged", "distant", "link"]
+NETWORK_SECTIONS = ["aged", "distant", "link", "pace"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.
 LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "terabyte"]

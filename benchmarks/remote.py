@@ -1,4 +1,4 @@
-"""A cluster of six nodes in network namespaces, and a client behind a line of its own."""
+"""A cluster in network namespaces, and a client behind a line of its own."""
 
 import os
 from argparse import Namespace
@@ -33,8 +33,8 @@ def measure_client(network: wan.Network, command: Command, env: dict[str, str]) 
 class Cluster(wan.Cluster):
     """The nodes' disks and the client's cache are in memory, and are removed with the cluster."""
 
-    def __init__(self, binary: Path, network: Namespace) -> None:
-        super().__init__(Namespace(farshore=binary, **vars(network)), NODES)
+    def __init__(self, binary: Path, network: Namespace, nodes: int = NODES) -> None:
+        super().__init__(Namespace(farshore=binary, **vars(network)), nodes)
 
     def run(self, *arguments: str | Path, client: Path | None = None) -> Sample:
         """Runs a client command, by default with the same build as the nodes."""
