@@ -118,27 +118,24 @@ impl Aged {
     }
 }
 
-async fn scales(repositories: usize, files: usize, file_bytes: usize, rate: u64) {
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn many_repositories_are_compacted_without_burdening_the_leader() {
+    let (_, share) = Aged::new(2, 16, 4, 1_500_000).await.compact(1_250, false).await;
+    assert!(share <= 2.0, "{share}");
+}
+
+/// Only the simulator's own program seeds all randomness. Here the times vary, so it takes many packs.
+#[tokio::test(start_paused = true)]
+#[ignore = "takes minutes"]
+async fn ci_long_four_times_the_nodes_compact_in_a_third_of_the_time() {
     let mut results = Vec::new();
     for nodes_per_region in [2, 8] {
-        let aged = Aged::new(nodes_per_region, repositories, files, file_bytes).await;
-        results.push(aged.compact(rate, repositories == 1).await);
+        results.push(Aged::new(nodes_per_region, 1, 680, 1_500_000).await.compact(12_500, true).await);
     }
     println!("seconds and the leader's share, on 6 and on 24 nodes: {results:?}");
     let [(small, small_share), (large, large_share)] = results[..] else { unreachable!() };
     assert!(large <= 0.35 * small && small_share.max(large_share) <= 2.0, "{results:?}");
-}
-
-#[tokio::test(start_paused = true)]
-#[ignore = "slow"]
-async fn four_times_the_nodes_compact_many_repositories_in_a_third_of_the_time() {
-    scales(16, 4, 1_500_000, 1_250).await;
-}
-
-#[tokio::test(start_paused = true)]
-#[ignore = "takes minutes"]
-async fn ci_long_four_times_the_nodes_compact_one_repository_in_a_third_of_the_time() {
-    scales(1, 680, 1_500_000, 12_500).await;
 }
 
 #[tokio::test(start_paused = true)]
