@@ -90,6 +90,7 @@ impl Cohort {
                 join(join(scrubbed, self.run_worker(object_lock::NAME)), self.run_rounds()).await;
             self.wait_for_failure_detector().await;
             self.wait_for_writable_stores().await;
+            self.end_backoffs();
             [scrub, locks, self.run_rounds().await, self.failed_compactions()].concat().into_iter().collect()
         })
     }
@@ -110,6 +111,15 @@ impl Cohort {
         let until = Instant::now() + 2 * leader.timing.heartbeat;
         while self.members().nodes().any(is_unheard) && Instant::now() < until {
             sleep(POLL).await;
+        }
+    }
+
+    /// A node whose disk has just returned is otherwise avoided for a while, and compaction waits for it.
+    fn end_backoffs(&self) {
+        let Some(Member { node: leader, .. }) = self.leader() else { return };
+        for node in self.members().nodes().filter(|node| leader.health.is_fresh(node.own.id, Instant::now()))
+        {
+            leader.peer_health().record_reply(node.own.id);
         }
     }
 
@@ -187,15 +197,17 @@ impl Cohort {
         WorkFailed("the node has stopped".into())
     }
 
-    /// Waits until the leader has recorded each silent node as down, or as lost if its grace is used up.
+    /// Waits until the leader has recorded each node as up, as down, or as lost if its grace is used up.
     async fn wait_for_failure_detector(&self) {
         let Some(Member { node: leader, pacer }) = self.leader() else { return };
         let timing = leader.timing;
         let is_undecided = |node: &NodeRecord| {
             let health = leader.health.of(node.id, node.state, Instant::now());
+            let is_fresh = leader.health.is_fresh(node.id, Instant::now());
             match node.state {
-                NodeState::Up | NodeState::Suspect => !leader.health.is_fresh(node.id, Instant::now()),
-                NodeState::Down => health.grace_left <= timing.down_after,
+                NodeState::Up => !is_fresh,
+                NodeState::Suspect => true,
+                NodeState::Down => is_fresh || health.grace_left <= timing.down_after,
                 NodeState::Draining => health.load.is_none() && health.silent < timing.down_after,
                 NodeState::Lost | NodeState::Retired => false,
             }
