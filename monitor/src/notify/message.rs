@@ -14,6 +14,8 @@ use std::cmp::Reverse;
 const TEXT_BYTES_MAX: usize = 1_800;
 /// Longest line, so that one long error does not displace the other problems.
 const LINE_BYTES_MAX: usize = 400;
+/// Advice has commands with paths, which are useless if they are cut.
+const ADVICE_BYTES_MAX: usize = 900;
 /// Most problems listed in JSON.
 const JSON_PROBLEMS_MAX: usize = 100;
 
@@ -46,7 +48,7 @@ impl Entry {
         let Finding { code, text, next, .. } = &self.problem;
         let line = one_line(&format!("{phase}: {}: {text}", code.about().name));
         if self.phase == Phase::New && !next.is_empty() {
-            format!("{line}\n  Next: {}", one_line(next))
+            format!("{line}\n  Next: {}", one_line_within(next, ADVICE_BYTES_MAX))
         } else {
             line
         }
@@ -199,12 +201,16 @@ impl Message {
     }
 }
 
-/// Shortens a line, and replaces the characters with which a name could forge or reorder lines.
 fn one_line(text: &str) -> String {
+    one_line_within(text, LINE_BYTES_MAX)
+}
+
+/// Shortens a line, and replaces the characters with which a name could forge or reorder lines.
+fn one_line_within(text: &str, bytes_max: usize) -> String {
     let is_layout =
         |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let line = text.replace(is_layout, " ");
-    match line.floor_char_boundary(LINE_BYTES_MAX) {
+    match line.floor_char_boundary(bytes_max) {
         end if end < line.len() => format!("{}...", &line[..end]),
         _ => line,
     }
