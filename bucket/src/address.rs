@@ -1,8 +1,9 @@
-//! Parses what users type for a place: a path, a bucket or one of rclone's remotes. Text that looks
-//! like an address is never taken for a path, which would keep a "cloud" copy on the local disk.
+//! Parses what users type for a place: a path, a bucket, an SFTP server or one of rclone's remotes. Text that
+//! looks like an address is never taken for a path, which would keep a "cloud" copy on the local disk.
 
 use crate::environment::Environment;
 use crate::provider::{BucketOptions, BucketUrl, Provider};
+use crate::sftp_address::SftpAddress;
 use crate::transport::addressing::VIRTUAL_HOSTED_DOMAINS;
 use std::path::{Component, Path, PathBuf};
 
@@ -28,6 +29,9 @@ pub enum Address {
     Bucket(String, Option<String>),
     /// What rclone calls `REMOTE:PATH`.
     Rclone(String),
+    /// A directory on an SFTP server.
+    #[doc(hidden)]
+    Sftp(SftpAddress),
 }
 
 impl Address {
@@ -64,6 +68,7 @@ impl Address {
                     None => Err(advice(scheme)),
                 }
             }
+            ("sftp", _) => SftpAddress::parse(rest).map(Address::Sftp),
             ("rclone", None) if rest.find(':').is_some_and(|at| !rest[..at].contains('/')) => {
                 let trimmed = rest.trim_end_matches('/');
                 Ok(Address::Rclone(if trimmed.ends_with(':') { rest } else { trimmed }.into()))
@@ -115,7 +120,7 @@ fn advice(scheme: &str) -> String {
         "gs" | "gcs" => "gs://BUCKET/PREFIX".into(),
         "http" | "https" => format!("{WITH_ENDPOINT}, or rclone:REMOTE:PATH for a store on WebDAV"),
         "rclone" => "rclone:REMOTE:PATH".into(),
-        _ => "s3://, az:// and gs:// for buckets, or rclone:REMOTE:PATH for a store on SFTP and the like"
+        _ => "s3://, az:// and gs:// for buckets, sftp:USER@HOST:/PATH for a server, or rclone:REMOTE:PATH"
             .into(),
     };
     format!("this address is not understood; write {right}. Start a local path with ./")
@@ -244,8 +249,8 @@ mod tests {
             ("oss://b", "aliyuncs.com"),
             ("b-1.cos.ap-tokyo.myqcloud.com/x", "?endpoint="),
             ("gcs://b", "gs://BUCKET"),
-            ("sftp:u@h:/x", "rclone:REMOTE:PATH"),
-            ("u@nas:backup", "rclone:REMOTE:PATH"),
+            ("sftp:u:hunter2@h:/x", "sftp:USER@HOST:/PATH"),
+            ("u@nas:backup", "sftp:USER@HOST:/PATH"),
             ("10.0.0.12:22/x", "rclone:REMOTE:PATH"),
             ("rclone:box", "rclone:REMOTE:PATH"),
         ] {

@@ -34,7 +34,13 @@ pub(crate) async fn configure(
     };
     let has = |key| builder.get_config_value(&key).is_some();
     let mut tried = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_WEB_IDENTITY_TOKEN_FILE".to_string();
-    if has(AccessKeyId) || has(SecretAccessKey) || (has(WebIdentityTokenFile) && has(RoleArn)) {
+    if has(AccessKeyId) != has(SecretAccessKey) {
+        let missing = if has(AccessKeyId) { "AWS_SECRET_ACCESS_KEY" } else { "AWS_ACCESS_KEY_ID" };
+        return Err(format!(
+            "half of its key is missing: set {missing} in its `credentials` file, or else export it"
+        ));
+    }
+    if has(AccessKeyId) || (has(WebIdentityTokenFile) && has(RoleArn)) {
         return Ok((builder, tried));
     }
     tried += &format!("; {}", profile.describe());

@@ -117,8 +117,7 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
         );
     }
     if has_bad_certificate(error) {
-        text += ". Name a private CA in AWS_CA_BUNDLE; a self-signed certificate also needs \
-                 basicConstraints=CA:FALSE";
+        text += ". Name its CA, or the certificate itself if it is self-signed, in AWS_CA_BUNDLE";
     }
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(ERROR_CHARS_MAX).collect()
 }

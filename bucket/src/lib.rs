@@ -1,5 +1,5 @@
-//! Access to S3, Azure Blob, Google Cloud Storage and rclone's remotes through `object_store`. Nodes
-//! keep shards there, and the client backs up buckets and restores into them.
+//! Access to S3, Azure Blob, Google Cloud Storage, SFTP and rclone's remotes through `object_store`.
+//! Nodes keep shards there, and the client backs up buckets and restores into them.
 //!
 //! The modules are listed top-down, and each uses only those below it.
 
@@ -11,7 +11,11 @@ pub mod lock_period;
 
 pub mod rclone;
 
+mod sftp;
+
 pub mod address;
+
+mod sftp_address;
 
 pub mod objects;
 
@@ -45,6 +49,8 @@ pub use headers::{original as original_header, saved_form as saved_header};
 #[doc(hidden)]
 pub mod __private {
     pub use crate::sas::sas_expiry_ms;
+    pub use crate::sftp::Sftp;
+    pub use crate::sftp_address::SftpAddress;
 
     /// Whether a request has failed without an answer, as it does while the line is down.
     pub fn is_unanswered(error: &(dyn std::error::Error + 'static)) -> bool {

@@ -2,6 +2,7 @@
 
 use crate::lock_period::LockPeriod;
 use crate::provider::{BucketOptions, Provider};
+use crate::sftp_address::SftpAddress;
 use farshore_core::limits::STORE_CONNECTIONS_MAX;
 use std::fmt;
 
@@ -13,6 +14,9 @@ pub enum Remote {
     Bucket(BucketOptions, ShardOptions),
     /// What rclone calls `REMOTE:PATH`.
     Rclone(String),
+    /// A directory on an SFTP server.
+    #[doc(hidden)]
+    Sftp(SftpAddress),
 }
 
 /// How shards are stored in a bucket.
@@ -30,6 +34,7 @@ impl fmt::Display for Remote {
         match self {
             Remote::Bucket(options, _) => options.url.fmt(f),
             Remote::Rclone(path) => write!(f, "rclone:{path}"),
+            Remote::Sftp(address) => address.fmt(f),
         }
     }
 }

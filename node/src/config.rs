@@ -301,7 +301,8 @@ enum Role {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawStore {
-    /// `s3://bucket/prefix`, `az://container/prefix`, `gs://bucket/prefix` or `rclone:REMOTE:PATH`.
+    /// `s3://bucket/prefix`, `az://container/prefix`, `gs://bucket/prefix`, `sftp:USER@HOST:PATH` or
+    /// `rclone:REMOTE:PATH`.
     /// See [Addresses](conventions.md#addresses).
     url: String,
     /// The bucket's server, such as `https://minio.example:9000`.
@@ -618,6 +619,10 @@ impl RawStore {
                 Err(value("store", "takes only `url` for rclone; use `rclone config`"))
             }
             Address::Rclone(path) => Ok(Remote::Rclone(path)),
+            Address::Sftp(_) if has_options => {
+                Err(value("store", "takes only `url` for SFTP; use ~/.ssh/config"))
+            }
+            Address::Sftp(address) => Ok(Remote::Sftp(address)),
             _ => Err(value("store.url", "must have the form s3://bucket/prefix; a directory is `data_dir`")),
         }
     }

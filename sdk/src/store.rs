@@ -5,6 +5,7 @@ use crate::files;
 use crate::place::{Place, with_deadline};
 use crate::prices::{self, Prices};
 use crate::process::warn;
+use farshore_bucket::__private::SftpAddress;
 use farshore_bucket::address::{Access, Address, absolute, split_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::lock_period::LockPeriod;
@@ -36,13 +37,17 @@ const FILE_SUFFIXES: [&str; 7] =
 /// With this much free space, the disk of the cluster's directory stops no backup.
 const HOME_FREE_BYTES_MIN: u64 = 1 << 30;
 
+/// The option that is offered for a store that is not always there.
+#[doc(hidden)]
+pub const AWAY_OPTION: &str = "away=30d";
+
 const AWAY_SECONDS_MAX: u32 = 366 * 86_400;
 
 /// A store and how to reach it.
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Store {
-    /// A bucket's URL, `rclone:REMOTE:PATH`, or an absolute path.
+    /// A bucket's URL, `sftp:USER@HOST:PATH`, `rclone:REMOTE:PATH`, or an absolute path.
     pub location: String,
     /// The bucket's server.
     pub endpoint: Option<String>,
@@ -75,8 +80,9 @@ pub fn parse(text: &str) -> Result<(Option<&str>, Store), Error> {
     let (label, rest) = split_label(text.trim());
     let (location, options) = split_options(rest);
     // A URL with a password must not be repeated in a message.
-    let shown = if location.contains(':') && location.contains('@') { "the URL" } else { location };
-    let bad = |why: String| Error::failure(format!("store {shown:?}: {why}"));
+    let is_secret = location.contains(':') && location.contains('@');
+    let shown = if is_secret { "a store's address".into() } else { format!("store {location:?}") };
+    let bad = |why: String| Error::failure(format!("{shown}: {why}"));
     let mut store = locate(location).map_err(bad)?;
     options.into_iter().try_for_each(|(key, value)| store.set(key, value)).map_err(bad)?;
     if store.credentials.is_none() {
@@ -116,11 +122,12 @@ fn locate(text: &str) -> Result<Store, String> {
         absolute(path)?.into_os_string().into_string().map_err(|_| "its path is not UTF-8".to_owned())
     };
     let (location, endpoint) = match Address::parse(text) {
+        Ok(Address::Path(path)) if is_placeholder(&path) && !holds_shards(&path) => {
+            return Err("it is a placeholder; write a directory or an address in its place".into());
+        }
         Ok(Address::Path(path)) => (directory(&path)?, None),
         // Earlier releases took such an address for a path, and that store must stay where it is.
-        _ if !text.contains("://")
-            && ["", "node1"].iter().any(|node| Path::new(text).join(node).join(SHARDS_DIR).is_dir()) =>
-        {
+        _ if !text.contains("://") && holds_shards(text) => {
             warn(&format!(
                 "store {text} is the local directory ./{text}, which holds backups; it is in no cloud"
             ));
@@ -128,9 +135,21 @@ fn locate(text: &str) -> Result<Store, String> {
         }
         Ok(Address::Bucket(url, endpoint)) => (url.parse::<BucketUrl>()?.to_string(), endpoint),
         Ok(Address::Rclone(path)) => (format!("rclone:{path}"), None),
+        Ok(Address::Sftp(address)) => (address.to_string(), None),
         other => return Err(other.err().unwrap_or_else(|| "it cannot be a store".into())),
     };
     Ok(Store { location, endpoint, ..Store::default() })
+}
+
+/// Whether a relative path is written as our advice and manual write what the user must fill in.
+fn is_placeholder(path: &str) -> bool {
+    let word = path.trim_matches(['<', '>']).trim_end_matches(['.', '…']);
+    let word = word.strip_prefix("NEW-").unwrap_or(word);
+    ["STORE", "PLACE", "PATH", "ADDRESS", "DIR", "DIRECTORY", "URL", "URL-OR-DIRECTORY"].contains(&word)
+}
+
+fn holds_shards(dir: &str) -> bool {
+    ["", "node1"].iter().any(|node| Path::new(dir).join(node).join(SHARDS_DIR).is_dir())
 }
 
 impl Store {
@@ -144,7 +163,7 @@ impl Store {
             ("class", Some(url)) => self.class = Some(storage_class(url.provider, value)?),
             ("lock", Some(url)) => self.lock = Some(LockPeriod::parse(url.provider, value)?),
             ("lock", None) => return Err("lock needs an S3 bucket with Object Lock".into()),
-            ("credentials", None) if !self.is_directory() => self.credentials = Some(absolute(value)?),
+            ("credentials", None) if self.rclone().is_some() => self.credentials = Some(absolute(value)?),
             (_, Some(_)) if is_access => {
                 let mut access = self.access();
                 access.set(key, value)?;
@@ -157,10 +176,8 @@ impl Store {
                 } = access;
             }
             _ if is_access || key == "class" => {
-                return Err(format!(
-                    "a {} has no {key}",
-                    if self.is_directory() { "directory" } else { "remote of rclone" }
-                ));
+                let kind = if self.rclone().is_some() { "remote of rclone" } else { "directory" };
+                return Err(format!("a {kind} has no {key}"));
             }
             _ if prices::OPTIONS.contains(&key) => {
                 let price = value.parse().ok().filter(|price| (0.0..=1e6).contains(price));
@@ -200,6 +217,12 @@ impl Store {
     /// Its `REMOTE:PATH`, if it is behind rclone.
     pub fn rclone(&self) -> Option<&str> {
         self.location.strip_prefix("rclone:")
+    }
+
+    /// Its server and directory, if it is reached by SFTP.
+    #[doc(hidden)]
+    pub fn sftp(&self) -> Option<SftpAddress> {
+        SftpAddress::parse(self.location.strip_prefix("sftp:")?).ok()
     }
 
     /// Its location without the parameters of an rclone remote, which may be secret.
@@ -256,14 +279,14 @@ impl Store {
     }
 
     pub fn is_directory(&self) -> bool {
-        self.url().is_none() && self.rclone().is_none()
+        self.url().is_none() && self.rclone().is_none() && !self.location.starts_with("sftp:")
     }
 
     fn is_own_variable(&self, name: &str) -> bool {
         let others = ["IDENTITY_ENDPOINT", "AZURITE_BLOB_STORAGE_URL", "SERVICE_ACCOUNT"];
         match self.url() {
             Some(url) => name.starts_with(url.provider.variable_prefix()) || others.contains(&name),
-            None => !self.is_directory() && rclone::is_variable(name),
+            None => self.rclone().is_some() && rclone::is_variable(name),
         }
     }
 
@@ -295,11 +318,17 @@ impl Store {
         let mut shards = ShardOptions::default();
         (shards.class, shards.lock) = (self.class.clone(), self.lock);
         let bucket = self.bucket(env).map(|options| Remote::Bucket(options, shards));
-        bucket.or_else(|| Some(Remote::Rclone(self.rclone()?.into())))
+        bucket
+            .or_else(|| self.sftp().map(Remote::Sftp))
+            .or_else(|| Some(Remote::Rclone(self.rclone()?.into())))
     }
 
     /// The part of the store below `prefix`.
     pub fn below(&self, prefix: &str) -> Store {
+        if let Some(mut address) = self.sftp().filter(|address| address.path.is_empty()) {
+            address.path = prefix.trim_end_matches('/').into();
+            return Store { location: address.to_string(), ..self.clone() };
+        }
         let slash = if self.location.ends_with(['/', ':']) || prefix.is_empty() { "" } else { "/" };
         Store {
             location: format!("{}{slash}{}", self.location, prefix.trim_end_matches('/')),
@@ -355,7 +384,11 @@ impl Store {
         let bucket = self
             .bucket(&Environment::default())
             .map(|bucket| BucketOptions { endpoint: self.server().0, ..bucket });
-        let listed = if self.rclone().is_some() { prices::UNKNOWN } else { Prices::of(bucket.as_ref()) };
+        let listed = if bucket.is_none() && !self.is_directory() {
+            prices::UNKNOWN
+        } else {
+            Prices::of(bucket.as_ref())
+        };
         listed.in_class(self.class.as_deref()).with_own(&self.prices)
     }
 
@@ -501,6 +534,11 @@ mod tests {
             ("s3://b?lock=30", "such as 30d"),
             ("/x?away=14", "such as 14d"),
             ("/x?away=14y", "to 1y"),
+            ("PROVIDER/REGION=NEW-STORE", "placeholder"),
+            ("a/b=NEW-PATH", "placeholder"),
+            ("a/b=NEW-PLACE", "placeholder"),
+            ("STORE...", "placeholder"),
+            ("sftp:ann:hunter2@nas:/x", "sftp:USER@HOST:/PATH"),
             ("/x?capacity=0", "at least 1M"),
             ("s3://key:hunter2@b/x", "may have letters"),
         ] {

@@ -181,7 +181,7 @@ fn a_place_is_used_once_and_keeps_its_keys() {
     for twice in [[&*store, &*alias], ["a/x=d", "b/x=link/d"]] {
         failed(set_up(&twice, &keys("first")), 1, "overlaps the store of");
     }
-    failed(set_up(&["a/x=sftp:nas:/x"], &[]), 1, "rclone:REMOTE:PATH");
+    failed(set_up(&["a/x=sftp:nas:/x"], &[("PATH", "/nonexistent")]), 1, "ssh is not installed");
     failed(set_up(&["a/x=rclone:nas:x"], &[("PATH", "/nonexistent")]), 1, "rclone is not installed");
 
     let has_key = |id: &str| fs::read_to_string(work.join("shore/up.toml")).unwrap().contains(id);

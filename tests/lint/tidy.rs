@@ -58,13 +58,14 @@ const HOMES: [(&str, &[&str]); 37] = [
             "proto/src/tls",
             "proto/src/pki",
             "bucket/src/failure.rs",
+            "bucket/src/transport/certificates.rs",
             "sim/src/unauthorised.rs",
             "fuzz/src/wire.rs",
         ],
     ),
     ("tokio_rustls", &["proto/src/tls.rs", "sim/src/unauthorised.rs"]),
-    ("webpki", &["proto/src/tls", "proto/src/pki"]),
-    ("rcgen", &["proto/src/pki", "fuzz/src/cluster/harness.rs"]),
+    ("webpki", &["proto/src/tls", "proto/src/pki", "bucket/src/transport/certificates.rs"]),
+    ("rcgen", &["proto/src/pki", "bucket/src/transport/certificates.rs", "fuzz/src/cluster/harness.rs"]),
     (
         "tonic",
         &[

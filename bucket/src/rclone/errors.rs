@@ -16,7 +16,8 @@ const FULL: [&str; 8] = [
     "disk quota exceeded",
 ];
 const THROTTLED: [&str; 4] = ["too many requests", "ratelimitexceeded", "too_many_", "activitylimitreached"];
-const MISCONFIGURED: [&str; 2] = ["didn't find section in config file", "didn't find backend"];
+const NO_REMOTE: &str = "didn't find section in config file";
+const MISCONFIGURED: [&str; 2] = [NO_REMOTE, "didn't find backend"];
 
 /// Throttling gets the kind `Request`, as in a bucket. A server's error page may precede the cause.
 pub(super) fn classify(text: &str) -> HttpError {
@@ -27,6 +28,9 @@ pub(super) fn classify(text: &str) -> HttpError {
         (Some(why), ..) => permanent(io::Error::new(ErrorKind::StorageFull, format!("it is full ({why})"))),
         (_, Some(why), _) => {
             HttpError::new_boxed(HttpErrorKind::Request, format!("it throttles requests ({why})").into())
+        }
+        (.., Some(NO_REMOTE)) => {
+            permanent("rclone has no remote of this name; `rclone listremotes` lists them")
         }
         (.., Some(_)) => permanent(line),
         _ => transient(line),

@@ -1,5 +1,6 @@
 //! The HTTP client. That of `object_store` hides how far an upload has got.
 
+use super::certificates;
 use crate::shared::Shared;
 use farshore_core::limits::BUCKET_CONNECT_MS;
 use object_store::client::{HttpError, HttpErrorKind};
@@ -25,7 +26,7 @@ fn build(options: &ClientOptions, roots: &[u8]) -> reqwest::Result<Client> {
         get(key).is_some_and(|value| ["1", "true", "on", "yes", "y"].contains(&&*value.to_lowercase()))
     };
     let time = |key: Key| Duration::try_from(get(key)?.parse::<jiff::SignedDuration>().ok()?).ok();
-    let mut roots = Certificate::from_pem_bundle(roots)?;
+    let mut pem = roots.to_vec();
     let mut to = Client::builder()
         .user_agent(get(Key::UserAgent).unwrap_or(concat!("farshore/", env!("CARGO_PKG_VERSION")).into()))
         .connect_timeout(time(Key::ConnectTimeout).unwrap_or(Duration::from_millis(BUCKET_CONNECT_MS)))
@@ -48,12 +49,24 @@ fn build(options: &ClientOptions, roots: &[u8]) -> reqwest::Result<Client> {
         to = to.proxy(
             Proxy::all(url)?.no_proxy(get(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts))),
         );
-        roots.extend(Certificate::from_pem_bundle(
-            get(Key::ProxyCaCertificate).unwrap_or_default().as_bytes(),
-        )?);
+        pem.extend(format!("\n{}", get(Key::ProxyCaCertificate).unwrap_or_default()).bytes());
     }
-    if is_on(Key::NoSystemCertificates) { to.tls_certs_only(roots) } else { to.tls_certs_merge(roots) }
-        .build()
+    let roots = Certificate::from_pem_bundle(&pem)?;
+    let uses_system = !is_on(Key::NoSystemCertificates);
+    match certificates::config(&pem, uses_system) {
+        Ok(Some(mut tls)) if !is_on(Key::AllowInvalidCertificates) => {
+            let protocols: &[&str] = match (is_on(Key::Http2Only), is_on(Key::Http1Only)) {
+                (true, _) => &["h2"],
+                (_, true) => &["http/1.1"],
+                _ => &["h2", "http/1.1"],
+            };
+            tls.alpn_protocols = protocols.iter().map(|name| name.as_bytes().into()).collect();
+            to.tls_backend_preconfigured(tls)
+        }
+        _ if uses_system => to.tls_certs_merge(roots),
+        _ => to.tls_certs_only(roots),
+    }
+    .build()
 }
 
 /// The kind decides whether `object_store` repeats the request.

@@ -20,6 +20,7 @@ mod sigv4;
 
 mod timeouts;
 
+mod certificates;
 mod connections;
 
 #[cfg(test)]

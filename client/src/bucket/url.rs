@@ -8,6 +8,7 @@ use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::Bucket;
 use farshore_bucket::provider::{BucketUrl, Provider};
 use farshore_core::__private::os;
+use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::fmt;
 use std::path::Path;
@@ -51,7 +52,8 @@ impl ObjectUrl {
             Address::Path(path) => return Err(bad(format!("it is no bucket; write the path as {path}"))),
             _ => {
                 return Err(bad(
-                    "rclone serves only stores; use `rclone mount` for a source or a target".into()
+                    "SFTP and rclone serve only stores; use `rclone mount` or sshfs for a source or a target"
+                        .into(),
                 ));
             }
         };
@@ -111,7 +113,7 @@ impl ObjectUrl {
         }
         let (negation, typed) = pattern.split_at(pattern.starts_with(b"!").into());
         let local = os::from_bytes(typed);
-        let text = &*os::stored_path(&local);
+        let text = &*with_long_names(os::stored_path(&local));
         let on_drive = (local.is_absolute() && text != typed).then(|| text.into());
         let in_home = expand_home(text).map_err(|why| Error::Invalid(why.to_string()))?;
         let Some(path) = in_home.or(on_drive).or_else(|| Self::stored_url(typed)) else {
@@ -169,6 +171,17 @@ impl fmt::Display for ObjectUrl {
             self.bucket,
             self.prefix.as_deref().unwrap_or_default()
         )
+    }
+}
+
+/// Spells out Windows' short names, such as `PROGRA~1`, which no snapshot has.
+fn with_long_names(pattern: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    let local = os::local_path(&pattern).into_owned();
+    let is_on_drive = local.is_absolute() && local.as_os_str().as_encoded_bytes() != &*pattern;
+    if is_on_drive && pattern.contains(&b'~') && !pattern.contains(&b'\\') {
+        os::absolute(&local).map_or(pattern, Cow::Owned)
+    } else {
+        pattern
     }
 }
 

@@ -1,10 +1,10 @@
-//! A [`Disk`] backed by a bucket or by one of rclone's remotes, below a prefix that one node owns.
+//! A [`Disk`] backed by a bucket, an SFTP server or one of rclone's remotes, below a prefix that one node owns.
 //!
 //! Object writes are atomic, and an object is durable once it is visible. Provider errors are
 //! interpreted conservatively: an object counts as absent only while the `owner` object is
 //! readable, and no other failure implies anything about the object.
 
-use super::provider::{BucketOptions, Connection, Place, connect};
+use super::provider::{BucketOptions, Connection, Listing, Place, connect};
 use super::requests::Requests;
 use super::upload::Upload;
 use super::versions::Versions;
@@ -13,7 +13,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::failure;
-use farshore_bucket::rclone::Rclone;
 use farshore_bucket::remote::{Remote, ShardOptions};
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::host::{Disk, DiskFile, Space};
@@ -49,7 +48,7 @@ pub(crate) struct ForeignOwner(String);
 #[derive(Clone)]
 pub struct BucketDisk {
     requests: Arc<Requests>,
-    rclone: Option<Rclone>,
+    listing: Listing,
     versions: Option<Arc<Versions>>,
     versioned: Option<Arc<VersionedBucket>>,
     part_bytes: usize,
@@ -117,14 +116,14 @@ impl BucketDisk {
     }
 
     fn new(connection: Connection, place: Place) -> Self {
-        let Connection { store, versions, versioned, part_bytes, class, rclone, queue } = connection;
+        let Connection { store, versions, versioned, part_bytes, class, listing, queue } = connection;
         let name = place.name.clone();
         let probed = format!("{}/{OWNER}", place.prefix).into();
         let requests = Arc::new(Requests { store, queue, name, probed, ownership_in_doubt: false.into() });
         requests.queue.scheduler().add_probe(Arc::<Requests>::downgrade(&requests));
         BucketDisk {
             requests,
-            rclone,
+            listing,
             versions: versions.map(Arc::new),
             versioned,
             part_bytes,
@@ -450,9 +449,7 @@ impl Disk for BucketDisk {
         self.entries(dir).await
     }
     async fn list_recursive(&self, dir: &str) -> io::Result<Option<Vec<(String, u64)>>> {
-        if let Some(rclone) = &self.rclone
-            && !rclone.lists_recursively().await.map_err(|e| self.to_io_error(e))?
-        {
+        if !self.listing.is_recursive().await.map_err(|e| self.to_io_error(e))? {
             return self.walk(dir).await.map(Some);
         }
         let prefix = self.key(dir)?;

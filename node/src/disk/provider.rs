@@ -1,6 +1,7 @@
 //! A node's connection to its bucket.
 
 use super::versions::Versions;
+use farshore_bucket::__private::Sftp;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::provider::{self, ConnectError, Connected};
 pub use farshore_bucket::provider::{BucketOptions, BucketUrl, Provider};
@@ -23,8 +24,27 @@ pub(super) struct Connection {
     pub part_bytes: usize,
     /// The storage class of data shards.
     pub class: Option<String>,
-    pub rclone: Option<Rclone>,
+    pub listing: Listing,
     pub queue: Queue,
+}
+
+/// How a store lists everything below a directory.
+#[derive(Clone)]
+pub(super) enum Listing {
+    Recursive,
+    ByDirectory,
+    /// It depends on the remote.
+    OfRclone(Rclone),
+}
+
+impl Listing {
+    pub async fn is_recursive(&self) -> object_store::Result<bool> {
+        match self {
+            Listing::Recursive => Ok(true),
+            Listing::ByDirectory => Ok(false),
+            Listing::OfRclone(rclone) => rclone.lists_recursively().await,
+        }
+    }
 }
 
 impl Connection {
@@ -33,7 +53,7 @@ impl Connection {
         Connection {
             store,
             queue,
-            rclone: None,
+            listing: Listing::Recursive,
             versions: None,
             versioned: None,
             part_bytes: BUCKET_PART_BYTES,
@@ -60,6 +80,7 @@ impl From<&Remote> for Place {
     fn from(remote: &Remote) -> Self {
         match remote {
             Remote::Bucket(options, _) => options.url.clone().into(),
+            Remote::Sftp(_) => Place { name: format!("store {remote}"), prefix: String::new() },
             _ => Place { name: format!("store {remote}"), prefix: split_node(&remote.to_string()).1.into() },
         }
     }
@@ -85,8 +106,18 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
             return Ok(Connection {
                 part_bytes: usize::MAX,
                 queue,
-                rclone: Some(rclone.clone()),
+                listing: Listing::OfRclone(rclone.clone()),
                 ..Connection::to(Arc::new(rclone))
+            });
+        }
+        Remote::Sftp(address) => {
+            let queue = Scheduler::of_process().queue(split_node(&remote.to_string()).0, RCLONE_CONNECTIONS);
+            let connection = Connection::to(Arc::new(Sftp::new(address)));
+            return Ok(Connection {
+                part_bytes: usize::MAX,
+                queue,
+                listing: Listing::ByDirectory,
+                ..connection
             });
         }
         _ => return Err("nodes do not support this kind of store".into()),

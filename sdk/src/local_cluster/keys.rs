@@ -29,6 +29,7 @@ pub(crate) fn advice(dir: &Path, label: &Region, store: &Store) -> Option<String
             format!("export the new key as {}* variables", url.provider.variable_prefix()),
             format!(" {}", shell_word(Path::new(&format!("{label}={}", store.address())))),
         ),
+        (None, None) if store.sftp().is_some() => ("give ssh the new key".into(), String::new()),
         (None, None) => ("enter the new key with `rclone config`".into(), String::new()),
     };
     Some(format!("{step}{restart}, and run `farshore {verb}{argument}{}`", dir_flag(dir)))

@@ -9,6 +9,8 @@ use crate::health::machine::{JobCause, Machine, StoreInfo};
 use crate::health::report::{Report, load_report};
 use crate::home::{self, Defaults};
 use crate::provision::directory::UP_FILE;
+use crate::provision::service::UNREADABLE_FILE;
+use crate::provision::setup::node_dir;
 use crate::store::Store;
 use crate::up::state::{self, Member, State};
 use crate::{on_demand, presence};
@@ -82,9 +84,9 @@ fn stores(profile: Option<&Path>) -> impl Iterator<Item = Store> {
     up.into_iter().flat_map(|up| up.stores).map(|member| member.store)
 }
 
-/// Whether a cluster on this machine reaches a store through rclone, which may use the SSH agent.
+/// Whether a cluster on this machine reaches a store by SFTP or through rclone, which may use the SSH agent.
 pub fn has_rclone_store(profile: Option<&Path>) -> bool {
-    stores(profile).any(|store| store.rclone().is_some())
+    stores(profile).any(|store| store.rclone().is_some() || store.sftp().is_some())
 }
 
 /// A warning for each file system or bucket that stores of a cluster on this machine share.
@@ -184,6 +186,11 @@ fn is_busy(port: u16) -> bool {
     std::net::TcpListener::bind(("127.0.0.1", port)).is_err_and(|why| why.kind() == ErrorKind::AddrInUse)
 }
 
+fn unreadable_dir(dir: &Path, nodes: &[state::Node]) -> Option<String> {
+    let mut dirs = nodes.iter().map(|node| node_dir(dir, &node.name));
+    dirs.find(|dir| dir.join(UNREADABLE_FILE).exists()).map(|dir| dir.display().to_string())
+}
+
 fn describe(dir: &Path) -> Option<Machine> {
     let up = State::load(dir).ok()??;
     let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
@@ -207,6 +214,7 @@ fn describe(dir: &Path) -> Option<Machine> {
             free: store.free_bytes(dir),
             error: nodes.iter().find_map(|node| error_of(&node.name)),
             busy_port: busy_port(&nodes),
+            unreadable_dir: unreadable_dir(dir, &nodes),
             nodes: nodes.into_iter().map(|node| node.name.into()).collect(),
         }
     };

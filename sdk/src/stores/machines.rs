@@ -105,8 +105,8 @@ pub(super) fn describe_choice(machines: &BTreeSet<String>) -> String {
 /// several machines.
 pub fn describe_folders(folders: &BTreeSet<String>) -> String {
     format!(
-        "the backups are in folders. If those are stores, give the address of each. If they are machines that \
-         share the stores, {}",
+        "the backups are in folders. If several machines share the stores, {}. If each folder is a store, give \
+         the address of each",
         describe_choice(folders)
     )
 }
