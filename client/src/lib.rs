@@ -223,7 +223,7 @@ pub use crate::aliases::repository::root::*;
 pub mod __private {
     pub use crate::backup::options::JobRun;
     pub use crate::builders::saved_layout;
-    pub use crate::builders::{MachinePlan, RestoreStep};
+    pub use crate::builders::{LeftOut, MachinePlan, Portion, Preview, RestoreStep, preview};
     pub use crate::cache::blocks::{IndexName, IndexStore};
     pub use crate::client::last_good::GoodBackups;
     pub use crate::client::members::{MemberList, trust_of_nodes};
@@ -232,6 +232,7 @@ pub mod __private {
     pub use crate::drops::{Dropped, dropped_by, stricter_rules};
     pub use crate::files::accounts::{AccountKind, renumber_acl};
     pub use crate::files::mounts::MountTable;
+    pub use crate::files::syscalls::exact_dir;
     pub use crate::format::patch::try_patch;
     pub use crate::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
     pub use crate::format::snapshot::COLLAPSED_TAG;

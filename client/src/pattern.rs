@@ -85,6 +85,16 @@ impl Pattern {
         }
     }
 
+    /// The same pattern from `dir` on, if it spells out that directory and goes below it.
+    pub(crate) fn below_dir(&self, dir: &[u8]) -> Option<Pattern> {
+        let dir = glob::escape(&glob::fold(dir, self.case));
+        let own = Vec::from_iter(names(&self.text).skip_while(|name| *name == b"**"));
+        let rest = own
+            .strip_prefix(&Vec::from_iter(names(&dir))[..])
+            .filter(|rest| (1..own.len()).contains(&rest.len()))?;
+        Some(Pattern { text: rest.join(&b'/').into(), ..self.clone() })
+    }
+
     /// Whether it spells out the last name of this path.
     pub(crate) fn ends_like(&self, path: &[u8]) -> bool {
         names(&self.text).last() == names(path).last()

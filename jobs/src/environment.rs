@@ -79,12 +79,19 @@ pub(crate) fn runs_commands(config: &ConfigFile, job: &Job) -> bool {
     !commands(job).is_empty() || config.password_command.is_some() || job.paths.iter().any(NbdUrl::is_url)
 }
 
-/// The names in `$NAME` and `${NAME}`.
+/// The names in `$NAME` and `${NAME}`, and on Windows in `%NAME%` and `%NAME(x86)%`.
 fn named_variables(text: &str) -> impl Iterator<Item = &str> {
     let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-    text.split(['$', os::VARIABLE_SIGN])
-        .skip(1)
-        .filter_map(move |rest| rest.trim_start_matches('{').split(is_end).next())
+    let has_suffix = move |name: &&str| {
+        let parts = name.strip_suffix(')').and_then(|name| name.split_once('('));
+        parts.is_some_and(|(stem, suffix)| {
+            !stem.is_empty() && !stem.contains(is_end) && !suffix.contains(is_end)
+        })
+    };
+    let rests = text.split(['$', os::VARIABLE_SIGN]).skip(1);
+    rests.filter_map(move |rest| {
+        Some(rest).filter(has_suffix).or(rest.trim_start_matches('{').split(is_end).next())
+    })
 }
 
 /// What a change does to a job's commands.

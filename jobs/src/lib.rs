@@ -11,6 +11,7 @@ extern crate farshore_cli;
 mod recovery;
 
 mod identity;
+mod preview;
 mod save;
 mod succession;
 
@@ -70,6 +71,9 @@ pub mod __private {
     pub mod machines {
         pub use crate::machines::{Filter, MachineBackup, MachineVersion, Totals, describe_setting};
     }
+    pub mod preview {
+        pub use crate::preview::of;
+    }
     pub mod record {
         pub use crate::record::{Record, for_backup, has_saved};
     }
@@ -77,7 +81,7 @@ pub mod __private {
         pub use crate::recovery::{Choices, check_old_home, is_intact, lost_home, note, resume, run, source};
     }
     pub mod save {
-        pub use crate::save::{new_name, save, set_targets};
+        pub use crate::save::{draft, new_name, save, set_targets};
     }
     #[cfg(unix)]
     pub mod systemd {

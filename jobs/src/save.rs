@@ -55,7 +55,7 @@ pub async fn save(
     let targets = set_notifications(&mut document, &file.config, &args)?;
     let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
-    notes.info.extend(check_source(job, old.as_ref(), global)?);
+    check_source(job, old.as_ref(), global, &mut notes)?;
     notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, job, global, may_prompt)).await?);
     if old.is_none() {
         let config = file::parse(&document)?;
@@ -105,6 +105,16 @@ pub async fn save(
         notes.info.extend(timer::install(&file.path, &file.config).await.map_err(failed)?);
     }
     Ok((name, notes))
+}
+
+/// The job as these arguments would leave it, and what is doubtful about its source. Nothing is written.
+pub fn draft(file: &JobsFile, mut args: JobArgs, global: &Global) -> Result<(Job, Notes), Exit> {
+    let name = resolve(&file.config, &mut args, global)?;
+    let mut document = file.document()?;
+    edit::apply(&mut document, name.as_str(), &args)?;
+    let job = file::parse(&document)?.job(name.as_str())?.clone();
+    let mut notes = Notes::default();
+    check_source(&job, None, global, &mut notes).map(|()| (job, notes))
 }
 
 /// Notes what overrides the job's own rules. The job is saved, so a failure here is only logged.
@@ -375,9 +385,9 @@ pub(crate) fn set_cluster(
     Ok(())
 }
 
-/// Refuses a mistyped flag or path, unless a hook may create the path or the job waits for it. Returns the
-/// list of its mounts, if that may have changed.
-fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<String>, Exit> {
+/// Refuses a mistyped flag or path, unless a hook may create the path or the job waits for it. Notes its
+/// mounts and its doubtful patterns, if those may have changed.
+fn check_source(job: &Job, old: Option<&Job>, global: &Global, notes: &mut Notes) -> Result<(), Exit> {
     let mut new =
         job.paths.iter().filter(|path| path.is_absolute() && old.is_none_or(|old| !old.paths.contains(path)));
     let may_appear = job.hooks.before.is_some() || job.hooks.condition.is_some();
@@ -396,7 +406,9 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<
         [&mut excludes.exclude_file, &mut excludes.iexclude_file]
             .into_iter()
             .for_each(|files| files.retain(|file| !may_appear || file.exists()));
-        let sources = backup_options::sources(&backup, false, global)?;
+        let options =
+            backup_options::options_with(&backup, false, global, &mut |text| notes.warnings.push(text))?;
+        let sources = backup_options::sources(&backup, &options, global)?;
         disk_source::parse(&backup)?;
         if !sources.paths.is_empty() {
             mounts = describe_mounts(sources)
@@ -404,5 +416,8 @@ fn check_source(job: &Job, old: Option<&Job>, global: &Global) -> Result<Option<
         }
     }
     sources::check_kinds(job).map_err(Exit::failure)?;
-    Ok((!mounts.is_empty()).then(|| format!("Mounted file systems:\n  {}", mounts.join("\n  "))))
+    notes
+        .info
+        .extend((!mounts.is_empty()).then(|| format!("Mounted file systems:\n  {}", mounts.join("\n  "))));
+    Ok(())
 }

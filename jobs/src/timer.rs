@@ -17,6 +17,9 @@ const HEADER: &str = "# Written by `farshore schedule`. Make your own changes wi
 
 /// Installs and starts the units, or returns a line for the crontab.
 pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<String>, Exit> {
+    if is_managed() {
+        return Ok(vec!["This container's agent runs the jobs.".into()]);
+    }
     let program = spawn::program()?;
     let watches = config.jobs.iter().any(|job| job.watch.is_some());
     let minutes = interval(config);
@@ -54,7 +57,15 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     .collect())
 }
 
+/// Whether this is the image for a Docker host, which starts an agent itself.
+fn is_managed() -> bool {
+    std::env::var_os("FARSHORE_CONTAINER_AGENT").is_some()
+}
+
 pub(crate) async fn remove(path: &Path) -> Result<String, Exit> {
+    if is_managed() {
+        return Ok("No job is left.".into());
+    }
     let Some(systemd) = Systemd::find().await? else {
         return Ok("No job is left, so you can remove the line from your crontab.".into());
     };

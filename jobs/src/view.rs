@@ -194,7 +194,9 @@ pub fn findings(file: &JobsFile, jobs: &[JobView]) -> Vec<Finding> {
     let silence = match Heartbeat::read(state) {
         _ if state::is_claimed(state) || jobs.iter().any(|job| job.overdue) => None,
         Heartbeat::None => None,
-        Heartbeat::Expected => Some("has never called; a new one calls within five minutes".into()),
+        Heartbeat::Expected => {
+            Some("has never called; it calls every five minutes once systemd or your crontab has it".into())
+        }
         Heartbeat::At(at) => Some(SystemClock.now_ms().saturating_sub(at))
             .filter(|age| *age > OVERDUE_MS)
             .map(|age| format!("has stopped calling; it last called {}", ago(age))),

@@ -226,3 +226,39 @@ fn a_newer_link_is_kept_too_and_delete_spares_what_was_kept() {
     assert_eq!(fs::read_link(home.path("source/.farshore-newer/file")).unwrap().as_os_str(), "elsewhere");
     assert_eq!(fs::read_to_string(home.path("source/file")).unwrap(), "first");
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_exclude_of_a_backup_keeps_its_folder_from_the_delete_of_a_restore() {
+    let home = Home::set_up(&STORES);
+    let [source, private] = ["source", "source/private"].map(|name| home.path(name).display().to_string());
+    // In the second round, the pattern could also be meant from the restored folder on.
+    for other in ["other".into(), format!("{source}/other")] {
+        home.write(&format!("source/{other}"), "saved");
+        home.write("source/private/only-copy", "kept");
+        home.ok(&["backup", &source, "--exclude", &private]);
+        home.write("source/stray", "deleted");
+        home.ok(&[
+            "restore",
+            &format!("latest:{source}"),
+            "--target",
+            &source,
+            "--delete",
+            "--exclude",
+            &private,
+        ]);
+        assert!(home.path("source/private/only-copy").exists() && !home.path("source/stray").exists());
+    }
+    for spelling in [home.path("copy/private").display().to_string(), "copy/private".into()] {
+        home.write("copy/private/only-copy", "kept");
+        home.ok(&[
+            "restore",
+            &format!("latest:{source}"),
+            "--target=copy",
+            "--delete",
+            "--exclude",
+            &spelling,
+        ]);
+        assert!(home.path("copy/private/only-copy").exists(), "{spelling}");
+    }
+}

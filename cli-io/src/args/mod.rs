@@ -102,6 +102,7 @@ pub use undelete::*;
 pub use up::*;
 pub use versions::*;
 
+use clap::builder::{PathBufValueParser, TypedValueParser, ValueParser};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
@@ -182,12 +183,29 @@ fn all_stores(args: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
-    ignore_empty_env(command()).try_get_matches_from(expand_verbose_level(args))
+    with_local_paths(ignore_empty_env(command())).try_get_matches_from(expand_verbose_level(args))
 }
 
 /// Builds the parser with every accepted command and flag.
 fn command() -> clap::Command {
     help::in_groups(restic_ignored::accept(global::summarize_in_subcommands(Cli::command())))
+}
+
+/// Lets every flag take a path in the form of a snapshot too, which on Windows is `/C/x` for `C:\x`.
+fn with_local_paths(command: clap::Command) -> clap::Command {
+    let to_local = |path: std::path::PathBuf| match path.as_os_str().as_encoded_bytes() {
+        stored @ [b'/', ..] => farshore_core::__private::os::local_path(stored).into_owned(),
+        _ => path,
+    };
+    let convert = |arg: clap::Arg| {
+        let is_path = arg.get_value_parser().type_id() == ValueParser::path_buf().type_id();
+        if is_path && !arg.is_positional() {
+            arg.value_parser(PathBufValueParser::new().map(to_local))
+        } else {
+            arg
+        }
+    };
+    command.mut_args(convert).mut_subcommands(with_local_paths)
 }
 
 /// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.

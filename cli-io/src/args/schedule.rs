@@ -11,6 +11,9 @@ pub struct ScheduleArgs {
     /// The file of jobs [default: farshore/agent.toml in ~/.config, or on Windows in AppData/Local]
     #[arg(long, global = true, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Show what the job would back up and leave out, with any changes that you give; save nothing
+    #[arg(short = 'n', long)]
+    pub dry_run: bool,
     #[command(flatten)]
     pub job: JobArgs,
 }

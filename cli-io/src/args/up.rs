@@ -41,7 +41,7 @@ pub struct SetupArgs {
     /// Stores of one provider are taken to fail together. The label may be left out for a bucket at a well-known
     /// provider, for the absolute directories of a new cluster, and with --recover.
     ///
-    /// A URL starts with s3://, az:// or gs://, or is rclone:REMOTE:PATH. Options follow as
+    /// A URL starts with s3://, az:// or gs://, or is sftp:USER@HOST:PATH or rclone:REMOTE:PATH. Options follow as
     /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, away, connections, class, lock, prices
     /// such as egress_price, and credentials, which names a file of the provider's environment variables.
     /// Without that file, the variables that are set now are saved in DIR.

@@ -19,6 +19,16 @@ use farshore_core::units::Bytes;
 
 /// The options that follow from the flags alone. An unattended run warns of fewer exclude patterns.
 pub fn options(args: &BackupArgs, is_unattended: bool, global: &Global) -> Result<Options, Exit> {
+    options_with(args, is_unattended, global, &mut |warning| warn(global, &warning))
+}
+
+/// Like [`options`], but passes on the warnings about exclude patterns.
+pub fn options_with(
+    args: &BackupArgs,
+    is_unattended: bool,
+    global: &Global,
+    on_warning: &mut dyn FnMut(String),
+) -> Result<Options, Exit> {
     let kind = match (args.kind, args.force) {
         (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
         (BackupKind::Incremental, _) => SnapshotKind::Incremental,
@@ -31,7 +41,7 @@ pub fn options(args: &BackupArgs, is_unattended: bool, global: &Global) -> Resul
         kind,
         user: local::user_name(),
         tags: args.tag.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty()).map(Into::into).collect(),
-        rules: rules(&args.exclusions, ExcludeCheck::new(args, is_unattended), global)?,
+        rules: rules(&args.exclusions, ExcludeCheck::new(args, is_unattended), global, on_warning)?,
         compression: args.compression.as_deref().map(parse_compression).transpose()?,
         parent: Parent::Newest(args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?),
         trust: Trust { ctime: !args.ignore_ctime && !args.ignore_inode, inode: !args.ignore_inode },
@@ -43,9 +53,8 @@ pub fn options(args: &BackupArgs, is_unattended: bool, global: &Global) -> Resul
     })
 }
 
-/// Checks the flags of a job, whose paths are absolute, and returns what decides about its mounts.
-pub fn sources(args: &BackupArgs, is_unattended: bool, global: &Global) -> Result<Sources, Exit> {
-    let rules = options(args, is_unattended, global)?.rules;
+/// What decides about the mounts of a job, whose paths are absolute.
+pub fn sources(args: &BackupArgs, Options { rules, .. }: &Options, global: &Global) -> Result<Sources, Exit> {
     let mut sources = Sources::default();
     sources.paths = args
         .paths
@@ -61,9 +70,14 @@ pub fn sources(args: &BackupArgs, is_unattended: bool, global: &Global) -> Resul
     Ok(sources)
 }
 
-fn rules(args: &BackupExclusions, mut check: ExcludeCheck<'_>, global: &Global) -> Result<Rules, Exit> {
+fn rules(
+    args: &BackupExclusions,
+    mut check: ExcludeCheck<'_>,
+    global: &Global,
+    on_warning: &mut dyn FnMut(String),
+) -> Result<Rules, Exit> {
     let exclude = patterns::excludes(&args.excludes, b"", global, |text, case| {
-        check.warning(text, case).inspect(|warning| warn(global, warning));
+        check.warning(text, case).into_iter().for_each(&mut *on_warning);
         Exclude::parse(text, case)
     })?;
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();

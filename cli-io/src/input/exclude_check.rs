@@ -63,6 +63,7 @@ impl<'a> ExcludeCheck<'a> {
         let text = os::from_bytes(text);
         let why = self
             .misses_its_spelling(&pattern, &text)
+            .or_else(|| self.has_foreign_syntax(&text))
             .or_else(|| self.cannot_match(&pattern, text.as_os_str()))?;
         Some(format!("the exclude pattern {} {why}", text.display()))
     }
@@ -75,6 +76,13 @@ impl<'a> ExcludeCheck<'a> {
         let is_special = text.to_string_lossy().contains(['[', '\\']);
         let missed = paths.find(|path| is_special && !pattern.covers(&names(path)) && self.exists(path))?;
         Some(format!("does not match {}; {}", missed.display(), os::ESCAPE_ADVICE))
+    }
+
+    /// Such a line matches only a name that has these very characters.
+    fn has_foreign_syntax(&self, text: &Path) -> Option<String> {
+        let advice = foreign_syntax(text.as_os_str().as_encoded_bytes()).filter(|_| self.typed.is_some())?;
+        let is_name = self.sources.iter().any(|(read, _)| self.exists(&read.join(text)));
+        (!is_name).then(|| format!("is taken literally, and probably matches nothing: {advice}"))
     }
 
     fn cannot_match(&self, pattern: &Pattern, text: &OsStr) -> Option<String> {
@@ -136,6 +144,33 @@ impl<'a> ExcludeCheck<'a> {
     }
 }
 
+/// What to change in a line that is written for another program, or has come through a word processor.
+fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
+    let Ok(line) = str::from_utf8(line) else {
+        return Some("it is not UTF-8; save the list in that encoding");
+    };
+    let starts = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
+    let is_quote = |c: char| "\"'“”‘’".contains(c);
+    let alternatives = line.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+    let signs = [
+        (line.contains(" #") || line.contains("\t#"), "a comment needs a line of its own"),
+        (line.starts_with(is_quote) && line.ends_with(is_quote), "leave out the quotes"),
+        (
+            alternatives.is_some_and(|(inside, _)| inside.contains(',')),
+            "write a pattern for each name in the braces",
+        ),
+        (starts(&["- ", "+ "]), "leave out rsync's `- `, and write ! for its `+ `"),
+        (starts(&["sh:", "fm:", "pp:", "pf:"]), "leave out borg's prefix"),
+        (starts(&["re:"]), "there are no regular expressions; use * and **"),
+        (line.contains('\u{a0}'), "it has a no-break space"),
+        (
+            line.contains(|c| ('\u{300}'..='\u{36f}').contains(&c)),
+            "its accents are decomposed; type them again",
+        ),
+    ];
+    signs.into_iter().find(|(applies, _)| *applies).map(|(_, advice)| advice)
+}
+
 /// Joins with a slash on every system, because a backslash would be an escape in the pattern.
 fn join(dir: &Path, rest: &Path) -> String {
     format!("{}/{}", dir.to_string_lossy().trim_end_matches('/'), rest.display())
@@ -143,4 +178,14 @@ fn join(dir: &Path, rest: &Path) -> String {
 
 fn names(path: &Path) -> Vec<&[u8]> {
     path.iter().skip(1).map(OsStr::as_encoded_bytes).collect()
+}
+
+#[test]
+fn lines_for_other_programs_are_told_from_ours() {
+    let foreign =
+        ["*.iso # big", "\"/a b\"", "'x'", "*.{iso,img}", "- /x", "sh:**/x", "re:^a", "a\u{a0}b", "e\u{301}"];
+    assert!(foreign.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
+    assert!(foreign_syntax(b"caf\xe9").is_some());
+    let ours = ["*.iso", "#*#", "/a b/it's", "{guid}", "-x", "C#", "café", "share:x"];
+    assert!(ours.iter().all(|line| foreign_syntax(line.as_bytes()).is_none()));
 }

@@ -3,7 +3,7 @@
 use crate::args::BackupArgs;
 use crate::exit::Exit;
 use crate::input::paths::{entries, list_bytes, list_text};
-use farshore_client::__private::LOCAL_CASE;
+use farshore_client::__private::{LOCAL_CASE, exact_dir};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
 use farshore_client::local::split_home;
@@ -101,6 +101,19 @@ impl Line {
 }
 
 impl Expanded {
+    /// The sources that a backup's arguments and all its lists name.
+    pub fn of(BackupArgs { paths, input, .. }: &BackupArgs) -> Result<Self, Exit> {
+        let mut all = Expanded { paths: paths.clone(), ..Expanded::default() };
+        input.files_from.iter().try_for_each(|file| all.read(file))?;
+        for file in &input.files_from_verbatim {
+            all.paths.extend(verbatim(file)?);
+        }
+        for file in &input.files_from_raw {
+            all.paths.extend(raw(file)?);
+        }
+        Ok(all)
+    }
+
     /// Adds the lines of a file.
     pub fn read(&mut self, file: &Path) -> Result<(), Exit> {
         entries(&list_text(file)?).try_for_each(|line| self.add(line))
@@ -126,8 +139,8 @@ impl Expanded {
 
     /// Adds every existing path that matches, in order of name.
     fn expand(&mut self, line @ Line { pattern, .. }: &Line) -> Result<(), Exit> {
-        let mut places =
-            vec![if pattern.starts_with(b"/") { PathBuf::from(line.with_start(b"/")) } else { ".".into() }];
+        let start = if pattern.starts_with(b"/") { PathBuf::from(line.with_start(b"/")) } else { ".".into() };
+        let mut places = vec![exact_dir(start)];
         let mut is_named = true;
         let parts = Vec::from_iter(pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()));
         for (at, part) in parts.iter().copied().enumerate() {

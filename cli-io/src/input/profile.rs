@@ -125,6 +125,11 @@ pub async fn with_store_faults(mut exit: Exit, global: &Global) -> Exit {
         let global = &Global { is_passive: true, ..global.clone() };
         let report = async { local_cluster::report(&connect(global).await?, global.profile()).await };
         if let Ok(Ok(report)) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(report)).await {
+            if let Some((text, next)) = report.describe_full_home()
+                && matches!(client_error(&exit), Some(farshore_client::Error::BelowFloor(_)))
+            {
+                exit.message = format!("{text}; {next}");
+            }
             exit.message.extend(report.describe_causes().iter().map(|cause| format!("; {cause}")));
         }
     }

@@ -92,17 +92,21 @@ pub async fn new_passphrase() -> Result<String, Exit> {
         if first.trim() != first {
             eprintln!("That passphrase starts or ends with a blank, which is part of it.");
         }
-        if let Some(warning) = weakness(&first) {
-            eprintln!("{warning}");
-            if is_possible() && !confirm("Use it anyway?", false).await? {
-                continue;
-            }
+        if !accepts(&first).await? {
+            continue;
         }
         if hidden("Repeat the passphrase").await? == first {
             return Ok(first);
         }
         eprintln!("The two passphrases differ. Try again.");
     }
+}
+
+/// Whether a new passphrase that was typed is strong, or the user wants it anyway.
+pub async fn accepts(passphrase: &str) -> Result<bool, Exit> {
+    let Some(warning) = weakness(passphrase) else { return Ok(true) };
+    eprintln!("{warning}");
+    Ok(!is_possible() || confirm("Use it anyway?", false).await?)
 }
 
 /// A warning if a new passphrase can be guessed.

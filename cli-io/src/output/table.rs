@@ -3,7 +3,8 @@
 //! Only [`wrapped`] columns are broken across lines, so that ids and paths can be copied and
 //! searched for. A column of unbounded width belongs last, where it can overflow.
 
-use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Width, presets};
+use super::terminal::{CELL_MARK, HEADING_MARK, is_for_console};
+use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Row, Width, presets};
 use std::fmt;
 
 /// The width that tables are laid out for. It is fixed, so output is the same in a pipe.
@@ -65,6 +66,18 @@ impl Table {
         self.0.add_row(cells.into_iter().map(|cell| cell.to_string()));
     }
 
+    /// A line for each row, with marks in place of a layout. The console lays it out for its screen.
+    fn marked(&self) -> String {
+        let line = |row: &Row, mark: char| {
+            String::from_iter(
+                row.cell_iter().map(|cell| format!("{mark}{}", cell.content().replace('\n', " "))),
+            )
+        };
+        let header = self.0.header().filter(|row| row.cell_iter().any(|cell| !cell.content().is_empty()));
+        let rows = self.0.row_iter().map(|row| line(row, CELL_MARK));
+        Vec::from_iter(header.map(|row| line(row, HEADING_MARK)).into_iter().chain(rows)).join("\n")
+    }
+
     /// The rendered lines, without trailing spaces.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         self.0.lines().map(|line| line.trim_end().to_owned()).skip_while(String::is_empty)
@@ -73,6 +86,9 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if is_for_console() {
+            return f.write_str(&self.marked());
+        }
         f.write_str(&self.lines().collect::<Vec<_>>().join("\n"))
     }
 }

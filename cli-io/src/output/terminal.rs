@@ -10,6 +10,11 @@ pub const CONSOLE_VARIABLE: &str = "FARSHORE_FOR_CONSOLE";
 /// Starts a line of progress for the console, which shows only the latest.
 pub const PROGRESS_PREFIX: &str = "progress: ";
 
+/// For the console, each cell of a table's header starts with this.
+pub const HEADING_MARK: char = '\u{1e}';
+/// And each other cell with this.
+pub const CELL_MARK: char = '\u{1f}';
+
 pub fn is_for_console() -> bool {
     std::env::var_os(CONSOLE_VARIABLE).is_some()
 }

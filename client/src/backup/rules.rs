@@ -85,7 +85,7 @@ impl Rules {
         PatternList::new(self.exclude.iter().map(|exclude| &exclude.pattern))
     }
 
-    pub(super) fn patterns(&self) -> Vec<Pattern> {
+    pub(crate) fn patterns(&self) -> Vec<Pattern> {
         self.exclude.iter().map(|exclude| exclude.pattern.clone()).collect()
     }
 

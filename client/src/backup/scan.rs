@@ -192,6 +192,7 @@ impl Comparison<'_> {
                     self.report.left_out(path, Rule::Own);
                 }
                 Some(Found::LeftOut(path, rule)) => self.report.left_out(path, rule),
+                Some(Found::Excluded(_)) => {}
                 Some(Found::Notice(text)) => self.report.event(Event::Notice { text: &text }),
                 None if top.is_last_page => items.extend(leave(&mut open).await),
                 None => {

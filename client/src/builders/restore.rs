@@ -14,8 +14,8 @@ use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::paths::is_within;
-use crate::pattern::Pattern;
 use crate::pattern::local::LOCAL_CASE;
+use crate::pattern::{Pattern, names};
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Newer, Options, Overwrite, Summary};
 use farshore_core::__private::os;
@@ -191,6 +191,8 @@ impl Restore {
         options.select.include.extend(patterns(&self.include, root)?);
         options.select.exclude.extend(patterns(&self.exclude, root)?);
         let root = &os::normalize(root);
+        self.add_whole_paths(root, &mut options).await;
+        self.add_target_paths(&mut options);
         let warnings = match &self.warnings {
             Some(of_machine) => of_machine.clone(),
             None => Arc::new(Box::pin(self.own_warnings(root, &options)).await),
@@ -228,6 +230,34 @@ impl Restore {
                 live_system::machine_paths(&self.repository, &self.snapshot, root, select, false).await;
         }
         warnings
+    }
+
+    /// Patterns start at `root`, but people also give the exclude patterns of their backup, with whole paths.
+    /// Those count too, unless the snapshot has a match for the other reading and nothing is to be deleted.
+    async fn add_whole_paths(&self, root: &[u8], Options { select, delete, .. }: &mut Options) {
+        let Some(first) = names(root).next() else { return };
+        if select.exclude.iter().all(|pattern| pattern.below_dir(root).is_none()) {
+            return;
+        }
+        let nested = self.repository.entry(&self.snapshot, &join(root, first)).await;
+        if !matches!(nested, Err(Error::PathMissing { .. })) {
+            let root = String::from_utf8_lossy(root);
+            let verdict = if *delete { "both as a whole path and as one" } else { "as a path" };
+            let text = &format!("an exclude pattern that starts with {root} is read {verdict} below {root}");
+            self.progress.event(Event::Notice { text });
+            if !*delete {
+                return;
+            }
+        }
+        read_from(root, &mut select.exclude);
+    }
+
+    /// An exclude pattern that leads through the target must keep its files from deletion.
+    fn add_target_paths(&self, Options { select, delete, .. }: &mut Options) {
+        let spellings = [self.dir.clone()].into_iter().chain(std::path::absolute(&self.dir));
+        for dir in spellings.filter(|_| *delete) {
+            read_from(&os::normalize(&os::stored_path(&dir)), &mut select.exclude);
+        }
     }
 
     /// Writes nothing into a kernel file system, unless the backup or an include pattern has named it.
@@ -346,6 +376,12 @@ impl Progress for FirstProblem {
         }
         self.progress.event(event);
     }
+}
+
+/// Adds each pattern that spells out `dir` once more, from that directory on.
+fn read_from(dir: &[u8], patterns: &mut Vec<Pattern>) {
+    let readings = |pattern: &Pattern| [Some(pattern.clone()), pattern.below_dir(dir)];
+    *patterns = patterns.iter().flat_map(readings).flatten().collect();
 }
 
 fn patterns(texts: &[String], root: &[u8]) -> Result<Vec<Pattern>> {

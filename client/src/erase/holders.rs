@@ -102,7 +102,11 @@ async fn in_catalogue(repository: &Repository, left: GarbageReport) -> Vec<Holde
     holders([
         (left.trash > 0, "snapshots that were forgotten meanwhile", None),
         (left.sessions > 0, "data that a backup may need, until it ends or its session expires", None),
-        (left.sparse > 0, "data that is compacted once all stores work and have free space", None),
+        (
+            left.sparse > 0,
+            "data that is compacted once all stores work and have free space, and the budgets allow it",
+            None,
+        ),
         (left.recode > 0, "data that waits to be re-encoded", None),
         (
             histories.holds_packs(),

@@ -37,7 +37,7 @@ pub(crate) mod accounts;
 pub(crate) mod mounts;
 
 #[cfg_attr(windows, path = "../windows/syscalls.rs")]
-mod syscalls;
+pub(crate) mod syscalls;
 
 #[doc(hidden)]
 pub mod nowhere;

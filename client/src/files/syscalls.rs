@@ -118,6 +118,11 @@ pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     Ok(retry(|| names(rustix::fs::open(dir, flags, Mode::empty())?))?)
 }
 
+/// A spelling of a directory below which every name is taken as it is listed.
+pub fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
+    dir
+}
+
 /// Opens a file for reading, without blocking or updating its access time.
 pub fn open_marker(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;

@@ -40,6 +40,13 @@ pub(super) fn holder<'a>(top: &Path, path: &'a Path) -> &'a Path {
     path.ancestors().find(is_subvolume).unwrap_or("".as_ref())
 }
 
+/// The active swap files, on any file system.
+pub(super) fn swap_files() -> Vec<PathBuf> {
+    let table = fs::read_to_string("/proc/swaps").unwrap_or_default();
+    let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+    rows.filter(|row| row.get(1) == Some(&"file")).map(|row| row[0].replace(r"\040", " ").into()).collect()
+}
+
 pub(super) fn create(runner: &Runner, subvolume: &Path, snapshot: &Path) -> io::Result<()> {
     runner.run("btrfs subvolume snapshot -r", &[&subvolume, &snapshot]).map(drop)
 }

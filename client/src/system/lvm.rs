@@ -44,20 +44,23 @@ pub(super) fn volumes(runner: &Runner) -> io::Result<Vec<Volume>> {
     Ok(Vec::deserialize(&report["report"][0]["lv"])?)
 }
 
-/// Half of the group's free space is divided among `shares` snapshots, and the rest stays for other work. LVM
-/// reduces a size that is more than the volume can need.
-pub(super) fn create(runner: &Runner, origin: &Volume, name: &str, shares: usize) -> io::Result<()> {
+/// The option that sizes a volume's snapshot. Half of the group's free space is divided among those of `all`
+/// volumes, and the rest stays for other work. LVM reduces a size that is more than the volume can need.
+pub(super) fn size_option(origin: &Volume, all: &[Volume]) -> io::Result<String> {
     let group = &origin.vg_name;
-    let size = match origin.vg_free_count.parse::<usize>().map_err(io::Error::other)? / 2 / shares.max(1) {
+    let shares = all.iter().filter(|other| other.vg_name == *group && !other.is_thin()).count();
+    match origin.vg_free_count.parse::<usize>().map_err(io::Error::other)? / 2 / shares.max(1) {
         // A boot must not activate a leftover, which has the UUID and the label of its origin.
-        _ if origin.is_thin() => "--ignoreactivationskip".into(),
-        0 => {
-            return Err(io::Error::other(format!(
-                "the volume group {group} has no free space; add some with vgextend"
-            )));
-        }
-        extents => format!("--extents={extents}"),
-    };
+        _ if origin.is_thin() => Ok("--ignoreactivationskip".into()),
+        0 => Err(io::Error::other(format!(
+            "the volume group {group} has no free space; add some with vgextend, or leave out --fs-snapshot"
+        ))),
+        extents => Ok(format!("--extents={extents}")),
+    }
+}
+
+pub(super) fn create(runner: &Runner, origin: &Volume, name: &str, size: &str) -> io::Result<()> {
+    let group = &origin.vg_name;
     // Two archives of the metadata for each backup would displace those of real changes.
     runner
         .run(
@@ -89,4 +92,20 @@ pub(super) fn remove(runner: &Runner, group: &str, name: &str) -> io::Result<boo
             .map(|_| true),
         None => Ok(all.iter().any(|volume| volume.vg_name == group)),
     }
+}
+
+#[test]
+fn a_classic_snapshot_needs_free_extents() {
+    let volume = |attributes: &str, free: &str| Volume {
+        vg_name: "vg".into(),
+        lv_name: String::new(),
+        lv_attr: attributes.into(),
+        lv_kernel_major: String::new(),
+        lv_kernel_minor: String::new(),
+        vg_free_count: free.into(),
+    };
+    let size = |one: Volume, count| size_option(&one, &vec![one.clone(); count]).ok();
+    assert_eq!(size(volume("-wi", "40"), 2).as_deref(), Some("--extents=10"));
+    assert_eq!([size(volume("-wi", "0"), 1), size(volume("-wi", "3"), 2)], [None, None]);
+    assert!(size(volume("Vwi", "0"), 1).is_some());
 }

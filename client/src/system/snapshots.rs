@@ -2,12 +2,14 @@
 
 use super::journal::{self, Journal, Record};
 use super::mount_plan::{Fate, MountPlan};
+use super::program::Runner;
 use super::{btrfs, lvm, program};
 use crate::files::mounts::{MountEntry, is_snapshot_name};
 use crate::files::real_source::view::{Place, Redirects};
 use crate::progress::{Event, Progress};
 use crate::wording::name_some;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -72,7 +74,42 @@ pub(super) fn check(plan: &MountPlan) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(io::Error::other("only root can do that"));
     }
-    program::command(program).map(drop)
+    program::command(program)?;
+    check_free_extents(plan)?;
+    check_swap_files(plan)
+}
+
+fn check_free_extents(plan: &MountPlan) -> io::Result<()> {
+    let on_lvm = Vec::from_iter(plan.regions().filter(|region| Method::of(plan, region) == Method::Lvm));
+    if on_lvm.is_empty() {
+        return Ok(());
+    }
+    let mut volumes = lvm::volumes(&Runner::new(File::open("/dev/null")?))?;
+    volumes.retain(|volume| {
+        on_lvm.iter().flat_map(|region| plan.table.holder(region)).any(|on| volume.holds(on))
+    });
+    volumes.iter().try_for_each(|volume| lvm::size_option(volume, &volumes).map(drop))
+}
+
+/// Btrfs takes no snapshot of a subvolume that holds an active swap file.
+fn check_swap_files(plan: &MountPlan) -> io::Result<()> {
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    for swap in btrfs::swap_files() {
+        // Each subvolume has a device number of its own.
+        let Some(own) = device(&swap).filter(|_| Method::of(plan, &swap) == Method::Btrfs) else { continue };
+        let subvolume = swap.ancestors().take_while(|dir| device(dir) == Some(own)).last().unwrap_or(&swap);
+        let on_btrfs = |region: &&Path| Method::of(plan, region) == Method::Btrfs;
+        if plan.fate(subvolume, true) == Some(Fate::Saved)
+            || plan.regions().filter(on_btrfs).any(|region| device(region) == Some(own))
+        {
+            return Err(io::Error::other(format!(
+                "the subvolume at {} holds the active swap file {}; exclude that subvolume, or leave out --fs-snapshot",
+                subvolume.display(),
+                swap.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 struct Snapshot {
@@ -237,9 +274,8 @@ impl Snapshots {
         let Some(LogicalVolume { origin, snapshot: name, .. }) = &snapshot.volume else {
             return btrfs::create(runner, &snapshot.origin, &snapshot.dir);
         };
-        let sharing =
-            self.volumes().filter(|other| other.origin.vg_name == origin.vg_name && !other.origin.is_thin());
-        lvm::create(runner, origin, name, sharing.count())
+        let all = Vec::from_iter(self.volumes().map(|other| other.origin.clone()));
+        lvm::create(runner, origin, name, &lvm::size_option(origin, &all)?)
     }
 
     /// The files of a snapshot that was removed or unmounted would look like deleted ones.

@@ -122,6 +122,11 @@ pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
+/// Other paths lose the dots and spaces at the end of a name.
+pub fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
+    win32::verbatim(&dir).unwrap_or(dir)
+}
+
 /// One that is a link, or only in the cloud, proves nothing.
 pub fn open_marker(path: &Path) -> io::Result<File> {
     open_regular(path).map_err(|error| match error.raw_os_error() {

@@ -17,14 +17,17 @@ use crate::install::identity::Identity;
 use farshore_core::catalogue::JobReport;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
+use farshore_core::units::clock;
 use farshore_sdk::__private::fleet::Cause;
 use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
 use farshore_sdk::local_cluster;
 use serde::Deserialize;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
 
+const WAIT_NOTED_EVERY: Duration = Duration::from_secs(45);
 const COLLAPSED: &str = "its source has shrunk to less than half";
 const UNAUDITED: &str = "its put-only key lacks the list of the last run, so files may have left it unnoticed; the \
     earlier snapshot stays, and `farshore restore --all --dry-run` with a full key compares them";
@@ -77,7 +80,11 @@ pub(super) async fn back_up<'a>(
     let mut state = RunState::new(shape, condition);
     let steps = async {
         while let Some(step) = state.step {
-            let event = backup.take(step, &state).await.unwrap_or_else(Event::Failed);
+            let event = tokio::select! {
+                biased;
+                event = backup.take(step, &state) => event.unwrap_or_else(Event::Failed),
+                never = note_waiting(step, |text| run.log.note(text)) => match never {},
+            };
             state.suspect = backup.suspect;
             state.advance(event, run.was_cancelled()).inspect(|exit| run.log.add_cause(&exit.message));
         }
@@ -91,6 +98,19 @@ pub(super) async fn back_up<'a>(
     let gaps = store.results(&job.name).gaps.describe();
     run.log.finish(state.outcome.error().as_ref().map_or(Ok(gaps.as_deref()), Err));
     state.outcome
+}
+
+/// Tells the log of a step that waits for the cluster. A backup and a hook write their own lines.
+async fn note_waiting(step: Step, note: impl Fn(&str)) -> Infallible {
+    if matches!(step, Step::Before | Step::Save | Step::After | Step::OnFailure | Step::Finally) {
+        return pending().await;
+    }
+    let mut waited = Duration::ZERO;
+    loop {
+        tokio::time::sleep(WAIT_NOTED_EVERY).await;
+        waited += WAIT_NOTED_EVERY;
+        note(&format!("waiting for the stores ({})", clock(waited.as_secs())));
+    }
 }
 
 /// Whether a run of this job does the cluster's upkeep itself, because nothing may follow its last hook.
@@ -408,4 +428,14 @@ struct Progress {
     bytes_done: u64,
     total_bytes: u64,
     bytes_sent: u64,
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_waits_for_the_cluster_writes_to_its_log() {
+    let notes = std::cell::RefCell::new(Vec::new());
+    for step in [Step::Connect, Step::Before] {
+        let noting = note_waiting(step, |text| notes.borrow_mut().push(text.to_owned()));
+        assert!(tokio::time::timeout(Duration::from_secs(100), noting).await.is_err());
+    }
+    assert_eq!(notes.take(), ["waiting for the stores (0:45)", "waiting for the stores (1:30)"]);
 }

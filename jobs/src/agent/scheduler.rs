@@ -125,7 +125,10 @@ impl Scheduler {
         let watched = |watch| {
             let global = Runner::new(&self.agent, &config, job).global;
             // The run reports flags that are wrong.
-            let sources = job.backup().and_then(|args| backup_options::sources(&args, true, &global).ok());
+            let sources = job.backup().and_then(|args| {
+                backup_options::sources(&args, &backup_options::options(&args, true, &global).ok()?, &global)
+                    .ok()
+            });
             Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval())
                 .within(sources.unwrap_or_default())
         };

@@ -127,10 +127,21 @@ impl VisitMut for Mover<'_> {
 
 /// Replaces the old home wherever a path starts with it.
 pub(super) fn replace(text: &str, HomeMove { from, to, .. }: &HomeMove) -> String {
-    let [from, to] = &[from, to].map(|path| os::local_path(path.as_bytes()).display().to_string());
+    let [local_from, local_to] =
+        &[from, to].map(|path| os::local_path(path.as_bytes()).display().to_string());
+    let mut spellings = vec![(local_from.clone(), local_to.clone())];
+    if local_from != from {
+        spellings.push((local_from.replace('\\', "/"), local_to.replace('\\', "/")));
+        spellings.push((from.clone(), to.clone()));
+    }
+    spellings.iter().fold(text.into(), |text, (from, to)| replace_spelling(&text, from, to))
+}
+
+fn replace_spelling(text: &str, from: &str, to: &str) -> String {
+    let fold = |text: &str| if os::IGNORES_CASE { text.to_ascii_lowercase() } else { text.into() };
     let is_in_name = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     let mut new = text.to_owned();
-    for (at, _) in text.rmatch_indices(from.as_str()) {
+    for (at, _) in fold(text).rmatch_indices(&fold(from)) {
         let end = at + from.len();
         // After a colon, the path is on another machine.
         if !text[..at].ends_with(|c| is_in_name(c) || c == ':') && !text[end..].starts_with(is_in_name) {

@@ -48,7 +48,9 @@ pub(crate) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     let window = format!(
         "It opens a window each time. To avoid that, put {LAUNCHER} beside this program and save a job again."
     );
-    Ok([done].into_iter().chain(launcher.is_none().then_some(window)).collect())
+    let rights =
+        "It has no administrator's rights, so it cannot save files that only an elevated prompt reads.";
+    Ok([done, rights.into()].into_iter().chain(launcher.is_none().then_some(window)).collect())
 }
 
 pub(crate) async fn remove(path: &Path) -> Result<String, Exit> {

@@ -1,5 +1,6 @@
 //! `farshore schedule`: creates, changes, lists and removes jobs, and shows their runs.
 
+mod preview;
 mod run_now;
 
 use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
@@ -25,6 +26,11 @@ use serde::Serialize;
 /// Runs `farshore schedule`.
 pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
     let mut file = JobsFile::read(args.config.as_deref())?;
+    if args.dry_run && args.command.is_some() {
+        return Err(Exit::failure("--dry-run takes no command; to preview a job, give --name JOB"));
+    } else if args.dry_run {
+        return Box::pin(preview::run(&file, args.job, global)).await.map(|()| exit::OK);
+    }
     let only_reads = matches!(
         args.command,
         None | Some(ScheduleCommand::List | ScheduleCommand::History { .. } | ScheduleCommand::Log { .. })

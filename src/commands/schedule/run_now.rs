@@ -6,8 +6,8 @@ use crate::input::signals::stop_signal;
 use crate::jobs::agent::config::Job;
 use crate::jobs::agent::state::{Kind, Request, Run, RunResult, is_claimed};
 use crate::jobs::agent::{self, Ended, Scope};
-use crate::jobs::environment;
 use crate::jobs::file::JobsFile;
+use crate::jobs::{control, environment};
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
@@ -30,6 +30,9 @@ pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(
     environment::unpinned(&file.config, job).inspect(|text| warn(global, text));
     unused_flag(file, job, global)
         .inspect(|long| warn(global, &format!("--{long} has no effect: the job runs as it was saved")));
+    if control::is_running(&file.config, job) && !global.quiet {
+        warn(global, &format!("job {} is running already; it runs again once that has ended", job.name));
+    }
     Request::reload(state).submit().and_then(|()| request.submit())?;
     let progress = async {
         loop {

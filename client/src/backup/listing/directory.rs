@@ -36,6 +36,8 @@ pub(crate) enum Found {
     Unreadable(Vec<u8>, io::Error),
     /// A part of Farshore's own stores or state, which is left out.
     Own(Vec<u8>),
+    /// A pattern leaves it out.
+    Excluded(Vec<u8>),
     /// A rule other than a pattern leaves it out, or its contents.
     LeftOut(Vec<u8>, Rule),
     Notice(String),
@@ -294,6 +296,9 @@ impl<'a> Lister<'a> {
         // A requested path is never excluded. An excluded directory is still traversed if it leads
         // to one.
         let mut whole = is_target || (in_target && !is_excluded(&self.excludes, &path, dir.target_depth));
+        if in_target && !whole && below.is_empty() {
+            draft.found.push(Found::Excluded(path.clone()));
+        }
         let mut is_skipped = false;
         let is_kernel = Unexamined::of(&stat).is_some_and(|mount| mount.is_kernel);
         if let Some(mount) = Unexamined::of(&stat)

@@ -128,6 +128,13 @@ impl RealTarget {
         let _ = unlink(&temp);
         let is_dir = meta.mode == DIR_MODE || is_relative && temp.with_file_name(&*local).is_dir();
         let made = if is_dir { symlink_dir(&local, &temp) } else { symlink_file(&local, &temp) };
+        // Every profile has junctions. Unlike symbolic links, they need no privilege.
+        let made = made.or_else(|error| match is_dir && local.is_absolute() && !to.starts_with(b"/UNC/") {
+            true => {
+                junction::create(&local, &temp).inspect_err(|_| _ = fs::remove_dir(&temp)).map_err(|_| error)
+            }
+            false => Err(error),
+        });
         made.and_then(|()| temp.symlink_metadata()).map_err(|error| {
             let needs = "needs NTFS, and an administrator or Developer Mode";
             io::Error::other(format!("skipped: the link to {} {needs}: {error}", local.display()))
