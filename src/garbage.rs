@@ -28,8 +28,7 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     if is_stuck && client.histories().await.is_ok_and(|found| found.holds_packs()) {
         warn(global, "no data is deleted while another history may need it; see `farshore cluster history`");
     }
-    let may_have_remains = report.unswept + report.dropped + report.sparse + report.recode > 0 && !dry_run;
-    let all = if may_have_remains || report.unswept > 0 { load_report(client).await.ok() } else { None };
+    let all = if !dry_run || report.unswept > 0 { load_report(client).await.ok() } else { None };
     let facts = Vec::from_iter(all.iter().flat_map(|all| all.members().filter_map(|node| all.facts(node))));
     if report.unswept > 0 && facts.iter().any(|facts| facts.is_recently_recovered) {
         warn(global, "the stores free no space for a day after a recovery, so that it can be repeated");

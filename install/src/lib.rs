@@ -36,8 +36,8 @@ pub mod __private {
     #[cfg(unix)]
     pub mod guide {
         pub use crate::guide::{
-            LOCK_OPTION, answers, find_member, given_stores, key_provider, offers_locks, parse_label,
-            parse_new_label, providers, suggest_label, test, test_keys,
+            LOCK_OPTION, answers, find_member, given_stores, key_provider, looks_removable, offers_locks,
+            parse_label, parse_new_label, providers, suggest_label, test, test_keys, with_away,
         };
     }
     pub mod identity {

@@ -195,6 +195,7 @@ pub async fn displace(dir: &Path) -> Result<Option<File>, Error> {
     if !is_enabled(dir) {
         return Ok(None);
     }
+    let _wait = Wait::for_named("the cluster to stop");
     let mut right = right_to_start(dir)?;
     while right.is_none() {
         sleep(POLL).await;

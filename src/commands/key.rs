@@ -4,7 +4,7 @@
 use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::exit::{self, Exit};
 use crate::input::secret::{self, KEY_SAVED, SHOWN_ONCE};
-use crate::input::{passphrase, profile};
+use crate::input::{passphrase, profile, prompt};
 use crate::jobs::credentials;
 use crate::others;
 use crate::output::table::{Table, left};
@@ -44,10 +44,10 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
         KeyCommand::List => list(&repository, global).await,
         KeyCommand::Add(args) => {
             let how = if args.put_only { Write::AddPutOnly } else { Write::Add };
-            write(&repository, new_secret(&args.new)?, args.new, how, global).await
+            write(&repository, new_secret(&args.new).await?, args.new, how, global).await
         }
         KeyCommand::Passwd { new, .. } => {
-            let code = Box::pin(change(&repository, new_secret(&new)?, new, global)).await?;
+            let code = Box::pin(change(&repository, new_secret(&new).await?, new, global)).await?;
             let advice = |other: &str| {
                 format!(
                     "For those that keep the OLD passphrase, give that to: farshore -r {other} key passwd --all"
@@ -117,7 +117,7 @@ async fn change_all(args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
     names.retain(|name| name != own.name().as_str());
     let secret = match args.new_key_file.as_deref().filter(|path| path.exists()) {
         Some(path) => NewSecret { secret: secret::key_file(path)?, groups: None, passphrase: None },
-        None => new_secret(&args)?,
+        None => new_secret(&args).await?,
     };
     let note = secret::note(args.user.clone(), args.host.clone());
     let new = &NewKey { secret: secret.secret.clone(), kdf: KdfParams::default(), note };
@@ -271,7 +271,7 @@ struct NewSecret {
     passphrase: Option<String>,
 }
 
-fn new_secret(args: &NewKeyArgs) -> Result<NewSecret, Exit> {
+async fn new_secret(args: &NewKeyArgs) -> Result<NewSecret, Exit> {
     if args.recovery {
         let (secret, groups) = Secret::new_recovery_key(&OsEntropy);
         return Ok(NewSecret { secret, groups: Some(groups), passphrase: None });
@@ -285,6 +285,12 @@ fn new_secret(args: &NewKeyArgs) -> Result<NewSecret, Exit> {
     }
     let passphrase =
         passphrase::read_new(args.new_password_file.as_deref(), args.new_password_command.as_deref())?;
+    if args.new_password_file.is_none()
+        && args.new_password_command.is_none()
+        && !prompt::accepts(&passphrase).await?
+    {
+        return Err(Exit::failure("nothing was changed"));
+    }
     Ok(NewSecret {
         secret: Secret::passphrase(passphrase.clone()),
         groups: None,

@@ -234,6 +234,9 @@ struct Store {
     state: &'static str,
     /// Bytes of its shards; null if it does not answer.
     used: Option<u64>,
+    /// Bytes of deleted data that its bucket is known to keep as old versions, and to bill.
+    #[schemars(default)]
+    old_version_bytes: u64,
 }
 
 impl Output {
@@ -248,6 +251,7 @@ impl Output {
             // The released schema has no other word for it.
             state: if store.state() == "refusing" { "down" } else { store.state() },
             used: store.used(),
+            old_version_bytes: store.old_version_bytes(),
         });
         Output {
             severity: all.severity.word(),

@@ -20,8 +20,14 @@ pub async fn run(args: UiArgs, global: &Global) -> Result<u8, Exit> {
         notes?.print(global);
         return Ok(exit::OK);
     }
-    let listen = if args.service { service::address(&args.listen) } else { args.listen };
-    let server = Server::bind(&listen, args.service, global).await?;
+    if args.new_password {
+        return service::renew_password().map(|notes| notes.print(global)).map(|()| exit::OK);
+    }
+    let server = if args.service {
+        Server::bind_service(&service::address(&args.listen), &args.allow_host, global).await?
+    } else {
+        Server::bind(&args.listen, global).await?
+    };
     if global.json {
         json::print(&Listening { url: server.url() });
     } else {
@@ -29,6 +35,8 @@ pub async fn run(args: UiArgs, global: &Global) -> Result<u8, Exit> {
         if !global.quiet && !args.service {
             eprintln!("Open this URL in a browser. It gives access to your backups, so keep it private.");
             eprintln!("Ctrl-C stops the console.");
+        } else if !global.quiet {
+            eprintln!("It asks for a password. `farshore ui --new-password` makes one.");
         }
     }
     tokio::select! {

@@ -41,7 +41,7 @@ pub fn from_stores(work: &Path, stores: &[&str]) -> Command {
 /// and recovers from the two. `only_reads` runs its argument and checks that nothing is written.
 fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn())) {
     let source = source(work);
-    let up = Up::start(work, "first", &[a, b, "home/nas=nas"]);
+    let up = Up::start(work, "first", &[&format!("{a}&storage_price=0.02"), b, "home/nas=nas"]);
     assert!(up.log().contains("List prices in US dollars"), "{}", up.log());
     up.init();
     // The first export leaves out a node that is still starting, which the policy allows.

@@ -160,6 +160,21 @@ fn a_running_cluster_uses_a_returned_disk_at_once() {
 
 #[test]
 #[ignore = "slow"]
+fn maintain_fills_a_disk_that_returns_to_a_running_cluster() {
+    let home = Home::empty();
+    home.ok(&["setup", "a/x=./a", "b/x=./b", "c/x=./c?away=30d"]);
+    home.back_up();
+    fs::rename(home.path("c"), home.path("c.away")).unwrap();
+    home.write("source/large", noise("large", 3_000_000));
+    home.run(&["backup", "source"]);
+    fs::rename(home.path("c.away"), home.path("c")).unwrap();
+    home.ok(&["maintain"]);
+    let stores = home.json(&["status"])["stores"].clone();
+    assert!(stores[2]["used"].as_u64().unwrap() > 1_400_000, "{stores}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_backup_after_a_swap_restores_from_either_disk() {
     let home = with_disks_swapped();
     failed(home.run(&["backup", "source"]), 14, "one whole copy, in b/x");
@@ -200,4 +215,13 @@ fn a_dead_store_with_the_only_copy_is_given_up_on_request() {
     home.ok(&["prune", "--erase"]);
     home.ok(&["maintain"]);
     assert!(home.ok(&["status"]).starts_with("Your data survives the loss of any one store"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn setup_says_that_a_disk_beside_two_other_stores_does_not_restore_alone() {
+    let disks = ["setup", "a/x=./a?away=9d", "b/x=./b?away=9d"];
+    let home = Home::empty();
+    assert!(!String::from_utf8_lossy(&home.run(&disks).stderr).contains("alone"));
+    failed(home.run(&["setup", "c/x=./c"]), 0, "none of the disks a/x, b/x restores everything alone");
 }

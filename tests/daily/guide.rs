@@ -21,6 +21,7 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
     for (number, name) in [(1, "usb"), (2, "nas")] {
         guide.answer(&format!("Store {number}"), "");
         guide.answer("Directory, such as", disks.path().join(name).to_str().unwrap());
+        guide.answer("unplugged or unmounted at times?", if name == "usb" { "" } else { "n" });
         guide.answer(&format!("Label: home/{name}"), "");
     }
     guide.answer("Store 3", "jjjjjjjjjj");
@@ -55,6 +56,10 @@ fn the_guide_outlasts_a_wrong_key_and_a_mistyped_passphrase_and_ends_with_a_nigh
     assert!(!guide.screen().contains("hush") && !guide.screen().contains("kettle"), "{}", guide.screen());
     println!("{}", guide.screen());
 
+    assert_eq!(
+        std::fs::read_to_string(home.cluster().join("up.toml")).unwrap().matches("away_seconds").count(),
+        1
+    );
     mailbox.wait_for("me@example.org");
     home.stop_lingering();
     passed(home.timer(25).output().unwrap());
@@ -77,4 +82,17 @@ fn an_interrupted_guide_changes_nothing_and_shows_the_cursor_again() {
     guide.expect("\x1b[?25h");
     assert_eq!(guide.exit_code(), Some(130));
     assert!(!home.path(".local").exists());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_weak_new_passphrase_needs_the_users_word() {
+    let home = Home::set_up(&["a/x=./a"]);
+    let mut terminal = Terminal::start(&home, "key passwd");
+    terminal.answer("repository passphrase: ", crate::harness::home::PASSPHRASE);
+    terminal.answer("new passphrase: ", "abc");
+    terminal.answer("repeat the passphrase: ", "abc");
+    terminal.answer("Use it anyway?", "");
+    assert_eq!(terminal.exit_code(), Some(1));
+    home.ok(&["snapshots"]);
 }

@@ -79,7 +79,7 @@ fn three_commands_make_another_user_as_safe_as_the_lost_machine() {
     assert!(!fs::exists(&old_home).unwrap() && !read(&new, JOBS).contains(&old_home));
     assert!(fs::read(new.path("source/large")).unwrap() == noise("large", 500_000));
     let status = new.text(&["status"]);
-    assert!(status.contains("PLACE=NEW-STORE") && !status.contains("maintain"), "{status}");
+    assert!(status.contains("REGION=NEW-STORE") && !status.contains("maintain"), "{status}");
     new.ok(&["setup", &format!("{}&lock=2d", places.bucket(2))]);
     let status = new.text(&["status"]);
     assert!(status.starts_with("Your data is safe"), "{status}");
@@ -127,7 +127,7 @@ fn a_store_without_a_description_stays_locked_and_takes_backups_alone() {
     failed(new.run(&["setup", "--recover", &places.bucket(0)]), 0, "gets lock=2d");
     new.write("source/file", "second");
     failed(new.run(&["backup", "source"]), 14, "is saved");
-    assert!(new.text(&["status"]).contains("PLACE=NEW-STORE"));
+    assert!(new.text(&["status"]).contains("REGION=NEW-STORE"));
     new.ok(&["setup", &places.disk("nas")]);
     assert_restores(new.command().args(["--store", &places.disk("nas")]), &new.path("source"));
 }
@@ -246,6 +246,7 @@ fn setup_without_arguments_moves_and_replaces_a_store() {
         setup.answer("New place", "");
         setup.answer("Directory, such as", &format!("$HOME/{place}"));
         if place == "new" {
+            setup.answer("unplugged or unmounted at times?", "n");
             setup.answer("Label:", "");
         }
         assert_eq!(setup.exit_code(), Some(0), "{}", setup.screen());

@@ -22,7 +22,7 @@ fn follow(home: &Home, problem: &str, commands: &[&str]) {
     assert!(status.contains(problem), "{status}");
     for command in commands {
         assert!(status.contains(&format!("farshore {command}")), "{status}");
-        home.ok(&Vec::from_iter(command.replace("PROVIDER/PLACE=NEW-STORE", "d/x=./d").split(' ')));
+        home.ok(&Vec::from_iter(command.replace("PROVIDER/REGION=NEW-STORE", "d/x=./d").split(' ')));
     }
     home.wait_until_stopped();
     let status = home.text(&["status"]);
@@ -39,7 +39,7 @@ fn follow(home: &Home, problem: &str, commands: &[&str]) {
 fn a_missing_store() {
     let home = backed_up();
     fs::remove_dir_all(home.path("c")).unwrap();
-    follow(&home, "is its disk mounted?", &["setup --remove c/x PROVIDER/PLACE=NEW-STORE"]);
+    follow(&home, "is its disk mounted?", &["setup --remove c/x PROVIDER/REGION=NEW-STORE"]);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_missing_store() {
 fn a_full_store() {
     let home = backed_up();
     home.ok(&["setup", "c/x=./c?capacity=1MiB"]);
-    follow(&home, "is full", &["setup --remove c/x PROVIDER/PLACE=NEW-STORE"]);
+    follow(&home, "is full", &["setup --remove c/x PROVIDER/REGION=NEW-STORE"]);
 }
 
 #[test]
@@ -101,4 +101,37 @@ fn stores_on_one_disk() {
     home.run_setup(&[&format!("b/x={}/b", other.path().display())]);
     let status = home.text(&["status"]);
     assert!(status.starts_with("Your data is safe") && !status.contains("next:"), "{status}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_disk_that_is_unplugged_at_times() {
+    let home = backed_up();
+    fs::rename(home.path("c"), home.path("drawer")).unwrap();
+    let argument = format!("c/x={}?away=30d", home.path("c").display());
+    assert!(home.text(&["status"]).contains(&format!("'{argument}'")));
+    home.ok(&["setup", &argument]);
+    assert!(home.text(&["status"]).contains("c/x is away as expected"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn damaged_files_on_this_machine() {
+    let home = backed_up();
+    let node = home.cluster().join("nodes/a-x-1");
+    let mut truncate = Command::new("find");
+    truncate.arg(node.join("data")).args("-type f -path */tables/* -exec truncate -s 0 {} +".split(' '));
+    assert!(truncate.status().unwrap().success());
+    home.run(&["maintain"]);
+    let status = home.text(&["status"]);
+    assert!(
+        status.contains(node.to_str().unwrap())
+            && status.contains("--recover")
+            && !status.contains("--remove"),
+        "{status}"
+    );
+    home.wait_until_stopped();
+    fs::rename(&node, home.path("damaged")).unwrap();
+    home.ok(&["setup", "--recover"]);
+    follow(&home, "Stores", &[]);
 }

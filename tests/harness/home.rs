@@ -10,7 +10,7 @@ use std::process::Command;
 
 pub const STORES: [&str; 3] = ["a/x=./a", "b/x=./b", "c/x=./c"];
 pub const JOBS: &str = ".config/farshore/agent.toml";
-const PASSPHRASE: &str = "a long passphrase";
+pub const PASSPHRASE: &str = "a long passphrase";
 
 pub struct Home {
     runner: Runner,

@@ -270,7 +270,7 @@ impl Product for Machine {
             }
             assert!(tried.insert(next.to_owned()), "the advice loops: {status}");
             let (_, command) = next.rsplit_once("farshore ").unwrap_or_else(|| panic!("{status}"));
-            self.ok(&command.replace("PROVIDER/PLACE=NEW-STORE", "b/x=./B"));
+            self.ok(&command.replace("PROVIDER/REGION=NEW-STORE", "b/x=./B"));
         }
     }
 

@@ -47,7 +47,8 @@ fn a_bucket_that_does_not_enforce_locks_is_refused() {
 fn a_local_clock_that_is_years_ahead_makes_no_lock_longer() {
     let site = Site::on_mocks();
     site.mocks[0].contents().locks.clock.advance(DAY * -3_000);
-    let up = Up::start(site.work(), "shore", &[&format!("a/x={}&lock=30d", site.store(0))]);
+    let up =
+        Up::start(site.work(), "shore", &[&format!("a/x={}&lock=30d&storage_price=0.02", site.store(0))]);
     wait_for_status(&up, "protected until");
     wait_for("a shard is stored", || site.mocks[0].contents().versions(".shard") > 0);
     let locks = &site.mocks[0].contents().locks;

@@ -6,6 +6,7 @@ pub mod answers;
 
 use crate::exit::Exit;
 use crate::local::labels;
+use farshore_bucket::address::split_options;
 use farshore_core::topology::Region;
 use farshore_sdk::__private::machines;
 use farshore_sdk::store::{self, Store};
@@ -51,6 +52,19 @@ pub async fn test(
     Ok((address, store))
 }
 
+/// Whether a directory is where desktops and people mount removable disks.
+pub fn looks_removable(store: &Store) -> bool {
+    let path = store.location.to_lowercase();
+    store.is_directory()
+        && (["/media/", "/run/media/"].iter().any(|top| path.starts_with(top)) || path.contains("usb"))
+}
+
+/// The address of a store that may be absent for some weeks.
+pub fn with_away(address: &str) -> String {
+    let joint = if split_options(address).1.is_empty() { '?' } else { '&' };
+    format!("{address}{joint}{}", store::AWAY_OPTION)
+}
+
 /// Whether the store is a bucket with Object Lock.
 pub async fn offers_locks(store: &Store) -> Result<bool, Exit> {
     let Some(bucket) = store.versioned().await? else { return Ok(false) };
@@ -67,6 +81,11 @@ pub async fn test_keys(store: &Store, keys: &BTreeMap<String, String>) -> Result
 /// A label for a new store beside the `given` ones. Empty if its address suggests none.
 pub fn suggest_label(store: &Store, given: &[String]) -> String {
     let of_remote = store.rclone().and_then(|path| Some(format!("{}/main", path.split_once(':')?.0)));
+    let of_remote = of_remote.or_else(|| {
+        let host = store.sftp()?.host.to_lowercase();
+        let name = host.split('.').next().filter(|name| name.starts_with(char::is_alphabetic));
+        Some(format!("{}/main", name.unwrap_or("server")))
+    });
     let known = label::of_bucket(store).or_else(|| labels::of_directory(store, given));
     known.map(|label| label.to_string()).or(of_remote).unwrap_or_default()
 }
@@ -107,6 +126,7 @@ pub fn key_provider(store: &Store) -> Result<&'static Provider, Exit> {
     providers::of_bucket(&store.location).ok_or_else(|| {
         Exit::failure(match store.is_directory() {
             true => "a directory has no key",
+            false if store.sftp().is_some() => "give ssh the new key, and then run `farshore maintain`",
             false => "enter the new key with `rclone config`, and then run `farshore maintain`",
         })
     })

@@ -65,7 +65,7 @@ const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY",
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
 const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
-pub const STORES: [Provider; 12] = [
+pub const STORES: [Provider; 13] = [
     Provider {
         name: "A directory: a disk, or a mounted NAS",
         advice: "Mount it first. It should not be the disk that you back up.",
@@ -169,7 +169,16 @@ pub const STORES: [Provider; 12] = [
         ],
     },
     Provider {
-        name: "SFTP, WebDAV, Google Drive or OneDrive, through rclone",
+        name: "A server or a NAS that you reach with ssh (SFTP)",
+        advice: "ssh must log in there without a question: copy a key with `ssh-copy-id` first.",
+        address: "sftp:{0}:{1}",
+        fields: &[
+            part("Server, as USER@HOST or an alias of ssh", ""),
+            Field { form: Form::Any, ..part("Folder there", "farshore") },
+        ],
+    },
+    Provider {
+        name: "WebDAV, Google Drive or OneDrive, through rclone",
         advice: "Create a remote with `rclone config` first.",
         address: "rclone:{0}:{1}",
         fields: &[part("Name of the remote", ""), FOLDER],
@@ -185,6 +194,17 @@ pub fn of_bucket(url: &str) -> Option<&'static Provider> {
 impl Provider {
     pub fn is_directory(&self) -> bool {
         matches!(self.fields, [Field { form: Form::Path, .. }])
+    }
+
+    /// The question whether such a store is always there, unless it is in a cloud.
+    pub fn away_question(&self) -> Option<&'static str> {
+        match self.address {
+            _ if self.is_directory() => Some("Will its disk be unplugged or unmounted at times?"),
+            address if address.starts_with("sftp:") => {
+                Some("Will it be out of reach at times, as when you travel?")
+            }
+            _ => None,
+        }
     }
 
     pub fn is_s3(&self) -> bool {
@@ -224,7 +244,7 @@ mod tests {
         });
         assert_eq!(
             labels,
-            ["", "aws", "b2", "r2", "wasabi", "gcp", "azure", "alibaba", "tencent", "huawei", "", ""]
+            ["", "aws", "b2", "r2", "wasabi", "gcp", "azure", "alibaba", "tencent", "huawei", "", "", ""]
         );
     }
 }

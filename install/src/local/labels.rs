@@ -82,7 +82,7 @@ fn without_label(store: &Store) -> Exit {
     let address = store.address();
     let message = format!(
         "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
-         changed; give it with the label from the recovery sheet, as PROVIDER/PLACE={address}"
+         changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
     );
     Exit::code(exit::UNAVAILABLE, message)
 }

@@ -20,13 +20,14 @@ use farshore_sdk::__private::expiring_keys;
 use farshore_sdk::__private::{Ended, Lifecycle, recovery};
 use farshore_sdk::control::{self, Connection, Reply, Request};
 use farshore_sdk::on_demand;
+use farshore_sdk::prices::Prices;
 use farshore_sdk::process::release_free_memory;
 use farshore_sdk::provision::directory::{self, POLL, shell_quoted};
 use farshore_sdk::provision::setup::node_dir;
 use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};
-use farshore_sdk::up::{layout, line, local, note, plan, update};
+use farshore_sdk::up::{label, layout, line, local, note, plan, update};
 use futures_util::future::LocalBoxFuture;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -387,8 +388,12 @@ fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
         nodes: member.nodes.len(),
     };
     let stores: Vec<cost::Store> = state.staying().map(priced).collect();
-    if state.staying().any(|member| member.store.url().is_some() || !member.store.prices.is_empty()) {
-        let prices: Vec<_> = state.staying().map(|member| member.store.prices()).collect();
+    if state.staying().any(|member| is_billed(&member.store)) {
+        let mut free = Prices::of(None);
+        free.name = "no bill";
+        let price =
+            |store: &Store| if is_billed(store) || store.url().is_none() { store.prices() } else { free };
+        let prices: Vec<_> = state.staying().map(|member| price(&member.store)).collect();
         match cost::estimate_at(&stores, &prices, &layout::settings(state, true)?, cost::Usage::default()) {
             Ok(estimate) => {
                 let estimate = if mode == Mode::Setup { estimate.on_demand() } else { estimate };
@@ -399,6 +404,12 @@ fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
         }
     }
     Ok(())
+}
+
+/// An S3 server at no known provider is taken for the user's own, unless the store states prices.
+fn is_billed(store: &Store) -> bool {
+    let is_own_server = store.prices().is_borrowed() && label::of_bucket(store).is_none();
+    !store.prices.is_empty() || store.url().is_some() && !is_own_server
 }
 
 /// Warns of stores that would fail together, and of saved keys that will expire.

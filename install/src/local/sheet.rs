@@ -201,8 +201,8 @@ changes nothing in the stores.{spare}
 
   farshore -r {repository} restore --all --target ./restored{restore}{copies}
 
-That restores the newest good snapshot of every job. For another repository,
-write its name after -r.
+That restores the machine's last state, from all its backups. For another
+repository, write its name after -r.
 
 To replace the machine instead, with its jobs, which locks out the old one:
 
@@ -247,6 +247,9 @@ fn needs(state: &State, member: &Member) -> String {
     match credentials_file(state, member) {
         _ if member.store.is_directory() => "needs its disk, mounted there".into(),
         Some(file) => format!("needs the file {file}, which sets {}", names.join(", ")),
+        None if member.store.sftp().is_some() => {
+            "needs ssh, with a key for that account and any alias in the address".into()
+        }
         None if member.store.rclone().is_some() => {
             "needs rclone, with that remote configured (Google Drive: the same client id, or scope=drive)"
                 .into()

@@ -40,6 +40,8 @@ pub struct StoreInfo {
     pub error: Option<String>,
     /// The port of a failed node, if another program has it.
     pub(crate) busy_port: Option<u16>,
+    /// The directory on this machine that one of its nodes cannot open.
+    pub(crate) unreadable_dir: Option<String>,
     /// How to give it a new key, unless it is a directory.
     pub(crate) new_keys: Option<String>,
 }

@@ -31,6 +31,9 @@ impl Report {
         finding.text = match finding.code {
             Code::DataUnreadable => "the stores that work hold too little to restore some files".into(),
             Code::NoSpare => "no redundancy is left for some data".into(),
+            Code::UnderTarget if self.lacks_store() => {
+                "some data has less redundancy until a store is added".into()
+            }
             Code::UnderTarget => "some data awaits repair".into(),
             Code::RegionFatal => match self.status().promised_fatal.as_deref() {
                 Some(fatal @ [_, ..]) => {

@@ -9,18 +9,21 @@ use super::protection::{date, describe_locks};
 use super::refusals::{describe_old_versions, describe_refusal, only_seems_full};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
+use crate::files::shell_word;
+use crate::store::AWAY_OPTION;
 use crate::text::{count, period, span};
 use farshore_client::api::{NodeFacts, NodeStatus};
 use farshore_core::policy::compile;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, total};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// The codes of a node that does not work, the most telling first.
 pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
 
 /// Stands in advice for a store that the user chooses.
-const NEW_STORE: &str = "PROVIDER/PLACE=NEW-STORE";
+const NEW_STORE: &str = "PROVIDER/REGION=NEW-STORE";
 
 /// A store with the status of its nodes.
 #[non_exhaustive]
@@ -59,6 +62,17 @@ impl Report {
             store.cause().inspect(|cause| labels.entry(cause).or_default().push(&store.info.label));
         }
         labels.iter().map(|(cause, labels)| format!("{}: {cause}", labels.join(", "))).collect()
+    }
+
+    /// Says so, with the next step, if the stores only seem full because this machine's own disk is.
+    #[doc(hidden)]
+    pub fn describe_full_home(&self) -> Option<(String, String)> {
+        self.stores().iter().any(StoreStatus::is_blocked_by_home).then(|| {
+            (
+                format!("the disk of {} is nearly full, which stops backups", self.machine().dir),
+                "free 1 GiB on that disk; forgetting snapshots does not help".into(),
+            )
+        })
     }
 
     /// Says so if one of several stores gets all new data.
@@ -122,7 +136,7 @@ impl Report {
     }
 
     /// Whether no repair can help before a store is added.
-    fn lacks_store(&self) -> bool {
+    pub(super) fn lacks_store(&self) -> bool {
         let nodes = Vec::from_iter(self.status().nodes.iter().map(|known| known.node.clone()));
         self.machine().lacks_store
             || self.survival().details.policies.iter().any(|policy| compile(policy, &nodes).is_err())
@@ -150,11 +164,7 @@ impl Report {
                 "check the clock".into(),
             ),
             _ if finding.node().is_some() && finding.node() != machine.witness.as_ref() => return None,
-            Code::NodeFull if self.stores().iter().any(StoreStatus::is_blocked_by_home) => (
-                format!("the disk of {} is nearly full, which stops backups", machine.dir),
-                "free 1 GiB on that disk; forgetting snapshots does not help".into(),
-            ),
-            Code::NodeFull => return None,
+            Code::NodeFull => self.describe_full_home()?,
             Code::QuorumAtRisk | Code::RegionFatal | Code::RepairFailing if self.has_store_down() => {
                 return None;
             }
@@ -224,6 +234,12 @@ impl StoreStatus<'_> {
     /// The deleted data that it still keeps.
     pub fn old_versions(&self) -> Option<String> {
         describe_old_versions(self.facts())
+    }
+
+    /// The size of that data.
+    #[doc(hidden)]
+    pub fn old_version_bytes(&self) -> u64 {
+        total(self.facts().map(|facts| facts.old_version_bytes))
     }
 
     /// When it was listed and read, its locks, and shards that nothing explains.
@@ -356,6 +372,13 @@ impl StoreStatus<'_> {
         self.info.absence.or(error.map(String::as_str))
     }
 
+    fn offer_away(&self) -> String {
+        let StoreInfo { label, address, away, .. } = self.info;
+        let argument = shell_word(Path::new(&format!("{label}={address}?{AWAY_OPTION}")));
+        let command = self.report.machine().change_command(&argument);
+        if away.is_some() { String::new() } else { format!("; if you unplug it at times, say so{command}") }
+    }
+
     fn describe_outage(&self, code: Code) -> Finding {
         if let Some(port) = self.info.busy_port {
             return self.problem(
@@ -365,6 +388,14 @@ impl StoreStatus<'_> {
             );
         }
         let why = self.cause().unwrap_or("it does not answer");
+        if let Some(dir) = &self.info.unreadable_dir {
+            let command = self.report.machine().change_command("--recover");
+            return self.problem(
+                code,
+                &format!("cannot be used, because this machine's own files in {dir} are damaged: {why}"),
+                &format!("check this machine's disk, move that directory away, and rebuild it from the stores{command}"),
+            );
+        }
         let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
             Some(ms @ 1..) if self.report.status().unreadable == 0 => {
                 let what = self.report.wording("data is", "shards are");
@@ -375,7 +406,7 @@ impl StoreStatus<'_> {
         let change = self.info.new_keys.as_ref().map(|keys| format!("; if its key has changed, {keys}"));
         let change = change.or(self.info.absence.map(|_| {
             let command = self.report.machine().change_command(&format!("{}=NEW-PATH", self.info.label));
-            format!("; if it has moved, give its new place{command}")
+            format!("; if it has moved, give its new place{command}{}", self.offer_away())
         }));
         let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
         self.problem(
@@ -414,6 +445,7 @@ mod tests {
                 free,
                 error: None,
                 busy_port: None,
+                unreadable_dir: None,
                 new_keys: None,
             };
             let machine = Machine { stores: vec![store], dir: "/home".into(), ..Machine::default() };

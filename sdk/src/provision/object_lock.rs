@@ -13,6 +13,9 @@ const PROVEN_FILE: &str = "lock-proven";
 /// A shorter period gets a warning, because `6m` may be meant as months.
 const SHORT_PERIOD_MS: u64 = 86_400_000;
 
+pub(crate) const DEFAULT_RETENTION: &str = "its default retention keeps deleted data, which is billed until that \
+    ends; remove the setting, and use lock=30d for protection";
+
 /// Tests a bucket that is to lock its shards, which takes a few seconds. Returns warnings.
 pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
     let Some(period) = bucket.active_period() else { return Ok(Vec::from_iter(keeps_garbage(bucket).await)) };
@@ -34,11 +37,7 @@ pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
 /// Why a bucket in which a test object was just deleted will keep deleted shards, if it will.
 async fn keeps_garbage(bucket: &VersionedBucket) -> Option<String> {
     if bucket.has_versions() && bucket.has_default_retention().await {
-        return Some(
-            "its default retention keeps deleted data, which is billed until that ends; remove the setting, \
-             and use lock=30d for protection"
-                .into(),
-        );
+        return Some(DEFAULT_RETENTION.into());
     }
     (bucket.take_refused_bytes() > 0).then(|| {
         "it refuses to delete old versions, which stay billed; unless that is meant, allow \

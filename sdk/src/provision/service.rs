@@ -26,6 +26,9 @@ use std::sync::{Arc, OnceLock};
 /// How often the certificate files are reloaded. SIGHUP reloads them at once.
 const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// Exists beside `node.toml` while the node cannot open its own files, which is no fault of its store.
+pub(crate) const UNREADABLE_FILE: &str = "unreadable";
+
 /// Whether a node has its process to itself.
 #[non_exhaustive]
 pub enum Hosting {
@@ -162,12 +165,24 @@ async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Opti
     } else {
         Node::start_with_options(host, config, options, credentials.clone()).await
     };
+    let dir = path.parent().unwrap_or(path);
+    if matches!(hosting, Hosting::Shared { .. }) {
+        let is_local = |error: &StartError| {
+            matches!(error, StartError::Kv(_) | StartError::Catalogue(_) | StartError::Raft(_))
+        };
+        let marker = dir.join(UNREADABLE_FILE);
+        let _ = if started.as_ref().is_err_and(is_local) {
+            std::fs::write(marker, "")
+        } else {
+            std::fs::remove_file(marker)
+        };
+    }
     let node = match started {
         Err(StartError::Retired) => return Ok(None),
         Err(StartError::NoReplica(_) | StartError::Emptied) if matches!(hosting, Hosting::Shared { .. }) => {
             return Err(Error::failure(format!(
                 "its files in {} are lost; `farshore setup --recover` rebuilds them from the stores",
-                path.parent().unwrap_or(path).display()
+                dir.display()
             )));
         }
         started => started.map_err(Error::failure)?,

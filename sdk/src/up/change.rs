@@ -25,7 +25,7 @@ pub fn parse_stores<T: AsRef<OsStr>>(texts: &[T]) -> Result<Vec<(Region, Store)>
         let (label, store) = store::parse(store::to_text(text.as_ref())?)?;
         let unlabelled = || {
             Error::failure(format!(
-                "store {store} needs a label: write PROVIDER/PLACE={store}, such as home/nas={store}"
+                "store {store} needs a label: write PROVIDER/REGION={store}, such as home/nas={store}"
             ))
         };
         let bad = |_| {

@@ -4,6 +4,7 @@ use super::probe;
 use crate::error::{Error, Result};
 use crate::store::Store;
 use bytes::Bytes;
+use farshore_bucket::__private::Sftp;
 use farshore_bucket::rclone::Rclone;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::host::{Disk, Entropy};
@@ -144,6 +145,9 @@ impl Trial<'_> {
         let small = listed.iter().map(String::as_str).filter(|name| !name.ends_with('/'));
         for name in SHARDS.map(|(name, _)| name).into_iter().chain(small).chain(["owner"]) {
             disk.remove(name).await?;
+        }
+        if let Some(address) = self.scratch.sftp() {
+            Sftp::new(&address).remove_empty_dirs().await?;
         }
         if let Some(remote) = self.scratch.rclone() {
             Rclone::shared(remote, &io_result(self.scratch.environment())?).remove_empty_dirs().await?;

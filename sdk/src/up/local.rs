@@ -1,4 +1,4 @@
-//! Warns of stores that share a disk or a bucket, or that lack space.
+//! Warns of stores that share a disk or a bucket, take turns, or lack space.
 
 use super::state::{Member, State};
 use crate::place::{Place, with_deadline};
@@ -14,6 +14,7 @@ pub fn shared_devices(state: &State) -> Vec<String> {
         let store = &member.store;
         let path = PathBuf::from(&member.store.location);
         let shared = match (store.url(), store.rclone().and_then(|path| path.rsplit_once(':'))) {
+            _ if store.sftp().is_some() => store.sftp().map(|address| ("on one server", address.host)),
             (Some(url), _) => {
                 Some(("in one bucket", format!("{:?}", (url.provider, url.bucket, store.server()))))
             }
@@ -29,6 +30,19 @@ pub fn shared_devices(state: &State) -> Vec<String> {
         format!("the stores {labels} are {shared}, so one failure can take them all")
     });
     warnings.collect()
+}
+
+/// A warning if disks take turns beside further stores. Each then holds only its share of older backups.
+pub(crate) fn taking_turns(state: &State) -> Option<String> {
+    let disks = state.staying().filter(|member| member.store.is_directory() && member.store.away().is_some());
+    let labels = Vec::from_iter(disks.map(|member| member.label.as_str()));
+    (labels.len() > 1 && state.staying().count() > 2).then(|| {
+        format!(
+            "none of the disks {} restores everything alone, even if they take turns: a restore needs other stores too, \
+             as the recovery sheet says",
+            labels.join(", ")
+        )
+    })
 }
 
 /// A warning of the stores that would be lost with the cluster's directory.

@@ -1,10 +1,11 @@
 //! Works out what the given stores change, and tests them before anything is written.
 
 use super::description::store_options;
-use super::state::State;
+use super::state::{Member, State};
 use super::{layout, probe, update};
 use crate::error::Error;
 use crate::process::warn;
+use crate::provision::object_lock::DEFAULT_RETENTION;
 use crate::store::Store;
 use crate::stores::as_of;
 use farshore_core::topology::Region;
@@ -22,8 +23,15 @@ pub async fn apply(
     update::follow_moves(dir, state, &given).await?;
     let before = state.stores.clone();
     let replaced = update::find_replaced(dir, state, &given, removed).await;
+    let named = Vec::from_iter(given.iter().map(|(label, _)| label.clone()));
     let added = state.merge_replacing(given, removed, &replaced)?;
     update::confirm(dir, &before, state).await?;
+    for (old, member) in before.iter().zip(&state.stores).filter(|(old, _)| named.contains(&old.label)) {
+        // A store that has changed was just tested.
+        if member.store.is_reached_like(&old.store) {
+            warn_of_default_retention(member).await;
+        }
+    }
     refuse_used(dir, &added, is_new, state.machine.as_deref()).await?;
     let is_only = is_new && added.len() == 1;
     for (label, store) in added.iter().cloned() {
@@ -33,8 +41,23 @@ pub async fn apply(
     layout::check(dir, state)?;
     probe::try_writing(&added).await?;
     warn_of_missing_options(state, &added).await;
+    if !added.is_empty()
+        || before.iter().zip(&state.stores).any(|(old, new)| old.store.away() != new.store.away())
+    {
+        super::local::taking_turns(state).inspect(|warning| warn(warning));
+    }
     let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
     Ok(has_new_lock || !added.is_empty())
+}
+
+/// The setting may have been turned on since the store was added.
+async fn warn_of_default_retention(Member { label, store, .. }: &Member) {
+    if let Ok(Some(bucket)) = store.versioned().await
+        && bucket.active_period().is_none()
+        && bucket.has_default_retention().await
+    {
+        warn(&format!("store {label}: {DEFAULT_RETENTION}"));
+    }
 }
 
 /// A new store inherits no option, and one that replaces another may be expected to.

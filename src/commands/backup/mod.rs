@@ -6,7 +6,7 @@ mod summary;
 use crate::args::{BackupArgs, Excludes, Global};
 use crate::exit::{self, Exit};
 use crate::input::backup_options::options;
-use crate::input::path_lists::{self, Expanded};
+use crate::input::path_lists::Expanded;
 use crate::input::paths::absolute;
 use crate::input::signals::run_with_progress;
 use crate::input::{disk_source, patterns, profile, secret};
@@ -31,7 +31,7 @@ use farshore_sdk::health::status::until_full;
 use farshore_sdk::health::{Code, Subject};
 use farshore_sdk::local_cluster;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use summary::Outcome;
@@ -253,10 +253,9 @@ async fn stores_left_out(
 }
 
 /// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.
-fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
-    let mut expanded = Expanded::default();
+fn expand_lists(args: &BackupArgs, global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
+    let expanded = Expanded::of(args)?;
     let mut gaps = Gaps::default();
-    files.iter().try_for_each(|file| expanded.read(file))?;
     for line in expanded.unmatched {
         terminal::warn(global, &format!("{}: no file matches", line.display()));
     }
@@ -274,14 +273,7 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<OsString>, Gaps)
     if input.stdin || input.stdin_from_command {
         return Ok((vec![stream_path(args)], Gaps::default()));
     }
-    let (listed, gaps) = expand_lists(&input.files_from, global)?;
-    let mut all = [args.paths.clone(), listed].concat();
-    for file in &input.files_from_verbatim {
-        all.extend(path_lists::verbatim(file)?);
-    }
-    for file in &input.files_from_raw {
-        all.extend(path_lists::raw(file)?);
-    }
+    let (all, gaps) = expand_lists(args, global)?;
     if all.is_empty() {
         return Err(Exit::failure("nothing to back up: no path in the lists exists"));
     }
@@ -309,6 +301,12 @@ fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Glob
             "{link} is a symbolic link and is saved as a link; give its target to back up the contents"
         );
         terminal::warn(global, &text);
+    }
+    let has_wildcard =
+        |path: &&Path| path.to_string_lossy().contains(['*', '?']) && path.symlink_metadata().is_err();
+    if let Some(path) = asked().take(args.paths.len()).find(has_wildcard) {
+        let advice = "leave it unquoted for the shell, or put it into a list for --files-from";
+        terminal::warn(global, &format!("the wildcard in {} is not expanded; {advice}", path.display()));
     }
     let is_device =
         |path: &&Path| path.symlink_metadata().is_ok_and(|file| os::is_block_device(file.file_type()));

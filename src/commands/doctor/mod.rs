@@ -13,6 +13,7 @@ use crate::output::text::period;
 use farshore_bucket::environment::Environment;
 use farshore_client::local::{host_with_proxy, read_text};
 use farshore_core::__private::os;
+use farshore_core::__private::waits::Wait;
 use farshore_core::host::{Disk, WallClock, real};
 use farshore_core::limits::CERTIFICATE_WARNING_DAYS;
 use farshore_core::units::{Bytes, rfc3339};
@@ -161,6 +162,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
     if let Some(stores) = &args.probe {
         return probe::run(stores, global).await;
     }
+    let wait = Wait::for_stores();
     let mut checks = Checks::default();
     if let Some(path) = &args.config {
         node(path, &mut checks).await;
@@ -184,6 +186,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
     if let Some(file) = &args.bundle {
         bundle(file, &args, &lines, global).await?;
     }
+    drop(wait);
     lines.iter().for_each(|line| line.print(global));
     // As with `status`, the state of the data does not decide the exit code.
     match checks

@@ -46,7 +46,12 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     let fs = Fs::new(view, tokio::runtime::Handle::current());
-    let mut session = Session::new(fs, &at, &config).map_err(|e| cannot(&e))?;
+    let mut session = Session::new(fs, &at, &config).map_err(|e| {
+        match std::fs::File::options().read(true).write(true).open("/dev/fuse") {
+            Ok(_) => cannot(&e),
+            Err(why) => cannot(&format!("this user cannot use /dev/fuse: {why}")),
+        }
+    })?;
     let unmounter = session.unmount_callable();
     let (ended, end) = oneshot::channel();
     // The session blocks on the kernel, so it gets its own thread.

@@ -4,7 +4,9 @@ use crate::args::SetupArgs;
 use crate::exit::Exit;
 use crate::input::prompt;
 use crate::install::guide::providers::{Field, Provider, STORES};
-use crate::install::guide::{LOCK_OPTION, offers_locks, parse_new_label, suggest_label, test};
+use crate::install::guide::{
+    LOCK_OPTION, looks_removable, offers_locks, parse_new_label, suggest_label, test, with_away,
+};
 use crate::install::ssh::GivenNode;
 use crate::output::text::count;
 use farshore_core::topology::Region;
@@ -66,8 +68,15 @@ pub(super) async fn ask_for_address(
         match prompt::interruptible(async { Ok(test(provider, &answers, others, recovers).await) }).await? {
             Ok((address, store)) => {
                 eprintln!("It works.");
-                let option = if recovers { "" } else { offer_lock(&store).await? };
-                return Ok(Some((address + option, store)));
+                let address = match provider.away_question() {
+                    _ if recovers => address,
+                    Some(question) if prompt::confirm(question, looks_removable(&store)).await? => {
+                        eprintln!("It may then be away for 30 days without an alarm.");
+                        with_away(&address)
+                    }
+                    _ => address + offer_lock(&store).await?,
+                };
+                return Ok(Some((address, store)));
             }
             Err(exit) => eprintln!("It does not work: {}", exit.message),
         }
@@ -104,7 +113,7 @@ pub(super) async fn ask_for_label(store: &Store, given: &[String]) -> Result<Reg
         return Ok(label);
     }
     let mut text = suggest_label(store, given);
-    eprintln!("Its label is PROVIDER/PLACE. Stores with one provider, such as home, may be lost together.");
+    eprintln!("Its label is PROVIDER/REGION. Stores with one provider, such as home, may be lost together.");
     loop {
         text = prompt::text("Label", &text).await?;
         match parse_new_label(&text, given) {

@@ -16,8 +16,7 @@ use crate::install::membership::growth;
 use crate::install::node::roster::{self, Roster};
 use crate::jobs::control::Notes;
 use crate::output::json;
-use crate::output::terminal::is_for_console;
-use crate::output::terminal::{print_info, warn};
+use crate::output::terminal::{is_for_console, print_info, typed_advice, warn};
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::Name;
@@ -179,18 +178,15 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
             (false, _) => "status",
         };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
-        let next = if notes.info.is_empty() && !is_for_console() {
-            format!("Next: farshore {next}")
-        } else {
-            String::new()
-        };
-        print_info(global, &format!("{advice}\n  {}\n{next}", path.display()));
+        let next = if notes.info.is_empty() { format!("Next: farshore {next}") } else { String::new() };
+        // The console leads to the sheet itself.
+        print_info(global, &typed_advice(format!("{advice}\n  {}\n{next}", path.display())));
     }
     notes.print(global);
     if lacks_store && !is_for_console() {
         print_info(
             global,
-            "A store is missing. To survive another loss, add one: farshore setup PROVIDER/PLACE=NEW-STORE",
+            "A store is missing. To survive another loss, add one: farshore setup PROVIDER/REGION=NEW-STORE",
         );
     }
     shortfall.map_or(Ok(exit::OK), Err)
