@@ -9,7 +9,8 @@ use crate::failure::{Failure, Result};
 use crate::input::holds;
 use crate::output::terminal::{CONSOLE_VARIABLE, PROGRESS_PREFIX};
 use crate::query::Link;
-use crate::tasks::{Kind, Line, Outcome, Task};
+use crate::tasks::{Kind, Outcome, Task};
+use crate::transcript::Line;
 use crate::widgets::visible;
 use farshore_sdk::spawn;
 use maud::{Markup, html};
@@ -127,8 +128,7 @@ async fn run(mut process: tokio::process::Command, input: Vec<u8>, task: &Task) 
             task.set_progress(visible(progress));
             continue;
         }
-        let warning = line.strip_prefix(b"farshore: ");
-        task.print(Line { is_warning: warning.is_some(), text: visible(warning.unwrap_or(&line)) });
+        task.print(Line::parse(&line));
     }
     Ok(child.wait().await?.success())
 }

@@ -3,14 +3,16 @@
 //! It sets no cookie, because browsers would send that to every port of the host, and so to other users' servers.
 //! They keep a path, and the password of HTTP Basic authentication, to one port.
 
-use crate::login;
+use crate::exit::Exit;
+use crate::login::{self, Throttle};
 use crate::monitor::http::is_loopback;
-use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::id::hex;
+use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
 const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
@@ -31,8 +33,8 @@ const POLICIES: [(&str, &str); 6] = [
 pub enum Guard {
     /// Every path starts with this.
     Token(String),
-    /// Every request has the password of the service.
-    Password,
+    /// Every request has the password of the service, which also answers to these host names.
+    Password { hosts: Vec<String>, throttle: Arc<Throttle> },
 }
 
 /// Why a request is not served.
@@ -48,27 +50,52 @@ impl Guard {
         Guard::Token(hex(&random::<16>(&OsEntropy)))
     }
 
+    pub fn with_password(hosts: &[String]) -> Result<Self, Exit> {
+        let hosts = hosts.iter().map(|host| host.trim().to_lowercase()).filter(|host| !host.is_empty());
+        let hosts = Vec::from_iter(hosts);
+        let is_name = |host: &&String| !host.contains(['/', '*', ' ', '"']) && without_port(host) == *host;
+        if let Some(wrong) = hosts.iter().find(|host| !is_name(host)) {
+            return Err(Exit::failure(format!(
+                "--allow-host {wrong}: give only a name, such as backup.example.org"
+            )));
+        }
+        Ok(Guard::Password { hosts, throttle: Arc::default() })
+    }
+
+    fn is_named(&self, host: &str) -> bool {
+        matches!(self, Guard::Password { hosts, .. } if hosts.contains(&without_port(host).to_lowercase()))
+    }
+
     /// The path of the overview.
     pub fn root(&self) -> String {
         match self {
             Guard::Token(token) => format!("/{token}/"),
-            Guard::Password => "/".into(),
+            Guard::Password { .. } => "/".into(),
         }
     }
 
     /// Returns the path below the root.
-    pub fn admit(&self, request: &Request) -> Result<String, Refusal> {
-        let headers = request.headers();
-        // A web page can point its own name at loopback. Any port is accepted, for `ssh -L`.
+    pub async fn admit(&self, request: &Parts) -> Result<String, Refusal> {
+        let headers = &request.headers;
+        // A web page can point its own name at this address. Any port is accepted, for `ssh -L`.
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let Some(host) = host.filter(|host| is_loopback(host)) else {
-            return Err(Refusal::Forbidden("The Host header must be localhost or a loopback address."));
+        let Some(host) = host.filter(|host| is_loopback(host) || self.is_named(host)) else {
+            return Err(Refusal::Forbidden(
+                "The Host header must be localhost, a loopback address, or a name that --service was given with \
+                 --allow-host or in FARSHORE_UI_HOSTS.",
+            ));
         };
-        if headers.get_all(header::ORIGIN).iter().any(|origin| *origin != format!("http://{host}")) {
+        let is_own = |origin: &HeaderValue| {
+            *origin == format!("http://{host}") || self.is_named(host) && *origin == format!("https://{host}")
+        };
+        if !headers.get_all(header::ORIGIN).iter().all(is_own) {
             return Err(Refusal::Forbidden("Requests from another origin are refused."));
         }
-        let Guard::Token(token) = self else { return check_password(request) };
-        let mut parts = request.uri().path().splitn(3, '/').skip(1);
+        let token = match self {
+            Guard::Token(token) => token,
+            Guard::Password { throttle, .. } => return check_password(request, throttle).await,
+        };
+        let mut parts = request.uri.path().splitn(3, '/').skip(1);
         if !bool::from(parts.next().unwrap_or_default().as_bytes().ct_eq(token.as_bytes())) {
             return Err(Refusal::Forbidden(
                 "The token is missing or wrong. Open the URL that `farshore ui` printed.",
@@ -79,19 +106,25 @@ impl Guard {
 }
 
 /// A browser also adds the password to requests that other sites cause, so those may only link to the overview.
-fn check_password(request: &Request) -> Result<String, Refusal> {
-    let value = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
-    let is_link = request.method() == Method::GET
-        && request.uri() == "/"
+async fn check_password(request: &Parts, throttle: &Throttle) -> Result<String, Refusal> {
+    let value = |name: &str| request.headers.get(name).map(HeaderValue::as_bytes);
+    let is_link = request.method == Method::GET
+        && request.uri == "/"
         && matches!(value("sec-fetch-dest"), Some(b"document"));
     if !is_link && !matches!(value("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
         return Err(Refusal::Forbidden(
             "Requests from another site are refused. Type the address, or use a bookmark.",
         ));
-    } else if !value("authorization").is_some_and(login::is_valid) {
+    }
+    let given = value("authorization").ok_or(Refusal::NotLoggedIn)?;
+    if !throttle.check(|| login::is_valid(given)).await {
         return Err(Refusal::NotLoggedIn);
     }
-    Ok(request.uri().path().strip_prefix('/').unwrap_or_default().into())
+    Ok(request.uri.path().strip_prefix('/').unwrap_or_default().into())
+}
+
+fn without_port(host: &str) -> &str {
+    host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name)
 }
 
 impl From<Refusal> for Response {
@@ -99,7 +132,8 @@ impl From<Refusal> for Response {
         match refusal {
             Refusal::Forbidden(why) => (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
             Refusal::NotLoggedIn => {
-                let text = "Log in with the console's password. `farshore ui --install` makes a new one.\n";
+                let text =
+                    "Log in with the console's password. `farshore ui --new-password` makes a new one.\n";
                 (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Basic realm=\"Farshore\"")], text)
                     .into_response()
             }
@@ -113,4 +147,23 @@ pub fn with_policies(mut response: Response) -> Response {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
+}
+
+#[tokio::test]
+async fn only_a_named_host_and_its_own_origin_get_to_the_login() {
+    let guard = Guard::with_password(&["Backup.example".into(), String::new()]).unwrap();
+    for (host, origin, is_admitted) in [
+        ("backup.example:8443", "https://backup.example:8443", true),
+        ("localhost:8400", "http://localhost:8400", true),
+        ("backup.example", "https://other.example", false),
+        ("other.example", "https://other.example", false),
+        ("", "http://", false),
+    ] {
+        let request = axum::http::Request::get("/").header("host", host).header("origin", origin).body(());
+        let refusal = guard.admit(&request.unwrap().into_parts().0).await;
+        assert_eq!(matches!(refusal, Err(Refusal::NotLoggedIn)), is_admitted, "{host} {origin}");
+    }
+    for wrong in ["https://a.example", "a.example:443", "*"] {
+        assert!(Guard::with_password(&[wrong.into()]).is_err(), "{wrong}");
+    }
 }

@@ -1,4 +1,4 @@
-//! The web console: an HTTP server on loopback that renders its pages with the client's keys.
+//! The web console: an HTTP server that renders its pages with the client's keys.
 //!
 //! A request passes the `guard`, and `routes` sends it to one of the `pages`. Pages are rendered
 //! here, by templates that escape all text. The one script only refreshes parts of them.
@@ -30,6 +30,7 @@ mod console;
 mod layout;
 
 mod tasks;
+mod transcript;
 mod widgets;
 
 mod failure;
@@ -52,6 +53,6 @@ pub mod __private {
         pub use crate::server::Server;
     }
     pub mod service {
-        pub use crate::service::{address, install, uninstall};
+        pub use crate::service::{address, install, renew_password, uninstall};
     }
 }

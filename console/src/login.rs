@@ -1,4 +1,4 @@
-//! The password of the console's service. It is random, so a fast hash protects it and guessing needs no limit.
+//! The password of the console's service. It is random, so a fast hash protects it.
 
 use crate::exit::Exit;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -8,6 +8,27 @@ use farshore_core::id::hex;
 use farshore_sdk::{files, home};
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+/// How long no password is checked after a wrong one.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Slows guessing down. A right password waits too, or a quick answer would give it away.
+#[derive(Default)]
+pub struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    pub async fn check(&self, is_right: impl FnOnce() -> bool) -> bool {
+        let mut paused_until = self.0.lock().await;
+        if let Some(end) = *paused_until {
+            sleep_until(end).await;
+        }
+        *paused_until = (!is_right()).then(|| Instant::now() + PAUSE);
+        paused_until.is_none()
+    }
+}
 
 fn path() -> Result<PathBuf, Exit> {
     Ok(home::secrets_dir()?.join("console.login"))
@@ -40,4 +61,14 @@ pub fn is_valid(header: &[u8]) -> bool {
     };
     // These hashes compare in constant time.
     given().is_some_and(|given| saved() == Some(given))
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_wrong_passwords_cost_time() {
+    let throttle = Throttle::default();
+    let began = Instant::now();
+    for (is_right, seconds) in [(true, 0), (false, 9)] {
+        futures_util::future::join_all((0..10).map(|_| throttle.check(|| is_right))).await;
+        assert_eq!(began.elapsed().as_secs(), seconds);
+    }
 }

@@ -4,7 +4,9 @@ use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::layout::Page;
 use crate::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
-use crate::pages::{completion, job, job_actions, job_form, jobs, snapshots, task, unlock, usage, versions};
+use crate::pages::{
+    completion, job, job_actions, job_contents, job_form, jobs, snapshots, task, unlock, usage, versions,
+};
 use crate::pages::{findings, machine, notifications, restore_all, settings, setup, store_form, trash};
 use crate::query::{Link, Query};
 use crate::widgets::{Icon, empty, sentence};
@@ -82,6 +84,7 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "sheet" => settings::sheet(console, query)?,
         "notifications" => notifications::page(console, query, "")?,
         "outage" => return Ok(fragment(outage::fragment(console, query).await)),
+        "job-contents" => return Ok(fragment(job_contents::fragment(console, query).await)),
         "size" => return Ok(fragment(size_chart::fragment(console).await)),
         "complete" => return Ok(fragment(Ok(completion::fragment(query).await))),
         "download" => return download::start(console, query).await,
@@ -109,6 +112,7 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         }
         "setup" => setup::submit(console, form),
         "recover" => setup::recover(console, form),
+        "allow-away" => store_form::allow_away(console, form),
         "drop-store" => Ok(setup::drop_store(console, form)),
         "store" => Box::pin(store_form::submit(console, form)).await,
         "notifications" => Box::pin(notifications::add(console, form)).await,

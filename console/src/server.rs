@@ -27,11 +27,19 @@ pub struct Server {
 impl Server {
     /// Checks the flags and binds the port. The cluster is not contacted yet, because the console
     /// must also start while it is down.
-    pub async fn bind(listen: &str, is_service: bool, global: &Global) -> Result<Self, Exit> {
+    pub async fn bind(listen: &str, global: &Global) -> Result<Self, Exit> {
         check_loopback(listen)?;
+        Self::guarded_by(Guard::with_new_token(), listen, global).await
+    }
+
+    /// The service asks for its password, so it may listen anywhere, and answer to further `hosts`.
+    pub async fn bind_service(listen: &str, hosts: &[String], global: &Global) -> Result<Self, Exit> {
+        Self::guarded_by(Guard::with_password(hosts)?, listen, global).await
+    }
+
+    async fn guarded_by(guard: Guard, listen: &str, global: &Global) -> Result<Self, Exit> {
         let current = Arc::new(Current::new(global)?);
         let listener = listen_on(listen).await?;
-        let guard = if is_service { Guard::Password } else { Guard::with_new_token() };
         Ok(Server { addr: listener.local_addr().map_err(Exit::failure)?, listener, guard, current })
     }
 
@@ -46,11 +54,14 @@ impl Server {
             let Server { listener, guard, current, .. } = self;
             match guard {
                 Guard::Token(_) => tokio::spawn(open_early(current.get().await)),
-                Guard::Password => tokio::spawn(current.clone().release_when_idle()),
+                Guard::Password { .. } => tokio::spawn(current.clone().release_when_idle()),
             };
             let answer = move |request: Request| async move {
-                let response = match guard.admit(&request) {
-                    Ok(route) => routes::answer(&*current.get().await, &route, request).await,
+                let (head, body) = request.into_parts();
+                let response = match guard.admit(&head).await {
+                    Ok(route) => {
+                        routes::answer(&*current.get().await, &route, Request::from_parts(head, body)).await
+                    }
                     Err(refusal) => refusal.into(),
                 };
                 guard::with_policies(response)
@@ -63,7 +74,7 @@ impl Server {
 }
 
 pub(crate) fn check_loopback(listen: &str) -> Result<(), Exit> {
-    let advice = "give a loopback address, such as 127.0.0.1:8400; from another machine, use ssh -L";
+    let advice = "give a loopback address, such as 127.0.0.1:8400; from another machine, use ssh -L. Only --service listens elsewhere";
     is_loopback(listen).then_some(()).ok_or_else(|| Exit::failure(format!("--listen {listen}: {advice}")))
 }
 

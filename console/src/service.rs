@@ -52,6 +52,15 @@ pub async fn install(listen: &str, global: &Global) -> Result<Notes, Exit> {
     Ok(Notes { info: vec![how, access], ..Notes::default() })
 }
 
+/// For a service that something else starts, such as a container.
+pub fn renew_password() -> Result<Notes, Exit> {
+    let text = format!(
+        "The console's password is shown only now.\n  User      farshore\n  Password  {}",
+        login::renew()?
+    );
+    Ok(Notes { info: vec![text], ..Notes::default() })
+}
+
 pub async fn uninstall() -> Result<Notes, Exit> {
     login::remove()?;
     let text = match Systemd::find().await? {

@@ -2,6 +2,7 @@
 
 use crate::failure::{Failure, Result};
 use crate::monitor::drill::Drill;
+use crate::transcript::Line;
 use axum::http::StatusCode;
 use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::Summary;
@@ -19,8 +20,6 @@ const REMEMBERED_MAX: usize = 50;
 const MESSAGES_MAX: usize = 100;
 /// Lines of a command that are kept.
 const LINES_MAX: usize = 1_000;
-/// Starts a further line of a warning.
-const CONTINUED: &str = "    ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -42,13 +41,6 @@ pub enum Outcome {
     },
     Failed(String),
     Cancelled,
-}
-
-#[derive(Clone)]
-pub struct Line {
-    /// Whether it had the program's name in front, as warnings and errors have.
-    pub is_warning: bool,
-    pub text: String,
 }
 
 /// The progress of a task.
@@ -90,10 +82,11 @@ impl Task {
 
     pub fn print(&self, line: Line) {
         let lines = &mut lock(&self.counts).lines;
-        match lines.back_mut().filter(|last| last.is_warning && line.text.starts_with(CONTINUED)) {
-            Some(warning) => warning.text += &line.text,
-            None => lines.push_back(line),
-        }
+        let rest = match lines.back_mut() {
+            Some(last) => last.absorb(line),
+            None => Some(line),
+        };
+        lines.extend(rest);
         if lines.len() > LINES_MAX {
             lines.pop_front();
         }

@@ -137,7 +137,9 @@ fn of_stores(finding: &Finding, state: &State) -> Option<Markup> {
     let add = link_button(&Purpose::Add.link(""), "Add a store…");
     if let Subject::Store(label) = &finding.subject {
         let member = state.staying().find(|member| member.label.as_str() == label)?;
-        return Some(html! { (repair) (store_form::buttons(member)) });
+        let may_be_unplugged = member.store.away().is_none() && member.store.absence().is_some();
+        let unplugged = post_button(&Link::to("allow-away").with("store", label), "It is unplugged at times");
+        return Some(html! { @if may_be_unplugged { (unplugged) } (repair) (store_form::buttons(member)) });
     }
     Some(match finding.code {
         Code::MaintenanceLate => repair,

@@ -5,20 +5,21 @@ use super::jobs::{link, notes, run_button, tone};
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::agent::state::{Kind, Run, RunResult};
-use crate::jobs::edit::ACCEPT;
+use crate::jobs::edit::{ACCEPT, EXCLUDE};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::output::text::period;
 use crate::output::zone;
 use crate::query::{Link, Query};
-use crate::widgets::{banner, counted, name, sentence, size, visible};
+use crate::widgets::{banner, counted, deferred, name, sentence, size, visible};
 use farshore_sdk::health::Severity;
 use farshore_sdk::spawn;
 use maud::{Markup, html};
 use std::time::Duration;
 
 const REFRESH_MS: u32 = 1_000;
+const STRIP_RUNS: usize = 30;
 const START_POLL: Duration = Duration::from_millis(50);
 
 pub fn page(console: &Console, query: &Query) -> Result<Page> {
@@ -47,14 +48,18 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         div #settings data-live {
             section.card { dl {
                 dt { "Backs up" } dd { @for path in &view.paths { (name(path)) br; } @if view.paths.is_empty() { (name(&view.source)) } }
+                @let excludes = EXCLUDE.values(&job.flags);
+                @if !excludes.is_empty() { dt { "Excludes" } dd { @for pattern in excludes { (name(pattern)) br; } } }
                 @let accepted = ACCEPT.values(&job.flags);
                 @if !accepted.is_empty() { dt { "May lack" } dd { @for path in accepted { (name(path)) br; } } }
                 dt { "Runs" } dd { (name(view.when())) @if job.on_ac_power { ", on mains power" } }
+                @if !runs.is_empty() { dt { "Last runs" } dd { (strip(&runs)) } }
                 dt { "Next run" } dd { (view.next()) }
                 dt { "Keeps" } dd { @if job.keep.is_empty() { "every snapshot" } @else { code { (name(job.keep.join(" "))) } } }
                 dt { "Notifies" } dd { @for target in &config.notify { (name(target.to_string())) br; } @if config.notify.is_empty() { "nobody" } }
             } }
         }
+        @if job.has_files() { (deferred(&link("job-contents", &view.name), "Measuring what it includes")) }
         div #log data-live {
             @if let Some(run) = shown {
                 section.card {
@@ -78,7 +83,10 @@ fn state(run: &Run) -> Markup {
     let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms)) };
     let bar = html! { progress max=[total] value=[total.map(|total| run.bytes.min(total))] aria-label="Progress" {} };
     match (run.exit_code, run.cause.as_deref().map(sentence)) {
-        (None, _) => spinner(&format!("The {noun} is running."), html! { (amount) (bar) }),
+        (None, _) => spinner(
+            &format!("The {noun} is running."),
+            html! { @if run.kind == Kind::Backup { (describe_progress(run)) } @else { (amount) } (bar) },
+        ),
         (_, Some(cause)) if run.has_failed() => {
             banner(Severity::Error, &format!("Run {} failed.", run.number), html! { (cause) })
         }
@@ -87,6 +95,34 @@ fn state(run: &Run) -> Markup {
         }
         (_, Some(cause)) => banner(Severity::Warn, "The backup is saved, with a warning.", html! { (cause) }),
         (_, None) => banner(Severity::Ok, &format!("The {noun} succeeded."), amount),
+    }
+}
+
+/// The total grows until the scan has ended, so the time left is an estimate.
+fn describe_progress(run: &Run) -> String {
+    let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes));
+    let total = if run.bytes_total > 0 { format!(" of {}", size(run.bytes_total)) } else { String::new() };
+    let per_second = (u128::from(run.bytes) * 1_000 / u128::from(run.duration_ms.max(1))) as u64;
+    let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes)) {
+        (0, _) => String::new(),
+        (_, 0) => format!(" at {}/s", size(per_second)),
+        (_, left) => {
+            let left_ms = left.div_ceil(per_second).saturating_mul(1_000);
+            format!(" at {}/s, about {} left", size(per_second), period(left_ms))
+        }
+    };
+    format!("{done}{total} in {}{pace}", period(run.duration_ms))
+}
+
+/// A mark for each of the last runs, with the newest on the right.
+fn strip(runs: &[Run]) -> Markup {
+    html! {
+        div.strip {
+            @for run in runs.iter().take(STRIP_RUNS).rev() {
+                @let label = format!("{}: {}", zone::time(run.started_ms), run.result());
+                a class=(tone(run)) href=(link("job", &run.job).with("run", run.number.to_string())) title=(label) aria-label=(label) {}
+            }
+        }
     }
 }
 
@@ -139,4 +175,11 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
         }
         tokio::time::sleep(START_POLL).await;
     }
+}
+
+#[test]
+fn a_running_backup_shows_its_total_its_speed_and_the_time_left() {
+    let run = Run { files: 3, bytes: 10 << 20, bytes_total: 30 << 20, duration_ms: 5_000, ..Run::default() };
+    assert_eq!(describe_progress(&run), "3 files, 10.0 MiB of 30.0 MiB in 5 s at 2.0 MiB/s, about 10 s left");
+    assert_eq!(describe_progress(&Run::default()), format!("0 files, 0 B in {}", period(0)));
 }

@@ -8,6 +8,7 @@ pub mod files;
 pub mod findings;
 pub mod job;
 pub mod job_actions;
+pub mod job_contents;
 pub mod job_form;
 pub mod jobs;
 mod kept;

@@ -116,7 +116,7 @@ pub fn submit(console: &Console, form: &Query) -> Result<Link> {
     }
     console.typed.send_modify(|typed| typed.candidate = Some(passphrase));
     if !form.has("recover") {
-        let next = html! { a.button.primary href="./edit-job?first=1" { "Next: choose what to back up" } };
+        let next = html! { a.button.primary href="./edit-job?first=1" { "Next: choose what to back up" } a.button href="./sheet" { "Print the recovery sheet" } };
         return start(console, "Setting up the stores", &[], form, next);
     }
     let confirm = html! { button.primary.danger { "Lock the old machine out and recover" } };
@@ -141,7 +141,7 @@ pub fn recover(console: &Console, form: &Query) -> Result<Link> {
     if console.typed.borrow().candidate.is_none() {
         return Ok(form.select("setup", &ANSWERS));
     }
-    let next = html! { a.button.primary href="./restore-all" { "Next: restore the files" } };
+    let next = html! { a.button.primary href="./restore-all" { "Next: restore the files" } a.button href="./sheet" { "Print the recovery sheet" } };
     start(console, "Recovering the settings and the jobs", &["--recover"], form, next)
 }
 

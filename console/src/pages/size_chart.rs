@@ -25,9 +25,13 @@ pub async fn fragment(console: &Console) -> Result<Markup> {
     let line = outline(&added, stored.bytes, first_ms, now_ms);
     Ok(html! {
         p.figure { (size(stored.bytes)) small { " of data, " (size(stored.shard_bytes)) " with parity" } }
-        svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label="Stored size over time" {
-            path.area d={ (line) "V" (HEIGHT) "H" (WIDTH) "Z" } {}
-            path.line d=(line) {}
+        div.plot {
+            svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label="Stored size over time" {
+                path.grid d={ "M0 " (HEIGHT * 0.02) "H" (WIDTH) "M0 " (HEIGHT * 0.51) "H" (WIDTH) } {}
+                path.area d={ (line) "V" (HEIGHT) "H" (WIDTH) "Z" } {}
+                path.line d=(line) {}
+            }
+            div.scale { @for bytes in [stored.bytes, stored.bytes / 2, 0] { small { (size(bytes)) } } }
         }
         (axis(first_ms, now_ms))
         small.dim { "Estimated back from today's size by what each kept snapshot added." }

@@ -87,6 +87,14 @@ pub fn buttons(Member { label, store, .. }: &Member) -> Markup {
     }
 }
 
+/// Lets a store be absent for some weeks.
+pub fn allow_away(console: &Console, form: &Query) -> Result<Link> {
+    let Member { label, store, .. } = member(console, form)?;
+    Command::new(format!("Letting {label} be away for 30 days"), &["setup"])
+        .stores(vec![format!("{label}={}", guide::with_away(&store.location))], Keys::default())
+        .start(console, link_button(&Link::to(""), "Go to the overview"), &Link::to(""))
+}
+
 pub fn state(console: &Console) -> Result<State> {
     let state = console.own_cluster().map(|dir| State::load(&dir)).transpose()?.flatten();
     state.ok_or_else(|| {
@@ -154,7 +162,10 @@ fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) ->
             @else { (field(asked.question, &name, &values.text(&name), "")) }
         }
         @if purpose.is_new() {
-            (field("Label", "label", &values.text("label"), "PROVIDER/PLACE, such as home/usb. Stores of one provider may be lost together. If it is empty, a directory gets the provider home, and a well-known cloud its own"))
+            (field("Label", "label", &values.text("label"), "PROVIDER/REGION, such as home/usb. Stores of one provider may be lost together. If it is empty, a directory gets the provider home, and a well-known cloud its own"))
+            @if let Some(question) = provider.away_question() {
+                label.check { input type="checkbox" name="away" value="1" checked[values.has("away")]; (question) " It may then be away for 30 days without an alarm" }
+            }
             @if provider.is_s3() {
                 label.check { input type="checkbox" name="lock" value="1" checked[values.has("lock")]; "Use Object Lock: nobody can delete a backup until 30 days after it is forgotten" }
             }
@@ -224,6 +235,9 @@ async fn test_place(
             return Err(Failure::invalid("this bucket has no Object Lock, or the key may not ask for it"));
         }
         address += guide::LOCK_OPTION;
+    }
+    if form.has("away") {
+        address = guide::with_away(&address);
     }
     let label = match (purpose, form.text("label").trim()) {
         (Purpose::Recovery, _) => return Ok((address, store)),

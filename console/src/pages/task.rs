@@ -7,6 +7,7 @@ use crate::monitor::drill::Drill;
 use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::tasks::{Counts, Kind, Outcome, Task};
+use crate::transcript::{self, Line};
 use crate::widgets::{banner, bar, counted, name, sentence, size};
 use farshore_sdk::health::Severity;
 use maud::{Markup, html};
@@ -124,7 +125,7 @@ fn result(outcome: &Outcome, counts: &Counts) -> Markup {
                 @if summary.attributes_lost > 0 { dt { "Not set" } dd { (counted(summary.attributes_lost, "attribute")) } }
             } },
             Outcome::Drilled(drill) => (report(drill)),
-            Outcome::Exited { is_ok, .. } => { @if let Some(why) = counts.lines.back().filter(|_| !is_ok) { p.notice.error { (sentence(&why.text)) } } },
+            Outcome::Exited { is_ok, .. } => { @if let (false, Some(Line::Warning(why) | Line::Text(why) | Line::Detail(why))) = (is_ok, counts.lines.back()) { p.notice.error { (sentence(why)) } } },
             Outcome::Failed(why) => p.notice.error { (sentence(why)) },
             Outcome::Cancelled => p.dim { "No file is left half written, and the repository is unchanged." },
         }
@@ -163,11 +164,7 @@ fn report(drill: &Drill) -> Markup {
 fn output(counts: &Counts, outcome: Option<&Outcome>) -> Markup {
     let has_error = matches!(outcome, Some(Outcome::Exited { is_ok: false, .. }));
     let shown = counts.lines.len().saturating_sub(has_error.into());
-    let (warnings, others): (Vec<_>, Vec<_>) = counts.lines.range(..shown).partition(|line| line.is_warning);
-    html! {
-        @for line in warnings { p.notice.warn { (sentence(&line.text)) } }
-        @if !others.is_empty() { section.card { pre.output tabindex="0" { @for line in others { (line.text) "\n" } } } }
-    }
+    transcript::render(counts.lines.range(..shown))
 }
 
 fn messages(counts: &Counts) -> Markup {

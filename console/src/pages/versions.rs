@@ -1,5 +1,6 @@
 //! The versions of one path.
 
+use super::completion::expand;
 use super::location::link_to;
 use crate::console::Console;
 use crate::failure::Result;
@@ -15,7 +16,8 @@ use maud::{Markup, html};
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     let repository = console.repository().await?;
-    let path = query.bytes("path");
+    let in_home = query.bytes("path").starts_with(b"~").then(|| expand(&query.text("path")));
+    let path = in_home.as_ref().map_or(query.bytes("path"), |path| path.as_os_str().as_encoded_bytes());
     let host = query.text("host");
     let filter =
         Filter { hosts: Vec::from_iter(query.has("host").then(|| host.clone())), ..Filter::default() };
