@@ -169,7 +169,7 @@ fn neither_git_nor_docker_takes_keys_along() {
 #[test]
 fn the_image_and_the_compose_file_start_nodes() {
     let dockerfile = read("Dockerfile");
-    understood(&words(dockerfile.lines().find_map(|l| l.strip_prefix("CMD ")).unwrap()));
+    understood(&words(dockerfile.lines().rev().find_map(|l| l.strip_prefix("CMD ")).unwrap()));
     let compose = read("compose.yaml");
     let commands: Vec<&str> = compose.lines().filter_map(|l| l.trim().strip_prefix("command: ")).collect();
     understood(&words(commands[0]));
