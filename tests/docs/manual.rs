@@ -90,8 +90,7 @@ fn the_newest_feature_level_is_documented() {
 
 #[test]
 fn the_tests_that_the_table_of_attacks_names_exist() {
-    let docs = page("docs/development/testing.md");
-    let table = docs.split("\n## What attackers try").nth(1).unwrap();
+    let table = page("tests/attacks.md");
     let rows = table.lines().filter(|line| line.starts_with("| ") && line.contains('`'));
     let named = rows.flat_map(|row| code_spans(row.rsplit('|').nth(1).unwrap()));
     let code = sources().into_iter().chain(files(&["tests", "node/tests"], "rs"));

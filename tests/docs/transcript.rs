@@ -97,7 +97,7 @@ fn the_quick_start_shows_real_output() {
 #[test]
 #[ignore = "slow"]
 fn the_runbook_for_a_lost_machine_shows_real_output() {
-    let before = r#"farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup disk/office=/mnt/office/backup
+    let before = r#"farshore setup home/usb=/mnt/usb/backup parents/nas=/mnt/nas/backup office/disk=/mnt/office/backup
 mkdir notes && echo milk >notes/list
 farshore schedule documents --keep-daily 7 && farshore schedule run documents
 farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run notes"#;
@@ -107,7 +107,7 @@ farshore schedule notes --before 'date >~/notes/saved' && farshore schedule run 
 #[test]
 #[ignore = "slow"]
 fn the_page_on_restoring_a_machine_shows_real_output() {
-    let before = "farshore setup usb/home=/mnt/usb/backup nas/home=/mnt/nas/backup
+    let before = "farshore setup home/usb=/mnt/usb/backup parents/nas=/mnt/nas/backup
 mv documents/0 documents/private && farshore backup documents
 farshore schedule documents && farshore schedule run documents
 chmod 0 documents/private && farshore schedule run documents";

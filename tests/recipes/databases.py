@@ -157,7 +157,8 @@ def try_mariadb(user, back_up, restore):
 
 
 def main(program):
-    sqlite, restore_sqlite, mariadb, restore_mariadb = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    page = PAGE.read_text().split("\n## PostgreSQL")[0]
+    sqlite, restore_sqlite, mariadb, restore_mariadb = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     with tempfile.TemporaryDirectory(prefix="databases-") as name:
         root, uid = Path(name), pwd.getpwnam("nobody").pw_uid if os.geteuid() == 0 else None
         user = Account(root / "bin/farshore", root, uid)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/recipes/postgresql.md against Debian's PostgreSQL.
+"""Runs the commands of docs/recipes/databases.md against Debian's PostgreSQL.
 
     tests/recipes/postgresql.py target/debug/farshore
 
@@ -107,7 +107,7 @@ def exercise(cluster, page):
 
 
 def main(program):
-    page = (ROOT / "docs/recipes/postgresql.md").read_text()
+    page = (ROOT / "docs/recipes/databases.md").read_text().split("\n## PostgreSQL")[1]
     with tempfile.TemporaryDirectory(prefix="postgresql-") as name:
         # The checkout may be closed to `postgres`.
         program = shutil.copy(program, Path(name, "farshore"))
