@@ -48,6 +48,7 @@ try_docker_host() {
   echo "--- docker host: a new container is the same machine, and runs the jobs unasked"
   host_compose up -d --force-recreate
   echo later | tee tree/later >"$files/later"
+  # shellcheck disable=SC2317 # It is called by name.
   has_later() { in_container ls latest --tag job-files | grep later; }
   eventually has_later || eventually has_later
   in_container status | tee status
