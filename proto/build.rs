@@ -66,8 +66,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     config
-        // It was released with these traits, which prost derives for no message with a list of messages.
+        // They were released with these traits, which prost derives for no message with a list of messages.
         .message_attribute(".farshore.v1.NodeFacts", "#[derive(Eq, Hash)]")
+        .message_attribute(".farshore.v1.UnwritableNodes", "#[derive(Eq, Hash)]")
         // Shard bytes and opaque blobs stay `Bytes`: no copy between the socket and the disk.
         .bytes([".farshore.v1"])
         .btree_map([
