@@ -131,7 +131,7 @@ async fn many_repositories_are_compacted_without_burdening_the_leader() {
 async fn ci_long_four_times_the_nodes_compact_in_a_third_of_the_time() {
     let mut results = Vec::new();
     for nodes_per_region in [2, 8] {
-        results.push(Aged::new(nodes_per_region, 1, 680, 1_500_000).await.compact(12_500, true).await);
+        results.push(Aged::new(nodes_per_region, 1, 1_360, 1_500_000).await.compact(12_500, true).await);
     }
     println!("seconds and the leader's share, on 6 and on 24 nodes: {results:?}");
     let [(small, small_share), (large, large_share)] = results[..] else { unreachable!() };

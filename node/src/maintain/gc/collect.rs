@@ -94,6 +94,7 @@ impl Collector {
         on_progress: impl Fn(GcReport),
     ) -> Result<GcReport, WorkFailed> {
         let ctx = self.ctx.as_ref();
+        let was_copying = pending.compactions.has_any_of(repo);
         let view = ctx.view()?;
         forget_stale(ctx, &view, repo).await?;
         let purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?;
@@ -162,6 +163,8 @@ impl Collector {
             done.copying = began.elapsed();
         }
         done.busy = purged || !may_drop || !in_time() || done.condemned + done.dropped + done.compacted > 0;
+        // The scan has not seen the packs of those compactions.
+        done.busy |= was_copying || pending.compactions.has_any_of(repo);
         if done.busy {
             tracing::info!(%repo, ?done, "garbage collected");
         }

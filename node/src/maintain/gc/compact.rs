@@ -71,8 +71,8 @@ struct Situation {
 
 impl Compactor<'_> {
     /// Compacts some of these packs: a few before `until`, and more before `extended_until` while
-    /// no request is queued. Returns how many were compacted, or are left `running`. The next round finds
-    /// the others again.
+    /// no request is queued. Returns how many were compacted; for the background pass, those left `running`
+    /// count as one. The next round finds the others again.
     pub async fn run(
         &self,
         running: &mut Running,
@@ -84,12 +84,14 @@ impl Compactor<'_> {
         let task = (of.repo, self.is_widening);
         let attempts = &self.ctx.store.compactions;
         attempts.unfinished().remove(&task);
-        let mut groups = groups(sparse);
+        let waiting = Vec::from_iter(sparse.iter().filter(|pack| !running.is_copying(pack.no)).cloned());
+        let mut groups = groups(&waiting);
         // Start at a random group, so that groups that always fail do not starve the others.
         let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
         groups.rotate_left(first);
         let mut tally = Tally { task, emptied: 0, started: 0, skipped: 0, failed: 0 };
         let mut at_once = 1;
+        let mut is_out_of_time = false;
         for group in groups {
             at_once = self.at_once(&self.ctx.view()?)?;
             while running.len() >= at_once {
@@ -103,7 +105,9 @@ impl Compactor<'_> {
                 || tally.failed >= COMPACTIONS_PER_ROUND;
             // A round's quota grows with the concurrency.
             let done = tally.started.saturating_sub(tally.failed) / at_once;
-            if is_over || !may_continue(done, self.requests.has_waiting(), extended_until, until) {
+            is_out_of_time =
+                !is_over && !may_continue(done, self.requests.has_waiting(), extended_until, until);
+            if is_over || is_out_of_time {
                 break;
             }
             let Some(now) = self.situation(of.repo)? else { break };
@@ -124,10 +128,11 @@ impl Compactor<'_> {
             running.start(job);
         }
         // The background pass goes on to the next repository, which may have only a pack or two as well.
-        while (self.is_requested || at_once == 1) && running.has(task) {
+        // A request that has packs left is repeated, and waiting for the slowest node would idle the others.
+        while ((self.is_requested && !is_out_of_time) || at_once == 1) && running.has(task) {
             tally.note(running.next().await);
         }
-        Ok(tally.emptied + u64::from(running.has(task)))
+        Ok(tally.emptied + u64::from(!self.is_requested && running.has(task)))
     }
 
     /// The nodes that may copy chunks. Those on the leader's own machine would share its line and its memory.

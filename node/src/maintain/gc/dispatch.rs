@@ -12,7 +12,7 @@ use crate::store::compactions::Task;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, PackCommit, Reply};
 use farshore_core::host::task::Owned;
-use farshore_core::id::{NodeId, StripeId};
+use farshore_core::id::{NodeId, PackNo, RepoId, StripeId};
 use farshore_core::limits::SHARD_STALL_MS;
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Level, assign, candidates, level_of};
@@ -41,10 +41,18 @@ pub(super) type Emptied = Result<u64, WorkFailed>;
 /// The compactions under way. Dropping it cancels them.
 #[derive(Default)]
 pub(crate) struct Running {
-    jobs: Vec<(Task, NodeId, Owned, oneshot::Receiver<Emptied>)>,
+    jobs: Vec<Started>,
     /// When each node last got one, as a count of all.
     turns: BTreeMap<NodeId, u64>,
     started: u64,
+}
+
+struct Started {
+    task: Task,
+    worker: NodeId,
+    from: Vec<PackNo>,
+    result: oneshot::Receiver<Emptied>,
+    _owned: Owned,
 }
 
 impl Running {
@@ -53,12 +61,20 @@ impl Running {
     }
 
     pub(super) fn has(&self, task: Task) -> bool {
-        self.jobs.iter().any(|(running, ..)| *running == task)
+        self.jobs.iter().any(|job| job.task == task)
+    }
+
+    pub(super) fn has_any_of(&self, repo: RepoId) -> bool {
+        self.jobs.iter().any(|job| job.task.0 == repo)
+    }
+
+    pub(super) fn is_copying(&self, pack: PackNo) -> bool {
+        self.jobs.iter().any(|job| job.from.contains(&pack))
     }
 
     /// How many this node runs, and when it last got one.
     pub(super) fn load(&self, node: NodeId) -> (usize, u64) {
-        let running = self.jobs.iter().filter(|(_, worker, ..)| *worker == node).count();
+        let running = self.jobs.iter().filter(|job| job.worker == node).count();
         (running, self.turns.get(&node).copied().unwrap_or(0))
     }
 
@@ -67,18 +83,20 @@ impl Running {
         let Job { task, worker, .. } = job;
         self.started += 1;
         self.turns.insert(worker, self.started);
-        self.jobs.push((task, worker, Owned::spawn(async move { _ = send.send(job.run().await) }), result));
+        let from = job.order.sources.iter().map(|(pack, _)| pack.no).collect();
+        let owned = Owned::spawn(async move { _ = send.send(job.run().await) });
+        self.jobs.push(Started { task, worker, from, result, _owned: owned });
     }
 
     /// Waits for one to end. `None` if none runs.
     pub(super) async fn next(&mut self) -> Option<(Task, Emptied)> {
         self.jobs.first()?;
-        let (emptied, at, _) = select_all(self.jobs.iter_mut().map(|(.., result)| result)).await;
-        let (task, ..) = self.jobs.remove(at);
+        let (emptied, at, _) = select_all(self.jobs.iter_mut().map(|job| &mut job.result)).await;
+        let task = self.jobs.remove(at).task;
         Some((task, emptied.unwrap_or_else(|_| Err(WorkFailed("panicked; see the node's log".into())))))
     }
 
-    /// Waits for all. A repository is not scanned again before that, or its packs would be copied twice.
+    /// Waits for all.
     pub(crate) async fn finish(&mut self) {
         while self.next().await.is_some() {}
     }

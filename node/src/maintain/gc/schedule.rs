@@ -109,7 +109,6 @@ impl GcWorker {
         sparse_percent: u64,
         sender: &watch::Sender<Progress>,
     ) -> Result<GcReport, WorkFailed> {
-        self.pending.compactions.finish().await;
         let mut sum = None;
         let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
         for _ in 0..ROUNDS_MAX {
