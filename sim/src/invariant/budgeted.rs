@@ -37,7 +37,8 @@ impl Invariant for Budgeted {
         self.limits
             .take_if(|limits| limits.links != upkeep.links || limits.links.len() < regions * (regions - 1));
         let links = self.limits.iter().flat_map(|limits| &limits.links);
-        let Some(allowed @ 1..) = links.map(|link| link.bytes_day).sum::<Option<u64>>() else {
+        let daily = Option::<Vec<u64>>::from_iter(links.map(|link| link.bytes_day));
+        let Some(allowed @ 1..) = daily.map(farshore_core::units::total) else {
             self.packs.extend(scene.packs.first().map(|pack| pack.id));
             return Ok(0);
         };
@@ -50,7 +51,7 @@ impl Invariant for Budgeted {
         }
         let terms = (0..machines.len()).filter_map(|at| scene.cluster.node(at));
         self.term = terms.map(|node| node.consensus().status().leadership.term).fold(self.term, u64::max);
-        if self.crossed > allowed * self.term {
+        if self.crossed > allowed.saturating_mul(self.term) {
             return Err(format!(
                 "new packs sent {} bytes, and {} leaders had {allowed} each",
                 self.crossed, self.term
