@@ -368,6 +368,7 @@ def use_jobs(run, user):
     run("setup", *user.directory_stores())
     run("status")
     run("schedule", user.home, "--name", "home", "--keep-daily", 7)
+    run("schedule --dry-run", "--name", "home")
     run("schedule run")
     run("maintain")
     run("status")
