@@ -8,7 +8,7 @@ use crate::maintain::membership::default_policy::DefaultPolicies;
 use crate::maintain::membership::failure_detector::{FailureDetector, Known, Load};
 use crate::maintain::membership::feature_level::{grant_admins, raise_feature_level};
 use crate::maintain::membership::retire::{finish_migrations, retire_drained};
-use crate::maintain::membership::slow_nodes::{Latency, RoundTrips};
+use crate::maintain::membership::slow_nodes::{Latency, RoundTrips, TimerDelays};
 use crate::maintain::membership::store_poll::StorePoll;
 use crate::maintain::membership::timekeeping::{keep_time, record_grace};
 use crate::maintain::scrub::suspects::Reports;
@@ -55,6 +55,7 @@ pub struct HeartbeatWorker {
     doubted: Doubted,
     /// Round-trip times of recent heartbeats.
     round_trips: RoundTrips,
+    delays: TimerDelays,
     /// The leader's `suspect_after`, or zero until it has replied.
     leader_timeout: Duration,
     /// The outstanding query for free disk space.
@@ -100,6 +101,7 @@ impl HeartbeatWorker {
             leaderless: 0,
             doubted: Doubted::new(),
             round_trips: RoundTrips::default(),
+            delays: TimerDelays::default(),
             leader_timeout: Duration::ZERO,
             disk: Pending(None),
             free: None,
@@ -173,6 +175,7 @@ impl HeartbeatWorker {
         } else {
             leader.and_then(|leader| self.round_trips.quickest(leader))
         };
+        let rtt = rtt.map(|rtt| rtt.max(self.delays.median()));
         let pace = Latency { rtt, disk: self.ctx.store.disk_latency() };
         Ok(Load { used: stats.used, free, shards: stats.shards, bad_found, pace })
     }
@@ -391,7 +394,9 @@ impl Worker for HeartbeatWorker {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.interval()).await;
+        let due = Instant::now() + self.interval();
+        tokio::time::sleep_until(due).await;
+        self.delays.record(due.elapsed());
     }
 }
 

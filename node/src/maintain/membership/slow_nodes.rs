@@ -3,7 +3,8 @@
 //! region and announces which to read from last. The logic does no I/O.
 //!
 //! To ignore bursts of load, a node reports its minimum round-trip time and its median disk
-//! latency.
+//! latency. A process that is stopped most of the time has quick round trips while it runs, so
+//! the median delay of its heartbeat timer counts as a round trip too.
 
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_SLOW_MS, RTT_SLOW_MS, RTTS_KEPT, SLOW_ALWAYS_MS, SLOW_FACTOR};
@@ -58,6 +59,26 @@ impl RoundTrips {
     pub fn quickest(&self, to: NodeId) -> Option<Duration> {
         let enough = self.to == Some(to) && self.kept.len() == RTTS_KEPT;
         if enough { self.kept.iter().min().copied() } else { None }
+    }
+}
+
+/// How late the most recent heartbeats began.
+#[derive(Default)]
+pub(crate) struct TimerDelays(VecDeque<Duration>);
+
+impl TimerDelays {
+    pub fn record(&mut self, delay: Duration) {
+        if self.0.len() == RTTS_KEPT {
+            self.0.pop_front();
+        }
+        self.0.push_back(delay);
+    }
+
+    /// The median. Missing samples count as zero.
+    pub fn median(&self) -> Duration {
+        let mut longest_first = Vec::from_iter(self.0.iter().copied());
+        longest_first.sort_unstable_by(|a, b| b.cmp(a));
+        longest_first.get(RTTS_KEPT / 2).copied().unwrap_or_default()
     }
 }
 

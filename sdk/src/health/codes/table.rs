@@ -248,7 +248,8 @@ pub(super) const TABLE: [Entry; 48] = [
         advice: "Check its disk (`smartctl`) and its network connection, and drain it if it stays \
             slow. A node is slow if it takes ten times as long as its neighbours, and at least \
             50 ms per heartbeat or 250 ms per MiB on disk. One second is always slow. The \
-            figures are the fastest of the last ten heartbeats and the median of recent disk \
+            figures are the fastest of the last ten heartbeats, or their median delay if that is longer, \
+            and the median of recent disk \
             operations. The disk figure expires after a minute without work, so that the node \
             is tried again.",
     },
