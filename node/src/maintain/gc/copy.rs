@@ -99,7 +99,9 @@ pub(crate) async fn run(
     order: &Order,
     report: impl Fn(CopyState) + Sync,
 ) -> Result<CopyState, WorkFailed> {
-    let nodes = ctx.view()?.nodes()?;
+    let mut nodes = ctx.view()?.nodes()?;
+    // This replica may not know the newest of them yet.
+    nodes.extend(order.candidates.iter().cloned());
     let copy = Copy { ctx, peer_health, order, io: Metered::new(ctx, nodes), stripe: OnceLock::new() };
     let copied = async {
         let stripe = copy.encode().await?;
