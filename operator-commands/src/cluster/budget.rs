@@ -5,12 +5,14 @@ use crate::exit::{self, Exit};
 use crate::input::profile::connect;
 use crate::output::json;
 use crate::output::table::{Table, left, right};
+use crate::output::terminal::warn;
 use crate::output::text::money;
 use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::topology::Region;
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// The output of `farshore cluster budget --json`: one line.
 #[derive(Serialize, JsonSchema)]
@@ -118,13 +120,31 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     if upkeep != before {
         upkeep = operator.set_upkeep(upkeep).await?;
     }
-    let spent = client.status().await?.repair.spent_micros;
+    let status = client.status().await?;
+    let spent = status.repair.spent_micros;
+    let regions = BTreeSet::from_iter(status.nodes.iter().map(|known| &known.node.region));
+    for warning in unknown_regions(&upkeep, &regions) {
+        warn(global, &warning);
+    }
     if global.json {
         json::print(&budget_json(&upkeep, spent));
     } else if !global.quiet {
         print!("{}", budget_text(&upkeep, spent));
     }
     Ok(exit::OK)
+}
+
+/// A warning for each link that names a region without nodes. It is kept, for its nodes may join later.
+fn unknown_regions(upkeep: &Upkeep, regions: &BTreeSet<&Region>) -> Vec<String> {
+    let known = Vec::from_iter(regions.iter().map(|region| region.to_string())).join(", ");
+    let warning = |LinkBudget { from, to, .. }: &LinkBudget| {
+        let unknown = [from, to].into_iter().find(|region| !regions.contains(region))?;
+        Some(format!(
+            "no node is in {unknown}, so the budget from {from} to {to} limits nothing. The regions are \
+             {known}. To remove it: farshore cluster budget --link {from},{to},none"
+        ))
+    };
+    upkeep.links.iter().filter_map(warning).collect()
 }
 
 fn budget_json(settings: &Upkeep, spent_micros: u64) -> Output {
@@ -188,6 +208,15 @@ mod tests {
         for bad in ["", ".5", "1.2345678", "-1", "1e3", "x", "99999999999999999999"] {
             assert_eq!(parse_micros(bad), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_mistyped_region_is_named() {
+        let links =
+            ["aws/a,gcp/b,day=1G", "aws/a,gpc/b,day=1G"].map(|text| link_of(text).unwrap().2.unwrap());
+        let upkeep = Upkeep { links: links.to_vec(), ..Upkeep::default() };
+        let warnings = unknown_regions(&upkeep, &BTreeSet::from([&links[0].from, &links[0].to]));
+        assert!(matches!(&warnings[..], [only] if only.starts_with("no node is in gpc/b")), "{warnings:?}");
     }
 
     #[test]
