@@ -13,6 +13,8 @@ pub mod rclone;
 
 mod sftp;
 
+mod plain;
+
 pub mod address;
 
 mod sftp_address;

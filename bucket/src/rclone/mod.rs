@@ -10,16 +10,16 @@ mod errors;
 mod process;
 
 use crate::environment::Environment;
+use crate::plain::{self, meta, unsupported};
 use crate::shared::Shared;
 use api::Api;
 use async_trait::async_trait;
-use bytes::Bytes;
 use farshore_core::limits::BUCKET_SLOT_BYTES_MAX;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
-    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMode,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use process::STORE;
 use serde::Deserialize;
@@ -144,14 +144,6 @@ fn query(name: &Path, option: &str, value: bool) -> Value {
     json!({"fs": STORE, "remote": name.as_ref(), "opt": {option: value, "noModTime": true, "noMimeType": true}})
 }
 
-fn meta(location: Path, size: u64) -> ObjectMeta {
-    ObjectMeta { location, size, last_modified: Default::default(), e_tag: None, version: None }
-}
-
-fn unsupported<T>(what: &str) -> Result<T> {
-    Err(Error::NotSupported { source: format!("rclone has no {what}").into() })
-}
-
 #[async_trait]
 impl ObjectStore for Rclone {
     async fn put_opts(&self, name: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
@@ -171,21 +163,7 @@ impl ObjectStore for Rclone {
     }
 
     async fn get_opts(&self, name: &Path, options: GetOptions) -> Result<GetResult> {
-        let (start, (size, bytes)) = match options.range {
-            _ if options.head => (0, (self.size_of(name).await?, Bytes::new())),
-            None => (0, self.0.download(name.as_ref(), None).await?),
-            Some(GetRange::Bounded(range)) if !range.is_empty() => {
-                (range.start, self.0.download(name.as_ref(), Some(range)).await?)
-            }
-            Some(_) => return unsupported("open ranges"),
-        };
-        Ok(GetResult {
-            range: start..start + bytes.len() as u64,
-            payload: GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed()),
-            meta: meta(name.clone(), size),
-            attributes: Default::default(),
-            extensions: Default::default(),
-        })
+        plain::get(name, options, self.size_of(name), |range| self.0.download(name.as_ref(), range)).await
     }
 
     fn delete_stream(&self, names: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

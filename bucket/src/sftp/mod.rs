@@ -4,6 +4,7 @@ mod files;
 
 mod connection;
 
+use crate::plain::{self, meta, unsupported};
 use crate::sftp_address::SftpAddress;
 use crate::shared::Shared;
 use async_trait::async_trait;
@@ -16,8 +17,8 @@ use files::{PARTIAL, PIECE_BYTES, is_dir, length};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
-    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMode,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use openssh_sftp_client::metadata::MetaData;
 use std::collections::BTreeSet;
@@ -153,14 +154,6 @@ fn empty_listing() -> ListResult {
     ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() }
 }
 
-fn meta(location: Path, size: u64) -> ObjectMeta {
-    ObjectMeta { location, size, last_modified: Default::default(), e_tag: None, version: None }
-}
-
-fn unsupported<T>(what: &str) -> Result<T> {
-    Err(Error::NotSupported { source: format!("SFTP has no {what}").into() })
-}
-
 #[async_trait]
 impl ObjectStore for Sftp {
     async fn put_opts(&self, name: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
@@ -183,21 +176,7 @@ impl ObjectStore for Sftp {
     }
 
     async fn get_opts(&self, name: &Path, options: GetOptions) -> Result<GetResult> {
-        let (start, (size, bytes)) = match options.range {
-            _ if options.head => (0, (self.size_of(name).await?, Bytes::new())),
-            None => (0, self.read(name, None).await?),
-            Some(GetRange::Bounded(range)) if !range.is_empty() => {
-                (range.start, self.read(name, Some(range)).await?)
-            }
-            Some(_) => return unsupported("open ranges"),
-        };
-        Ok(GetResult {
-            range: start..start + bytes.len() as u64,
-            payload: GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed()),
-            meta: meta(name.clone(), size),
-            attributes: Default::default(),
-            extensions: Default::default(),
-        })
+        plain::get(name, options, self.size_of(name), |range| self.read(name, range)).await
     }
 
     fn delete_stream(&self, names: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
