@@ -112,4 +112,8 @@ impl ShardIo for Stragglers<'_> {
     async fn verify(&self, node: NodeId, shard: ShardRef) -> Result<(), ShardError> {
         self.io.verify(node, shard).await
     }
+
+    fn last_heard(&self, node: NodeId) -> Option<Instant> {
+        self.io.last_heard(node)
+    }
 }
