@@ -13,7 +13,8 @@ use farshore_core::host::real::client_host;
 
 /// Scans the job's paths as they are now. No hook runs.
 pub async fn of(job: &Job, global: &Global) -> Result<Preview, Exit> {
-    let Some(args) = job.backup().filter(|_| job.has_files()) else {
+    let backup = if job.has_files() { job.backup() } else { None };
+    let Some(args) = backup else {
         return Err(Exit::failure(format!(
             "job {} backs up no local files, so there is nothing to list",
             job.name

@@ -22,7 +22,7 @@ struct Verifier {
 /// `SSL_CERT_FILE`, and the system's roots count. `None` if no certificate is named.
 pub(super) fn config(pem: &[u8], uses_system: bool) -> Result<Option<ClientConfig>, Error> {
     let roots = Vec::from_iter(CertificateDer::pem_slice_iter(pem).flatten());
-    let file = std::env::var_os("SSL_CERT_FILE").filter(|_| uses_system);
+    let file = if uses_system { std::env::var_os("SSL_CERT_FILE") } else { None };
     let in_file = file.into_iter().flat_map(CertificateDer::pem_file_iter).flatten().flatten();
     let named = Vec::from_iter(roots.iter().cloned().chain(in_file));
     if named.is_empty() {

@@ -80,7 +80,8 @@ impl<'a> ExcludeCheck<'a> {
 
     /// Such a line matches only a name that has these very characters.
     fn has_foreign_syntax(&self, text: &Path) -> Option<String> {
-        let advice = foreign_syntax(text.as_os_str().as_encoded_bytes()).filter(|_| self.typed.is_some())?;
+        self.typed.as_ref()?;
+        let advice = foreign_syntax(text.as_os_str().as_encoded_bytes())?;
         let is_name = self.sources.iter().any(|(read, _)| self.exists(&read.join(text)));
         (!is_name).then(|| format!("is taken literally, and probably matches nothing: {advice}"))
     }

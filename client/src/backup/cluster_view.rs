@@ -147,9 +147,11 @@ impl ClusterView {
         for holder in scattered.shards.iter().filter_map(|shard| shard.node) {
             handicaps.remove(&holder);
         }
-        for node in self.failed(scattered).filter(|_| scattered.level > Level::Full) {
-            let handicap = if scattered.full.contains(&node) { Handicap::Full } else { Handicap::Late };
-            handicaps.insert(node, (handicap, Instant::now()));
+        if scattered.level > Level::Full {
+            for node in self.failed(scattered) {
+                let handicap = if scattered.full.contains(&node) { Handicap::Full } else { Handicap::Late };
+                handicaps.insert(node, (handicap, Instant::now()));
+            }
         }
     }
 

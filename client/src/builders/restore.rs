@@ -254,8 +254,10 @@ impl Restore {
 
     /// An exclude pattern that leads through the target must keep its files from deletion.
     fn add_target_paths(&self, Options { select, delete, .. }: &mut Options) {
-        let spellings = [self.dir.clone()].into_iter().chain(std::path::absolute(&self.dir));
-        for dir in spellings.filter(|_| *delete) {
+        if !*delete {
+            return;
+        }
+        for dir in [self.dir.clone()].into_iter().chain(std::path::absolute(&self.dir)) {
             read_from(&os::normalize(&os::stored_path(&dir)), &mut select.exclude);
         }
     }

@@ -95,8 +95,11 @@ fn check_free_extents(plan: &MountPlan) -> io::Result<()> {
 fn check_swap_files(plan: &MountPlan) -> io::Result<()> {
     let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
     for swap in btrfs::swap_files() {
+        if Method::of(plan, &swap) != Method::Btrfs {
+            continue;
+        }
         // Each subvolume has a device number of its own.
-        let Some(own) = device(&swap).filter(|_| Method::of(plan, &swap) == Method::Btrfs) else { continue };
+        let Some(own) = device(&swap) else { continue };
         let subvolume = swap.ancestors().take_while(|dir| device(dir) == Some(own)).last().unwrap_or(&swap);
         let on_btrfs = |region: &&Path| Method::of(plan, region) == Method::Btrfs;
         if plan.fate(subvolume, true) == Some(Fate::Saved)

@@ -186,7 +186,10 @@ impl<'a> Watch<'a> {
     fn overtaken_at(&self) -> Option<Instant> {
         let ended = self.siblings.lock().expect("lock poisoned");
         let are_most = 2 * ended.len() as u64 * self.bytes > self.hedge_bytes;
-        let longest = ended.iter().max().filter(|_| self.is_cheap && are_most)?;
+        if !self.is_cheap || !are_most {
+            return None;
+        }
+        let longest = ended.iter().max()?;
         Some(self.began + 2 * Duration::from_millis(HEDGE_MS) + *longest * SLOWER_THAN_SIBLINGS)
     }
 

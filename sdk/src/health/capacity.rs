@@ -71,7 +71,7 @@ impl Capacity {
         let most = largest.last().map_or(0, |(_, bytes)| *bytes);
         let is_smaller = |(_, bytes): &&(String, u64)| *bytes < most - most / EQUAL_PARTS;
         let limited_by = Vec::from_iter(left.iter().rev().filter(is_smaller).map(|(name, _)| name.clone()));
-        let add_at = limited_by.first().filter(|_| policy.names_domains()).cloned();
+        let add_at = if policy.names_domains() { limited_by.first().cloned() } else { None };
         Capacity {
             usable: after_losses(policy, sizes),
             free: after_losses(policy, spaces),
