@@ -183,6 +183,8 @@ mod spool;
 #[doc(hidden)]
 pub mod local;
 
+mod time_zone;
+
 #[doc(hidden)]
 pub mod error;
 
@@ -244,6 +246,7 @@ pub mod __private {
     };
     pub use crate::sources::Sources;
     pub use crate::system::{can_snapshot, describe_mounts, unread_mounts};
+    pub use crate::time_zone::time_zone;
     pub use crate::wording::shell_quoted;
 
     pub mod fleet {

@@ -5,6 +5,7 @@
 )]
 
 use crate::error::{Error, Result};
+use crate::time_zone::time_zone;
 use farshore_core::__private::os;
 use farshore_core::host::Host;
 use farshore_core::host::real::{self, LocalNet};
@@ -14,7 +15,7 @@ use farshore_core::units::Bytes;
 use farshore_proto::profile::{Profile, up_dir};
 use farshore_proto::proxy::ProxyNet;
 use jiff::Timestamp;
-use jiff::tz::{TimeZone, reset_system_time_zone_cache};
+use jiff::tz::reset_system_time_zone_cache;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -105,7 +106,7 @@ pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
     reset_system_time_zone_cache();
     // Instants outside jiff's range, the years -9999 to 9999, get the offset at its nearer end.
     let secs = unix_secs.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
-    let offset = TimeZone::system().to_offset(Timestamp::from_second(secs).ok()?);
+    let offset = time_zone().to_offset(Timestamp::from_second(secs).ok()?);
     Some(offset.seconds().into())
 }
 
@@ -129,5 +130,8 @@ mod tests {
         // SAFETY: no other thread of this process reads the environment.
         unsafe { std::env::set_var("TZ", "UTC+5") };
         assert_eq!(utc_offset_min(0), Some(-300));
+        // SAFETY: as above.
+        unsafe { std::env::set_var("TZ", "\"UTC-3\"") };
+        assert_eq!(utc_offset_min(0), Some(180));
     }
 }

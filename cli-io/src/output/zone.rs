@@ -106,7 +106,10 @@ fn offset_at(unix_secs: i64) -> i64 {
     let last = Timestamp::MAX.as_second();
     let in_range =
         if unix_secs > last { last - (last - unix_secs).rem_euclid(CYCLE_SECS) } else { unix_secs };
-    TimeZone::system().to_offset(Timestamp::from_second(in_range).unwrap_or(Timestamp::MIN)).seconds().into()
+    farshore_client::__private::time_zone()
+        .to_offset(Timestamp::from_second(in_range).unwrap_or(Timestamp::MIN))
+        .seconds()
+        .into()
 }
 
 /// Formats Unix milliseconds as `2026-11-20 15:59:59` in local time.
