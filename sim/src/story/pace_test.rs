@@ -70,17 +70,22 @@ async fn a_backup_goes_around_a_frozen_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stops_and_goes_is_named_slow() {
-    let site = slow_site(2, RATE).await;
-    for _ in 0..12 {
-        site.cluster.scope(LEARNER).unwrap().pause();
-        sleep(Timing::default().heartbeat + Duration::from_millis(700)).await;
-        site.cluster.scope(LEARNER).unwrap().resume();
-        sleep(Duration::from_millis(200)).await;
+async fn a_node_that_stops_and_goes_is_the_only_one_named_slow() {
+    for is_leader in [false, true] {
+        let site = slow_site(2, RATE).await;
+        let leader = site.cluster.machine_of(site.settle().await.leader.unwrap()).unwrap();
+        let at = if is_leader { leader } else { LEARNER };
+        for _ in 0..12 {
+            site.cluster.scope(at).unwrap().pause();
+            sleep(Timing::default().heartbeat + Duration::from_millis(700)).await;
+            site.cluster.scope(at).unwrap().resume();
+            sleep(Duration::from_millis(200)).await;
+        }
+        let report = load_report(site.agent.client()).await.unwrap();
+        let slow =
+            Vec::from_iter(report.members().filter(|node| report.is_slow(node)).map(|node| node.node.id));
+        assert_eq!(slow, [site.cluster.machines[at].id], "is the leader: {is_leader}");
     }
-    let report = load_report(site.agent.client()).await.unwrap();
-    let slow = Vec::from_iter(report.members().filter(|node| report.is_slow(node)).map(|node| node.node.id));
-    assert_eq!(slow, [site.cluster.machines[LEARNER].id]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -175,7 +175,7 @@ impl HeartbeatWorker {
         } else {
             leader.and_then(|leader| self.round_trips.quickest(leader))
         };
-        let rtt = rtt.map(|rtt| rtt.max(self.delays.median()));
+        let rtt = rtt.max(self.delays.usual_pause());
         let pace = Latency { rtt, disk: self.ctx.store.disk_latency() };
         Ok(Load { used: stats.used, free, shards: stats.shards, bad_found, pace })
     }
@@ -217,7 +217,10 @@ impl HeartbeatWorker {
         let incarnations = view.incarnations()?;
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
-        self.peer_health.set_reported_slow(self.health.slow(&known.nodes));
+        // The leader's pauses are part of every round trip.
+        let is_pausing = self.delays.usual_pause().is_some();
+        let slow = if is_pausing { [self.ctx.own.id].into() } else { self.health.slow(&known.nodes) };
+        self.peer_health.set_reported_slow(slow);
         self.health.resume_grace(&known.nodes, &view.grace_used_ms()?);
         self.health.extend_grace(&known.nodes, now);
         for command in self.health.decide(&known, now) {

@@ -62,6 +62,9 @@ impl RoundTrips {
     }
 }
 
+/// A shorter delay of a timer is common on a busy machine.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
 /// How late the most recent heartbeats began.
 #[derive(Default)]
 pub(crate) struct TimerDelays(VecDeque<Duration>);
@@ -74,11 +77,11 @@ impl TimerDelays {
         self.0.push_back(delay);
     }
 
-    /// The median. Missing samples count as zero.
-    pub fn median(&self) -> Duration {
+    /// The median, unless a busy machine explains it. Missing samples count as zero.
+    pub fn usual_pause(&self) -> Option<Duration> {
         let mut longest_first = Vec::from_iter(self.0.iter().copied());
         longest_first.sort_unstable_by(|a, b| b.cmp(a));
-        longest_first.get(RTTS_KEPT / 2).copied().unwrap_or_default()
+        longest_first.get(RTTS_KEPT / 2).copied().filter(|median| *median >= PAUSE_MIN)
     }
 }
 
