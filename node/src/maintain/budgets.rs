@@ -39,7 +39,7 @@ pub enum BudgetExceeded {
     #[error("the link from {0} to {1} has used up its budget for the day")]
     Day(Region, Region),
     /// The daily spending limit is reached.
-    #[error("the budget for the day is spent")]
+    #[error("too little is left of the spending limit for the day")]
     Spent,
 }
 

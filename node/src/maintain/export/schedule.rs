@@ -129,23 +129,25 @@ impl Exports {
     /// Waits until an export, recorded or interim, covers the log entry `index`, unless exports are
     /// disabled. Cancel-safe.
     pub(crate) async fn wait_for_index(&self, ctx: &NodeContext, index: u64) -> Result<(), WorkFailed> {
-        if ctx.timing.export_every.is_zero() {
-            return Ok(());
-        }
-        while ctx
-            .view()?
-            .exports()?
-            .last()
-            .is_none_or(|export| export.to.max(self.state().interim_to) < index)
-        {
-            {
-                let mut state = self.state();
-                state.up_to = state.up_to.max(index);
-            }
-            self.wake.notify_one();
+        while self.request(ctx, index)? < Some(index) {
             tokio::time::sleep(WAIT_POLL).await;
         }
         Ok(())
+    }
+
+    /// Asks for an export that covers the log entry `index`. Returns the last entry that needs no further one.
+    pub(crate) fn request(&self, ctx: &NodeContext, index: u64) -> Result<Option<u64>, WorkFailed> {
+        if ctx.timing.export_every.is_zero() {
+            return Ok(Some(index));
+        }
+        let recorded = ctx.view()?.exports()?.last().map(|export| export.to);
+        let mut state = self.state();
+        let covered = recorded.map(|to| to.max(state.interim_to));
+        if covered < Some(index) {
+            state.up_to = state.up_to.max(index);
+            self.wake.notify_one();
+        }
+        Ok(covered)
     }
 
     /// Exports the changes so far, if there are any, and waits for that. Cancel-safe.

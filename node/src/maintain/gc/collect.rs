@@ -112,6 +112,12 @@ impl Collector {
         let until = Instant::now() + work_time(looking).max(Duration::from_millis(COLLECT_CALL_MS));
         // Live chunks were copied out of these packs before the packs were condemned.
         let may_drop = match plan.drop.iter().filter_map(|pack| pack.condemned).max() {
+            // A wait would idle the nodes whose compactions end meanwhile, and each condemns a newer pack.
+            Some(condemned) if was_copying => {
+                let exported = self.exports.request(ctx, condemned)?;
+                plan.drop.retain(|pack| pack.condemned <= exported);
+                true
+            }
             Some(condemned) => self.export_before_drop(condemned, &mut pending.waiting).await,
             None => true,
         };

@@ -192,6 +192,7 @@ impl Compactor<'_> {
                 Err(_) => order.sources.truncate(order.sources.len() / 2),
             }
         };
+        attempts.held().take();
         attempts.charge(task, pack_len(&order.sources), self.ctx.host.clock.now_ms())?;
         Ok(Some(Job {
             ctx: self.ctx.clone(),

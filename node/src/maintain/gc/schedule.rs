@@ -131,6 +131,22 @@ impl GcWorker {
         Ok(sum.unwrap_or_default())
     }
 
+    /// Waits for the running compactions, and returns whether all have ended. A request ends the wait: it has
+    /// work for the nodes that are done.
+    async fn finish_compactions(&mut self) -> bool {
+        let requests = &self.collector.requests;
+        let requested = async {
+            while !requests.has_waiting() {
+                requests.arrived().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.pending.compactions.finish() => true,
+            () = requested => false,
+        }
+    }
+
     /// Marks the condemned copies of retired nodes as swept, because those nodes no longer sweep.
     /// There may be very many, so the time is bounded.
     async fn forget_retired(&self, view: &View) -> Result<(), WorkFailed> {
@@ -192,7 +208,9 @@ impl Worker for GcWorker {
         }
         let Some(repo) = view.repos(self.after, 1)?.rows.pop() else {
             drop(view);
-            self.pending.compactions.finish().await;
+            if !self.finish_compactions().await {
+                return Ok(Pace::Busy);
+            }
             self.after = None;
             let pause = self.pass.pause(self.began.elapsed(), ctx.timing.collect_every);
             self.next_pass_at = Instant::now() + pause;
