@@ -35,7 +35,7 @@ impl Site {
     }
 
     /// Each region gets a node of each capacity.
-    pub(crate) async fn with_capacities(capacities: &[u64], timing: Timing) -> Self {
+    pub async fn with_capacities(capacities: &[u64], timing: Timing) -> Self {
         let world = World::new(1, None);
         let mut rng = Rng::new(1, 1);
         let files = tree::grow(&mut rng, 0, now_secs(&world));

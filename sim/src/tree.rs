@@ -31,7 +31,7 @@ const FILE_BYTES_USUAL: u64 = 20_000;
 const FILE_BYTES_LARGE: u64 = 3_000_000;
 
 /// Fills a file below `src` with random bytes.
-pub(crate) fn write_random(tree: &mut Tree, name: &str, len: usize, rng: &mut Rng, secs: i64) {
+pub fn write_random(tree: &mut Tree, name: &str, len: usize, rng: &mut Rng, secs: i64) {
     let mut bytes = vec![0; len];
     let mut stat = tree[&b"src"[..]].stat.clone();
     rng.fill(&mut bytes);

@@ -150,8 +150,7 @@ impl Hub {
         event!(self.world, from, "net carries {bytes_per_ms:?} bytes/ms to p{to}");
     }
     /// Limits what a process sends over all of its links, and what it receives, in bytes per millisecond.
-    #[cfg(test)]
-    pub(crate) fn set_interface_speed(&self, of: Label, bytes_per_ms: u64) {
+    pub fn set_interface_speed(&self, of: Label, bytes_per_ms: u64) {
         self.lock().links.interfaces.entry(of).or_default().bytes_per_ms = Some(bytes_per_ms);
     }
     /// Holds back everything sent in one direction until `duration` has passed.

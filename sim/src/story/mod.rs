@@ -11,8 +11,6 @@ mod refusals;
 #[cfg(test)]
 mod away_test;
 #[cfg(test)]
-mod compaction_test;
-#[cfg(test)]
 mod exports_test;
 #[cfg(test)]
 mod growth_test;

@@ -31,6 +31,9 @@ mod shim;
 #[cfg(test)]
 mod released_test;
 
+#[cfg(test)]
+mod compaction_test;
+
 use args::{ReplayArgs, RunArgs};
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;

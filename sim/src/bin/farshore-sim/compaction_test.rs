@@ -1,9 +1,10 @@
-//! Compaction grows with the cluster, and shares the budgets of repair.
+//! Compaction grows with the cluster, and shares the budgets of repair. These stories are here because
+//! only this program can seed all randomness.
 
-use super::*;
-use crate::cluster::packs_of;
-use crate::site::Site;
+use crate::shim;
+use crate::single::in_new_thread;
 use farshore_client::__private::forget_and_purge;
+use farshore_client::KdfParams;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -11,7 +12,14 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_node::config::Timing;
 use farshore_sdk::health::report::load_report;
-use tokio::time::Instant;
+use farshore_sim::agent::{Agent, PASSPHRASE, Promise};
+use farshore_sim::cluster::{Cluster, packs_of};
+use farshore_sim::entropy::Rng;
+use farshore_sim::site::Site;
+use farshore_sim::tree::{self, Tree};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// A cluster in which half of the files of each repository are about to become garbage.
 struct Aged {
@@ -125,16 +133,24 @@ async fn many_repositories_are_compacted_without_burdening_the_leader() {
     assert!(share <= 2.0, "{share}");
 }
 
-/// A benchmark. Only the simulator's own program seeds all randomness, so the times vary from run to run.
-#[tokio::test(start_paused = true)]
+#[test]
 #[ignore = "takes minutes"]
-async fn ci_long_compaction_on_6_and_on_24_nodes() {
-    let mut results = Vec::new();
-    for nodes_per_region in [2, 8] {
-        results.push(Aged::new(nodes_per_region, 1, 1_360, 1_500_000).await.compact(12_500, true).await);
-    }
+fn ci_long_compaction_on_6_and_on_24_nodes() {
+    let seed = std::env::var("FARSHORE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let results = [2, 8].map(|nodes_per_region| {
+        let run = move || {
+            shim::activate(seed);
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            let story =
+                async { Aged::new(nodes_per_region, 1, 1_360, 1_500_000).await.compact(12_500, true).await };
+            runtime.unwrap().block_on(Box::pin(story))
+        };
+        in_new_thread(run)
+    });
     println!("seconds and the leader's share, on 6 and on 24 nodes: {results:?}");
-    println!("ratio of the times: {:.3}; the target is 0.35", results[1].0 / results[0].0);
+    // The ideal is a quarter. These are only four packs for each worker, so the last ones leave most nodes idle.
+    assert!(results[1].0 <= 0.4 * results[0].0, "{results:?}");
     assert!(results.iter().all(|(_, share)| *share <= 2.0), "{results:?}");
 }
 
@@ -150,6 +166,8 @@ async fn compaction_waits_for_a_budget_and_is_counted() {
     let before: u64 = aged.traffic().iter().sum();
     aged.site.limit_links(Some(100_000_000)).await;
     aged.until_compacted().await;
+    let report = load_report(aged.agent.client()).await.unwrap();
+    assert_eq!(report.cluster_facts().unwrap().held_compaction, None);
     let sent = (aged.traffic().iter().sum::<u64>() - before) / 2;
     let counted: u64 = aged.site.settle().await.repair.links.iter().map(|(.., bytes)| bytes).sum();
     assert!(counted > 3_000_000 && (counted..counted + counted / 10).contains(&sent), "{counted} of {sent}");
