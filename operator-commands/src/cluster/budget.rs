@@ -103,7 +103,17 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     let operator = client.operator()?;
     let before = operator.upkeep().await?;
     let mut upkeep = before.clone();
-    for (from, to, link) in links {
+    for ((from, to, link), text) in links.into_iter().zip(&args.link) {
+        if let Some(old) = before.link(&from, &to)
+            && link.is_some()
+        {
+            for setting in dropped_settings(old, text) {
+                warn(
+                    global,
+                    &format!("the link from {from} to {to} loses its {setting}=, which was not given again"),
+                );
+            }
+        }
         upkeep.links.retain(|known| (&known.from, &known.to) != (&from, &to));
         upkeep.links.extend(link);
     }
@@ -132,6 +142,14 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
         print!("{}", budget_text(&upkeep, spent));
     }
     Ok(exit::OK)
+}
+
+/// The settings of `old` that the `--link` which replaces it does not mention.
+fn dropped_settings(old: &LinkBudget, text: &str) -> Vec<&'static str> {
+    let settings =
+        [("rate", old.bytes_s.is_some()), ("day", old.bytes_day.is_some()), ("price", old.micros_gib > 0)];
+    let is_dropped = |(name, is_set): &(&str, bool)| *is_set && !text.contains(&format!(",{name}="));
+    settings.into_iter().filter(is_dropped).map(|(name, _)| name).collect()
 }
 
 /// A warning for each link that names a region without nodes. It is kept, for its nodes may join later.
@@ -208,6 +226,12 @@ mod tests {
         for bad in ["", ".5", "1.2345678", "-1", "1e3", "x", "99999999999999999999"] {
             assert_eq!(parse_micros(bad), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_price_that_a_new_limit_drops_is_named() {
+        let old = link_of("aws/a,gcp/b,day=1K,price=20").unwrap().2.unwrap();
+        assert_eq!(dropped_settings(&old, "aws/a,gcp/b,day=1G"), ["price"]);
     }
 
     #[test]

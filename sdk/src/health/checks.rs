@@ -37,7 +37,8 @@ pub const NODE_DOWN_ADVICE: &str = "start the node before its grace period ends,
 /// The next step for a draining node that is unreachable.
 pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its shards";
 
-const SLOW_ADVICE: &str = "check its disk and network connection; drain it if it stays slow";
+/// What to do about a slow node.
+pub const SLOW_ADVICE: &str = "check its disk and network connection; drain it if it stays slow";
 
 /// A node that takes uploads faster is not reported, however fast the others are.
 const UPLOAD_SLOW_BYTES_S: u64 = 1 << 20;

@@ -8,7 +8,7 @@ use farshore_core::limits::FLAP_WINDOW_MS;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, rfc3339};
 use farshore_proto::wire::{Node, NodeExplained, NodeStatus};
-use farshore_sdk::health::checks::{DRAINING_DOWN_ADVICE, NODE_DOWN_ADVICE, STORE_DOWN_ADVICE};
+use farshore_sdk::health::checks::{DRAINING_DOWN_ADVICE, NODE_DOWN_ADVICE, SLOW_ADVICE, STORE_DOWN_ADVICE};
 use farshore_sdk::health::status::{break_before_command, describe_latency, is_away, latency_ms};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -311,6 +311,7 @@ impl Explanation {
             Some(NodeState::Draining) => {
                 format!("wait for the drain; to keep the node: farshore cluster drain {name} --cancel")
             }
+            _ if self.status.slow => SLOW_ADVICE.into(),
             _ => "no action needed".into(),
         }
     }
