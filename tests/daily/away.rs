@@ -138,6 +138,9 @@ fn an_expected_absence_raises_no_alarm_until_its_time_is_over() {
     assert!(said.starts_with("Your data is readable, and c/x is away as expected."), "{said}");
     assert!(said.contains("last seen") && !said.contains("does not work"), "{said}");
     home.ok(&["maintain"]);
+    home.ok(&["schedule", "source"]);
+    let run = home.json(&["schedule", "run"]);
+    assert!(run["result"] == "good" && run["cause"].is_null(), "{run}");
 
     unplug(&home, "b");
     assert_eq!(home.json(&["status"])["severity"], "error");
@@ -224,4 +227,15 @@ fn setup_says_that_a_disk_beside_two_other_stores_does_not_restore_alone() {
     let home = Home::empty();
     assert!(!String::from_utf8_lossy(&home.run(&disks).stderr).contains("alone"));
     failed(home.run(&["setup", "c/x=./c"]), 0, "none of the disks a/x, b/x restores everything alone");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_disk_in_the_place_of_a_store_is_not_taken_silently() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    unplug(&home, "c");
+    fs::create_dir(home.path("c")).unwrap();
+    failed(home.run(&["setup", STORES[2]]), 0, "add --remove c/x");
+    home.ok(&["setup", "--remove", "c/x", STORES[2]]);
 }

@@ -3,6 +3,7 @@
 use super::job_actions::buttons;
 use super::jobs::{link, notes, run_button, tone};
 use crate::console::Console;
+use crate::exit;
 use crate::failure::{Failure, Result};
 use crate::jobs::agent::state::{Kind, Run, RunResult};
 use crate::jobs::edit::{ACCEPT, EXCLUDE};
@@ -81,12 +82,15 @@ fn state(run: &Run) -> Markup {
     let noun = if run.kind == Kind::Drill { "drill" } else { "backup" };
     let total = Some(run.bytes_total).filter(|total| *total > 0);
     let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms)) };
-    let bar = html! { progress max=[total] value=[total.map(|total| run.bytes.min(total))] aria-label="Progress" {} };
+    let bar = html! { progress max=[total] value=[total.map(|total| run.bytes_stored.min(total))] aria-label="Progress" {} };
     match (run.exit_code, run.cause.as_deref().map(sentence)) {
         (None, _) => spinner(
             &format!("The {noun} is running."),
             html! { @if run.kind == Kind::Backup { (describe_progress(run)) } @else { (amount) } (bar) },
         ),
+        (Some(exit::INTERRUPTED), Some(cause)) => {
+            banner(Severity::Warn, &format!("Run {} was stopped.", run.number), html! { (cause) })
+        }
         (_, Some(cause)) if run.has_failed() => {
             banner(Severity::Error, &format!("Run {} failed.", run.number), html! { (cause) })
         }
@@ -98,12 +102,13 @@ fn state(run: &Run) -> Markup {
     }
 }
 
-/// The total grows until the scan has ended, so the time left is an estimate.
+/// It follows the upload, which lags the reading on a slow link. The total grows until the scan has ended,
+/// so the time left is an estimate.
 fn describe_progress(run: &Run) -> String {
-    let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes));
+    let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes_stored));
     let total = if run.bytes_total > 0 { format!(" of {}", size(run.bytes_total)) } else { String::new() };
-    let per_second = (u128::from(run.bytes) * 1_000 / u128::from(run.duration_ms.max(1))) as u64;
-    let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes)) {
+    let per_second = (u128::from(run.bytes_stored) * 1_000 / u128::from(run.duration_ms.max(1))) as u64;
+    let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes_stored)) {
         (0, _) => String::new(),
         (_, 0) => format!(" at {}/s", size(per_second)),
         (_, left) => {
@@ -179,7 +184,14 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
 
 #[test]
 fn a_running_backup_shows_its_total_its_speed_and_the_time_left() {
-    let run = Run { files: 3, bytes: 10 << 20, bytes_total: 30 << 20, duration_ms: 5_000, ..Run::default() };
+    let run = Run {
+        files: 3,
+        bytes: 30 << 20,
+        bytes_stored: 10 << 20,
+        bytes_total: 30 << 20,
+        duration_ms: 5_000,
+        ..Run::default()
+    };
     assert_eq!(describe_progress(&run), "3 files, 10.0 MiB of 30.0 MiB in 5 s at 2.0 MiB/s, about 10 s left");
     assert_eq!(describe_progress(&Run::default()), format!("0 files, 0 B in {}", period(0)));
 }

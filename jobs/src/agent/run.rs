@@ -13,6 +13,7 @@ use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
 use crate::exit::{self, Exit};
 use crate::input::holds;
+use crate::input::profile::connect;
 use crate::install::identity::Identity;
 use farshore_core::catalogue::JobReport;
 use farshore_core::id::SnapshotId;
@@ -26,6 +27,9 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
+
+/// How long a run waits to learn why its snapshot lacks redundancy.
+const STATUS_WAIT: Duration = Duration::from_secs(10);
 
 const WAIT_NOTED_EVERY: Duration = Duration::from_secs(45);
 const COLLAPSED: &str = "its source has shrunk to less than half";
@@ -208,7 +212,8 @@ impl Backup<'_> {
                 run.turn.progress(false);
                 run.log.update(|run| {
                     (run.files, run.bytes, run.bytes_total) =
-                        (now.files_done, now.bytes_done, now.total_bytes)
+                        (now.files_done, now.bytes_done, now.total_bytes);
+                    run.bytes_stored = (now.total_bytes as f64 * now.percent_stored) as u64;
                 });
             }
             _ => {}
@@ -224,6 +229,7 @@ impl Backup<'_> {
             return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
         self.record(id, &summary);
+        self.record_redundancy(&summary).await;
         self.snapshot = Some(Snapshot { id, summary: summary.clone() });
         let checked = self.unless_stopped(sources::check(job, &summary, &runner.agent.store)).await?;
         checked
@@ -238,13 +244,11 @@ impl Backup<'_> {
         self.run.log.update(|run| {
             (run.snapshot_id, run.files) = (Some(id.to_string()), summary.total_files_processed);
             (run.bytes, run.bytes_total) = (summary.total_bytes_processed, summary.total_bytes_processed);
+            run.bytes_stored = run.bytes;
             run.bytes_added = summary.data_added_packed;
         });
         if summary.collapsed {
             self.run.log.add_cause(COLLAPSED);
-        }
-        if summary.durability.packs_under_target > 0 {
-            self.run.log.add_cause("the snapshot has less redundancy than it should, until it is repaired");
         }
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
             results.snapshot_ms = summary.snapshot_time_ms.or(results.snapshot_ms);
@@ -255,6 +259,22 @@ impl Backup<'_> {
                 results.encrypted = Some((self.runner.agent.clock.now_ms(), id.short()));
             }
         });
+    }
+
+    /// The absence of a store is no warning while its `away` option allows it.
+    async fn record_redundancy(&self, summary: &BackupSummary) {
+        if summary.durability.packs_under_target == 0 {
+            return;
+        }
+        let global = &self.runner.global;
+        let ask = async { local_cluster::report(&connect(global).await.ok()?, global.profile()).await.ok() };
+        let is_expected = !local_cluster::expected_absent(global.profile()).is_empty()
+            && matches!(tokio::time::timeout(STATUS_WAIT, Box::pin(ask)).await, Ok(Some(report)) if report.only_awaits_stores());
+        if is_expected {
+            self.run.log.note("a store is away as expected, and gets its share when it is back");
+        } else {
+            self.run.log.add_cause("the snapshot has less redundancy than it should, until it is repaired");
+        }
     }
 
     fn record_gaps(&self, summary: &BackupSummary) {
@@ -428,6 +448,7 @@ struct Progress {
     bytes_done: u64,
     total_bytes: u64,
     bytes_sent: u64,
+    percent_stored: f64,
 }
 
 #[tokio::test(start_paused = true)]

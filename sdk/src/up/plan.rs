@@ -31,6 +31,9 @@ pub async fn apply(
         if member.store.is_reached_like(&old.store) {
             warn_of_default_retention(member).await;
         }
+        if member.store == old.store {
+            warn_of_absence(member);
+        }
     }
     refuse_used(dir, &added, is_new, state.machine.as_deref()).await?;
     let is_only = is_new && added.len() == 1;
@@ -48,6 +51,17 @@ pub async fn apply(
     }
     let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
     Ok(has_new_lock || !added.is_empty())
+}
+
+/// An empty directory may be a new disk or a mount point, so giving it again never replaces the store.
+fn warn_of_absence(Member { label, store, leaving, .. }: &Member) {
+    if let Some(why) = store.absence()
+        && !leaving
+    {
+        warn(&format!(
+            "store {label} was not found ({why}). To replace it by a new disk at {store}, add --remove {label}"
+        ));
+    }
 }
 
 /// The setting may have been turned on since the store was added.

@@ -63,6 +63,8 @@ pub struct Run {
     pub files: u64,
     /// Bytes processed.
     pub bytes: u64,
+    /// How many of those are in the stores, by an estimate while it runs.
+    pub bytes_stored: u64,
     /// Bytes in the files found so far.
     pub bytes_total: u64,
     /// Bytes added to the repository, after compression and before parity.
