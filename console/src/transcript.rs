@@ -1,7 +1,7 @@
 //! Reads what a command prints for the console, and lays it out as paragraphs and tables.
 
 use crate::output::terminal::{CELL_MARK, HEADING_MARK};
-use crate::widgets::{sentence, visible};
+use crate::widgets::{prose, sentence, visible};
 use maud::{Markup, html};
 
 /// Starts a further line of a warning.
@@ -67,10 +67,10 @@ pub fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
 fn element(line: &Line) -> Markup {
     html! {
         @match line {
-            Line::Warning(text) => p.notice.warn { (sentence(text)) },
-            Line::Text(text) => p { (text) },
+            Line::Warning(text) => p.notice.warn { (prose(&sentence(text))) },
+            Line::Text(text) => p { (prose(text)) },
             Line::Detail(text) => p.detail { code { (text.trim_start()) } },
-            Line::Header(cells) => tr { @for cell in cells { th { (sentence(&cell.to_lowercase())) } } },
+            Line::Header(cells) => tr { @for cell in cells { th { (sentence(&cell.trim_start().to_lowercase())) } } },
             Line::Row(cells) => tr { @for cell in cells { td { (cell.trim_start()) } } },
         }
     }

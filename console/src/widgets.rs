@@ -114,6 +114,17 @@ pub fn sentence(text: &str) -> String {
     visible(first.chain(rest).collect::<String>())
 }
 
+/// Text in which commands stand between backticks.
+pub fn prose(text: &str) -> Markup {
+    html! {
+        @for (at, piece) in text.split('`').enumerate() {
+            @if !text.matches('`').count().is_multiple_of(2) { @if at > 0 { "`" } (piece) }
+            @else if at.is_multiple_of(2) { (piece) }
+            @else { code { (piece) } }
+        }
+    }
+}
+
 /// A part of a whole, as a horizontal bar. It is an image, because inline styles are forbidden.
 pub fn bar(part: u64, whole: u64) -> Markup {
     let percent = (100.0 * part as f64 / whole.max(1) as f64).clamp(if part > 0 { 1.0 } else { 0.0 }, 100.0);

@@ -7,7 +7,7 @@ use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::query::{Link, Query};
-use crate::widgets::{name, sentence};
+use crate::widgets::{name, prose, sentence};
 use maud::{Markup, html};
 
 const REFRESH_MS: u32 = 2_000;
@@ -30,8 +30,8 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
 pub(super) fn notes(console: &Console) -> Markup {
     let notes = console.job_notes.borrow();
     html! {
-        @for text in &notes.warnings { p.notice.warn { (sentence(text)) } }
-        @for text in &notes.info { p.notice.accent { bdi { (text) } } }
+        @for text in &notes.warnings { p.notice.warn { (prose(&sentence(text))) } }
+        @for text in &notes.info { p.notice.accent { bdi { (prose(text)) } } }
     }
 }
 

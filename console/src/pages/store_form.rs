@@ -8,7 +8,7 @@ use crate::install::guide;
 use crate::install::guide::providers::{self, Provider, STORES};
 use crate::layout::{Page, SETUP};
 use crate::query::{Link, Query};
-use crate::widgets::{alert, field, link_button, secret_field};
+use crate::widgets::{alert, field, link_button, prose, secret_field};
 use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
 use maud::{Markup, html};
@@ -153,7 +153,7 @@ fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) ->
         .filter(|(_, asked)| purpose != Purpose::NewKey || asked.variable.is_some());
     html! {
         @if purpose != Purpose::NewKey { h2 { (provider.name) } }
-        @if purpose.is_new() { p.dim { (provider.advice) } }
+        @if purpose.is_new() { p.dim { (prose(provider.advice)) } }
         (alert(error))
         @for (at, asked) in asked {
             @let name = format!("answer{at}");

@@ -59,13 +59,14 @@ fn choice(query: &Query, kind: &str, noun: &str, value: &str, label: &str) -> Ma
 
 fn store_tile(store: &StoreStatus) -> Markup {
     let tone = match store.state() {
-        _ if store.is_down() && !store.is_away() => "error",
+        _ if store.is_away() => "",
+        _ if store.is_down() => "error",
         "ok" => "ok",
         _ => "warn",
     };
     html! {
         div class={ "node " (tone) } {
-            div.row { strong { (name(&store.info.address)) } span.state { (store.state()) } }
+            div.row { strong { (name(&store.info.address)) } span.state { (if store.is_away() { "away" } else { store.state() }) } }
             small.dim {
                 (store.used().map_or("usage unknown".into(), size))
                 @for line in store.details() { br; (line) }
