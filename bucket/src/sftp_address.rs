@@ -64,6 +64,9 @@ impl fmt::Display for SftpAddress {
 }
 
 fn split_short_form(text: &str) -> Result<(&str, &str), String> {
+    if !text.contains(':') {
+        return Err(format!("it names a server but no directory on it; {FORMS}"));
+    }
     let parts = text.split_once(':').filter(|(_, path)| !is_ambiguous(path));
     parts.ok_or_else(|| format!("this form takes a path, and neither a port nor a password; {FORMS}"))
 }

@@ -22,6 +22,8 @@ enum Form {
     Any,
     Part,
     Path,
+    /// A part, which may end in a port.
+    Server,
 }
 
 impl Field {
@@ -36,8 +38,17 @@ impl Field {
             Form::Any => Ok(typed),
             Form::Part => answers::part(&typed, self.question),
             Form::Path => answers::path(&typed),
+            Form::Server => match split_port(&typed) {
+                Some((server, port)) => Ok(format!("{}:{port}", answers::part(server, self.question)?)),
+                None => answers::part(&typed, self.question),
+            },
         }
     }
+}
+
+fn split_port(server: &str) -> Option<(&str, u16)> {
+    let (host, port) = server.rsplit_once(':')?;
+    Some((host, port.parse().ok()?))
 }
 
 #[non_exhaustive]
@@ -63,6 +74,7 @@ const FOLDER: Field = Field { form: Form::Any, ..part("Folder in it", "farshore"
 const KEY_ID: Field = key("Access key ID", "AWS_ACCESS_KEY_ID", false);
 const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY", true);
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
+const SFTP_WITH_PORT: &str = "sftp://{0}/{1}";
 const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
 pub const STORES: [Provider; 13] = [
@@ -173,7 +185,10 @@ pub const STORES: [Provider; 13] = [
         advice: "ssh must log in there without a question: copy a key with `ssh-copy-id` first.",
         address: "sftp:{0}:{1}",
         fields: &[
-            part("Server, as USER@HOST or an alias of ssh", ""),
+            Field {
+                form: Form::Server,
+                ..part("Server, as USER@HOST, USER@HOST:PORT or an alias of ssh", "")
+            },
             Field { form: Form::Any, ..part("Folder there", "farshore") },
         ],
     },
@@ -221,7 +236,12 @@ impl Provider {
             .iter()
             .zip(answers)
             .filter_map(|(field, answer)| Some((field.variable?.into(), answer.clone())));
-        (parts.fold(self.address.into(), fill), keys.collect())
+        let has_port = |(field, answer): (&Field, &String)| {
+            matches!(field.form, Form::Server) && split_port(answer).is_some()
+        };
+        let address =
+            if self.fields.iter().zip(answers).any(has_port) { SFTP_WITH_PORT } else { self.address };
+        (parts.fold(address.into(), fill), keys.collect())
     }
 }
 
@@ -230,6 +250,13 @@ mod tests {
     use super::*;
     use farshore_sdk::store;
     use farshore_sdk::up::label;
+
+    #[test]
+    fn a_server_may_have_a_port() {
+        let sftp = STORES.iter().find(|provider| provider.address.starts_with("sftp:")).unwrap();
+        let address = |server: &str| sftp.store(&[sftp.fields[0].read(server).unwrap(), "/srv/x".into()]).0;
+        assert_eq!(["a@nas", "a@nas:2222"].map(address), ["sftp:a@nas:/srv/x", "sftp://a@nas:2222//srv/x"]);
+    }
 
     #[test]
     fn every_provider_makes_a_store_and_the_named_clouds_need_no_label() {
