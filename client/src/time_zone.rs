@@ -1,5 +1,4 @@
 //! Finds the local time zone.
-#![expect(clippy::disallowed_methods, reason = "the zone is named in the user's environment")]
 
 use jiff::tz::TimeZone;
 

@@ -16,7 +16,11 @@ fn a_preview_has_the_figures_of_the_backup_and_saves_nothing() {
     let job = ["schedule", "source", "-e", "old", "-e", "*.iso", "--exclude-larger-than", "1K"];
     let preview = home.json(&[&job[..], &["--dry-run"]].concat());
     let part = |name: &str, bytes: u64, rule: Option<&str>| json!({"path": home.path(&format!("source/{name}")), "bytes": bytes, "rule": rule});
-    assert_eq!(preview["folders"], json!([part("photos", 900, None), part("photos/2026", 700, None)]));
+    let source = json!({"path": home.path("source"), "bytes": 905, "rule": null});
+    assert_eq!(
+        preview["folders"],
+        json!([source, part("photos", 900, None), part("photos/2026", 700, None)])
+    );
     let excluded = [
         ("f", 5_000, "--exclude-larger-than"),
         ("old", 100, "the pattern old"),
@@ -29,6 +33,9 @@ fn a_preview_has_the_figures_of_the_backup_and_saves_nothing() {
     assert_eq!(home.json(&["schedule", "--dry-run"]), preview);
     let run = home.json(&["schedule", "run"]);
     assert_eq!([&run["files"], &run["bytes"]], [&preview["files"], &preview["bytes"]]);
+
+    let file = format!("latest:{}", home.path("source/photos/b").display());
+    failed(home.run(&["restore", &file, "--target", "copy.txt"]), 0, "inside the directory copy.txt");
 }
 
 #[test]

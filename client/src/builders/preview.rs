@@ -92,16 +92,18 @@ async fn walk_saved(mut pages: Pages, paths: &[Vec<u8>]) -> (Preview, Omissions)
     let mut preview = Preview::default();
     let mut omissions = Omissions::new();
     let mut folders = BTreeMap::<Vec<u8>, Portion>::new();
+    let mut has_own_files = false;
     while let Some(page) = pages.next().await {
         for found in page.found {
             match found {
                 Found::Entry { path, stat, .. } if stat.kind == FileKind::Dir => {
-                    if ancestors(&path).skip(1).take(FOLDER_DEPTH_MAX).any(|dir| sources.contains(dir)) {
+                    if ancestors(&path).take(1 + FOLDER_DEPTH_MAX).any(|dir| sources.contains(dir)) {
                         folders.insert(path.clone(), Portion { path, ..Portion::default() });
                     }
                 }
                 Found::Entry { path, stat, .. } => {
                     preview.saved.add(&stat.kind);
+                    has_own_files |= ancestors(&path).take(2).any(|dir| sources.contains(dir));
                     add_to_holders(&mut folders, &path, &stat.kind);
                 }
                 Found::Unreadable(path, error) => preview.add_unreadable(path, error.to_string()),
@@ -111,6 +113,12 @@ async fn walk_saved(mut pages: Pages, paths: &[Vec<u8>]) -> (Preview, Omissions)
                 Found::Notice(_) => {}
             }
         }
+    }
+    // The folders in it already account for all of such a source.
+    if let [only] = paths
+        && !has_own_files
+    {
+        folders.remove(only);
     }
     preview.folders = folders.into_values().filter(|folder| folder.files > 0).collect();
     preview.folders.sort_by_key(|folder| Reverse(folder.bytes));

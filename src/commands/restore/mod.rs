@@ -242,6 +242,14 @@ async fn restore(
         print!("{}", outcome.text(profile::is_plain(global)));
     }
     restore.warnings().iter().for_each(|text| warn(global, text));
+    let is_one_file = summary.files == 1 && summary.dirs == 0 && !request.had_entries && !dry_run;
+    if is_one_file && options.root.is_some() && target.extension().is_some() && target.is_dir() {
+        let inside = target.display();
+        warn(
+            global,
+            &format!("the file is inside the directory {inside}; `farshore dump` can give it another name"),
+        );
+    }
     if step.is_none() {
         report_foreign(request, restore.foreign()).await?;
     }
