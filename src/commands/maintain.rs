@@ -50,8 +50,12 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "maintenance can do no more for now; `farshore status` has the next step",
         ));
     }
-    for store in report.stores().iter().filter(|store| store.is_away()) {
-        print_info(global, &format!("Store {} is away, and was left out.", store.info.label));
+    for store in report.stores() {
+        if store.is_away() {
+            print_info(global, &format!("Store {} is away, and was left out.", store.info.label));
+        } else if store.info.away.is_some() && report.settled() {
+            print_info(global, &format!("Store {} is up to date.", store.info.label));
+        }
     }
     print_info(global, "No more maintenance is due.");
     Ok(exit::OK)

@@ -119,13 +119,27 @@ fn overview(totals: &Totals) -> String {
     out + "  To list some, add --state problem or --name PATTERN.\n"
 }
 
+/// When the newest of the jobs' last runs ended well.
+fn last_good_run_ms(all: &Assessment) -> Option<u64> {
+    let runs = all.own_jobs.iter().filter_map(|job| job.last_run.as_ref());
+    let good = runs.filter(|run| run.snapshot_id.is_some() && !run.has_failed());
+    good.map(|run| run.started_ms.saturating_add(run.duration_ms)).max()
+}
+
 fn text(all: &Assessment, global: &Global) -> String {
     let report = &all.report;
     let now = SystemClock.now_ms();
     let last = match all.last_backup_ms.clone() {
         Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
         Ok(None) => "never; make the first with `farshore backup PATH`".into(),
-        Err(exit) => format!("unknown ({})", exit.message),
+        Err(exit) => match last_good_run_ms(all) {
+            Some(at) => format!(
+                "{}, by this machine's jobs; unconfirmed ({})",
+                ago(now.saturating_sub(at)),
+                exit.message
+            ),
+            None => format!("unknown ({})", exit.message),
+        },
     };
     let mut out = format!("{}\n", all.verdict);
     let everything = Filter::default();

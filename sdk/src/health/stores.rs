@@ -207,7 +207,7 @@ impl StoreStatus<'_> {
             return None;
         }
         let unseen = self.info.unseen?;
-        Some(format!("last seen {} ago; it lacks the backups since", span(unseen.as_millis() as u64)))
+        Some(format!("last seen {} ago; it has no later backups", span(unseen.as_millis() as u64)))
     }
 
     /// One word for its state.
