@@ -60,11 +60,13 @@ pub use aliases::consensus::root::*;
 /// For the other crates of Farshore. Not part of the API.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::catalogue_rebuild::preloaded::Preloaded;
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
     pub use crate::cohort::resync::is_receiving_snapshot;
     pub use crate::cohort::sharing::start_in_cohort;
     pub use crate::offline::discover::shard_dirs;
     pub use crate::offline::loader::Loader;
     pub use crate::offline::manifest::Manifest;
+    pub use crate::recovery::shards_only::start_recovery;
     pub use crate::store::reconcile::IndexProgress;
 }

@@ -66,6 +66,12 @@ impl ImageWriter {
         Ok(ImageWriter { records, generation, head, table: 0, span: Span::all(), rows: 0 })
     }
 
+    /// The image of a view.
+    pub(crate) fn of(view: &View) -> Self {
+        let View { records, generation, head, .. } = view.clone();
+        ImageWriter { records, generation, head, table: 0, span: Span::all(), rows: 0 }
+    }
+
     /// Log index of the last entry that is in the image.
     pub fn applied(&self) -> u64 {
         self.head.applied

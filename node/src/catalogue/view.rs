@@ -27,10 +27,11 @@ use farshore_core::topology::{Intent, Name, NodeRecord};
 use std::collections::BTreeMap;
 
 /// An immutable view of the catalogue at one applied index. Cheap to create.
+#[derive(Clone)]
 pub struct View {
-    records: FrozenRecords,
-    generation: Generation,
-    head: Head,
+    pub(super) records: FrozenRecords,
+    pub(super) generation: Generation,
+    pub(super) head: Head,
     pub(super) state: State,
 }
 

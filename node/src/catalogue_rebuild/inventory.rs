@@ -4,8 +4,8 @@
 use super::chain::{self, Export};
 use super::listing::{self, Listed, ListedStripe, ListedStripes, Listing, Walk, info_of};
 use super::{FoundStripes, RecoveryContext, retry};
-use crate::catalogue::PartHeader;
 use crate::catalogue::part::PART_HEADER_BYTES;
+use crate::catalogue::{PartHeader, View};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::{EXPORT_REPO, ShardRecord, StripeRecord};
@@ -81,6 +81,8 @@ pub(crate) struct Source<'a> {
     pub health: &'a NodeHealth,
     /// Gets a line on the progress of a long load.
     pub report: &'a (dyn Fn(String) + Sync),
+    /// A catalogue that was loaded from the same stores. It is copied if it is part of the wanted chain.
+    pub preloaded: Option<&'a View>,
 }
 
 impl<'a> From<&'a RecoveryContext> for Source<'a> {
@@ -90,6 +92,7 @@ impl<'a> From<&'a RecoveryContext> for Source<'a> {
             io: context.shards.as_ref(),
             health: &context.reached,
             report: &drop,
+            preloaded: None,
         }
     }
 }
@@ -162,11 +165,16 @@ pub struct Inventory {
 
 /// Finds the export stripes on `nodes`.
 pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
-    exports_in(&Remote { ground: context, exports: true }, context.cluster, nodes).await
+    exports_in(&Remote { ground: context, exports: true }, context.cluster, nodes, &BTreeMap::new()).await
 }
 
-/// Like [`exports`], from any listing.
-pub(crate) async fn exports_in(listing: &dyn Listing, cluster: ClusterId, nodes: &[NodeId]) -> Inventory {
+/// Like [`exports`], from any listing. It reads no header of the `known` stripes.
+pub(crate) async fn exports_in(
+    listing: &dyn Listing,
+    cluster: ClusterId,
+    nodes: &[NodeId],
+    known: &BTreeMap<StripeId, PackInfo>,
+) -> Inventory {
     let mut walk = Walk::new(listing, nodes);
     let mut listed_stripes = ListedStripes::new();
     let mut too_many = 0u64;
@@ -180,9 +188,13 @@ pub(crate) async fn exports_in(listing: &dyn Listing, cluster: ClusterId, nodes:
     let stopped =
         |(node, why): (NodeId, &str)| format!("{node} stopped answering while it listed exports: {why}");
     let mut doubts: Vec<String> = walk.failures().map(stopped).collect();
+    let described = |(stripe, info): (&StripeId, &PackInfo)| {
+        Some((*stripe, FoundStripe { info: *info, shards: listed_stripes.remove(stripe)?.shards }))
+    };
+    let mut stripes = FoundStripes::from_iter(known.iter().filter_map(described));
     let headers = listing::headers(listing, &listed_stripes).await;
     let unknown = listed_stripes.len() - headers.len();
-    let mut stripes = join_headers(listed_stripes, &headers);
+    stripes.extend(join_headers(listed_stripes, &headers));
     stripes.retain(|_, seen| seen.info.cluster == cluster);
     doubts.extend(
         (too_many > 0)
@@ -207,6 +219,25 @@ pub struct Assembled {
 /// they may belong to the newest export.
 pub async fn assemble(context: &RecoveryContext, stripes: &FoundStripes, silent: usize) -> Assembled {
     assemble_from(context.into(), stripes, silent).await
+}
+
+/// Like [`assemble_from`], but reads no header of the `known` exports of which all parts are readable.
+pub(crate) async fn assemble_beside(
+    source: Source<'_>,
+    stripes: &FoundStripes,
+    silent: usize,
+    mut known: Vec<Export>,
+) -> Assembled {
+    known.retain(|export| {
+        export.parts.iter().all(|part| stripes.get(part).is_some_and(FoundStripe::is_readable))
+    });
+    let mut others = stripes.clone();
+    known.iter().flat_map(|export| &export.parts).for_each(|stripe| drop(others.remove(stripe)));
+    let mut assembled = assemble_from(source, &others, silent).await;
+    assembled.exports.retain(|other| known.iter().all(|export| export.id != other.id));
+    assembled.exports.extend(known);
+    assembled.exports.sort_by_key(|export| export.id);
+    assembled
 }
 
 /// Like [`assemble`], from any source.

@@ -6,7 +6,7 @@ use super::chain::{Chain, Export};
 use super::inventory::{FoundStripe, SMALL_READS_IN_FLIGHT, Source, fetch_from};
 use super::retry::with_retries;
 use super::{FoundStripes, RecoveryContext};
-use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
+use crate::catalogue::{Catalogue, CatalogueError, ImageReader, ImageWriter, Part, View};
 use crate::raft::machine::Machine;
 use crate::raft::types::open_entry;
 use farshore_core::host::KvError;
@@ -48,7 +48,36 @@ pub(crate) async fn load_from(
     stripes: &FoundStripes,
     chain: &Chain,
 ) -> Result<Result<(), Unusable>, CatalogueError> {
-    load_members(source, catalogue, stripes, &Vec::from_iter(chain.members().map(|at| &exports[at]))).await
+    let members = Vec::from_iter(chain.members().map(|at| &exports[at]));
+    let mut rest = &members[..];
+    if let Some(view) = source.preloaded
+        && let Some(count) = members_in(view, &members)
+    {
+        match copy(view, catalogue).await {
+            Ok(()) => rest = &members[count..],
+            Err(error) => tracing::warn!(%error, "the catalogue is downloaded again"),
+        }
+    }
+    load_members(source, catalogue, stripes, rest).await
+}
+
+/// How many of the first `members` of a chain result in this view, if any do.
+pub(crate) fn members_in(view: &View, members: &[&Export]) -> Option<usize> {
+    let end = (view.applied(), view.state_hash());
+    Some(members.iter().position(|export| (export.to, export.state_hash) == end)? + 1)
+}
+
+/// Installs a view as the live catalogue, and verifies its state hash.
+async fn copy(view: &View, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+    let mut writer = ImageWriter::of(view);
+    let mut reader = ImageReader::begin(catalogue)?;
+    while let Some(rows) = writer.next_page()? {
+        rows.chunks(PAGE_ROWS_MAX).try_for_each(|page| reader.add_page(page))?;
+        tokio::task::yield_now().await;
+    }
+    reader.finish(writer.rows(), view.state_hash())?;
+    while catalogue.drop_old_generation(PAGE_ROWS_MAX)? > 0 {}
+    Ok(())
 }
 
 /// Loads a chain, or the rest of one whose beginning the catalogue has.
@@ -290,7 +319,13 @@ mod tests {
     async fn many_small_increments_arrive_in_order_after_few_round_trips() {
         let mut store = DistantStore::default();
         (1..=200).for_each(|to| store.add_increment(to));
-        let source = Source { cluster: CLUSTER, io: &store, health: &NodeHealth::new(), report: &drop };
+        let source = Source {
+            cluster: CLUSTER,
+            io: &store,
+            health: &NodeHealth::new(),
+            report: &drop,
+            preloaded: None,
+        };
         let began = Instant::now();
         let mut exports = assemble_from(source, &store.stripes, 0).await.exports;
         exports.sort_by_key(|export| export.to);
@@ -299,6 +334,33 @@ mod tests {
         assert!(began.elapsed() <= 60 * ROUND_TRIP, "{:?}", began.elapsed());
         for to in 1..=200 {
             assert_eq!(next_part(&mut parts).await.unwrap().header.to, to);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_preloaded_catalogue_is_copied_only_if_it_is_in_the_chain() {
+        let empty = || Catalogue::open(Arc::new(crate::kv::memory::MemoryKv::new())).unwrap();
+        let loaded = empty();
+        let mut tx = loaded.begin();
+        tx.pass(7).unwrap();
+        tx.commit().unwrap();
+        let view = loaded.view().unwrap();
+        let mut store = DistantStore::default();
+        store.add_increment(7);
+        let source = Source {
+            cluster: CLUSTER,
+            io: &store,
+            health: &NodeHealth::new(),
+            report: &drop,
+            preloaded: Some(&view),
+        };
+        let found = assemble_from(source, &store.stripes, 0).await.exports.remove(0);
+        let chain = Chain { base: 0, increments: Vec::new() };
+        for (state_hash, is_copied) in [(view.state_hash(), true), (StateHash([9; 16]), false)] {
+            let exports = [Export { base: true, state_hash, ..found.clone() }];
+            let into = empty();
+            let result = load_from(source, &into, &exports, &FoundStripes::new(), &chain).await.unwrap();
+            assert_eq!((result.is_ok(), into.applied() == 7), (is_copied, is_copied));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Inspects what is left of this node's own catalogue replica.
 
+use super::preloaded::Preloaded;
 use crate::catalogue::Catalogue;
 use crate::raft::force_new_cluster::{self, ForceError, Unfinished};
 use crate::raft::{RaftStoreError, damage};
@@ -25,6 +26,8 @@ pub struct LocalReplica {
 pub struct Replica {
     pub(super) kv: Arc<dyn Kv>,
     pub(super) catalogue: Catalogue,
+    /// What a rebuild into this store can start from.
+    pub(crate) preloaded: Option<Preloaded>,
 }
 
 impl Replica {
@@ -56,7 +59,7 @@ pub async fn inspect_local_replica(host: &Host) -> (LocalReplica, Option<Replica
     let damaged = match tokio::try_join!(force_new_cluster::unfinished(disk), damage::is_damaged(disk)) {
         // Any log here belongs to the interrupted rebuild.
         Ok((Some(Unfinished::Rebuild), _)) => {
-            return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue }));
+            return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue, preloaded: None }));
         }
         Ok((Some(Unfinished::Quorum) | None, damaged)) => damaged,
         Err(why) => return broken(format!("its files cannot be read: {why}")),
@@ -81,7 +84,7 @@ pub async fn inspect_local_replica(host: &Host) -> (LocalReplica, Option<Replica
             LocalReplica { era, last: 0, free: false, words: format!("its log does not open: {why}") }
         }
     };
-    (remains, Some(Replica { kv, catalogue }))
+    (remains, Some(Replica { kv, catalogue, preloaded: None }))
 }
 
 pub(super) const HALF_REBUILT: &str = "none, but for an unfinished rebuild";

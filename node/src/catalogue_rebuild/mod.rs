@@ -19,11 +19,13 @@ pub mod inventory;
 
 pub mod listing;
 
+mod local;
+
+pub(crate) mod preloaded;
+
 pub mod chain;
 
 pub mod retry;
-
-mod local;
 
 #[cfg(test)]
 mod testkit;
@@ -37,7 +39,8 @@ use crate::catalogue::history::Claim;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, View};
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::{Chain, Export, choose};
-use crate::catalogue_rebuild::inventory::{FoundStripe, Inventory};
+use crate::catalogue_rebuild::inventory::{FoundStripe, Inventory, Source};
+use crate::catalogue_rebuild::preloaded::Preloaded;
 use crate::identity::{IdentityError, clear_bootstrap_id};
 use crate::raft::damage;
 use crate::raft::era::era_of;
@@ -253,11 +256,17 @@ pub(crate) async fn rebuild_history(
     let (answering, eras): (Vec<NodeId>, Vec<u32>) = found.map(|(node, found)| (node, found.era)).unzip();
 
     report(format!("reading the list of backups from {} places", answering.len()));
-    let Inventory { sightings: stripes, mut doubts } = inventory::exports(context, &answering).await;
+    let preloaded = replica.0.as_ref().and_then(|replica| replica.preloaded.clone());
+    let known = preloaded.as_ref().map(|preloaded| preloaded.known().clone()).unwrap_or_default();
+    let source =
+        Source { report: &report, preloaded: preloaded.as_ref().map(Preloaded::view), ..context.into() };
+    let listing = inventory::Remote { ground: context, exports: true };
+    let Inventory { sightings: stripes, mut doubts } =
+        inventory::exports_in(&listing, context.cluster, &answering, &known.parts).await;
     // These nodes answered the operator's command just before this call.
     let named = nodes.iter().filter_map(|(node, _)| silent.get(node));
     doubts.extend(named.map(|why| format!("{why}, although it answered a moment ago")));
-    let assembled = inventory::assemble(context, &stripes, silent.len()).await;
+    let assembled = inventory::assemble_beside(source, &stripes, silent.len(), known.exports).await;
     let exports = assembled.exports;
     let parts = |count: u64, why| (count > 0).then(|| format!("{count} parts of exports {why}"));
     doubts.extend(parts(assembled.unread, "cannot be read now and may be more recent"));
@@ -267,7 +276,6 @@ pub(crate) async fn rebuild_history(
     refuse_if_occupied(left(), choose(&exports, &unusable).map(|chain| chain.last(&exports).end()))?;
     let store = if context.remains.free { replica.0.clone() } else { None };
     let store = store.ok_or_else(|| RecoverError::Occupied(context.remains.words.clone()))?;
-    let source = inventory::Source { report: &report, ..context.into() };
     let found = Found { source, exports: &exports, stripes: &stripes };
     let into = Some(&store.catalogue);
     let announce =

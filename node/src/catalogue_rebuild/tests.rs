@@ -143,14 +143,14 @@ async fn half_built(host: &Host) -> Replica {
     tx.pass(7).unwrap();
     tx.note(NoteKey::Applied, seal_note(&Some(applied))).unwrap();
     tx.commit().unwrap();
-    Replica { kv, catalogue }
+    Replica { kv, catalogue, preloaded: None }
 }
 
 #[tokio::test]
 async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it_came() {
     let dir = tempfile::tempdir().unwrap();
     let host = host(dir.path());
-    let Replica { kv, catalogue } = half_built(&host).await;
+    let Replica { kv, catalogue, .. } = half_built(&host).await;
     let new_era = NewEra { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
     force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
         .await
@@ -164,7 +164,7 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     host.disk.write_slot("raft/unfinished", 0, b"farshore rebuild under way\n").await.unwrap();
     let (half, replica) = inspect_local_replica(&host).await;
     assert!(half.free && half.last == 0 && half.words == HALF_REBUILT, "{half:?}");
-    let Replica { kv, catalogue } = replica.unwrap();
+    let Replica { kv, catalogue, .. } = replica.unwrap();
     let new_era = NewEra { era: 6, ..new_era };
     force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
         .await
@@ -185,7 +185,7 @@ async fn a_rebuilt_replica_is_not_the_damaged_one_that_it_replaces() {
     let dir = tempfile::tempdir().unwrap();
     let host = host(dir.path());
     let new_era = NewEra { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
-    let Replica { kv, catalogue } = half_built(&host).await;
+    let Replica { kv, catalogue, .. } = half_built(&host).await;
     damage::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
     force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
         .await

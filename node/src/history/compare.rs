@@ -22,9 +22,14 @@ pub(super) async fn compare(
 ) -> Result<Standing, WorkFailed> {
     let listing = RunningNodes(ctx);
     let (answering, silent) = listing.roll_call().await?;
-    let inventory = exports_in(&listing, ctx.cluster, &answering).await;
-    let source =
-        Source { cluster: ctx.cluster, io: ctx.shards.as_ref(), health: &NodeHealth::new(), report: &drop };
+    let inventory = exports_in(&listing, ctx.cluster, &answering, &Default::default()).await;
+    let source = Source {
+        cluster: ctx.cluster,
+        io: ctx.shards.as_ref(),
+        health: &NodeHealth::new(),
+        report: &drop,
+        preloaded: None,
+    };
     let assembled = assemble_from(source, &inventory.sightings, 0).await;
     // Taken after the listing, so that no export of our own history is ahead of it.
     let ours = ctx.confirmed_view().await?;

@@ -8,7 +8,7 @@ use super::manifest::Manifest;
 use crate::catalogue::{Catalogue, View};
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::{Export, choose};
-use crate::catalogue_rebuild::load::load_members;
+use crate::catalogue_rebuild::load::{load_members, members_in};
 use crate::catalogue_rebuild::newest::Loaded;
 use crate::kv::fjall::FjallStore;
 use crate::kv::scratch::{Place, within};
@@ -88,9 +88,8 @@ pub(super) struct Cached {
 impl Cached {
     /// Keeps the catalogue if it is the result of the first few `members`. Also returns their number.
     fn resume(self, members: &[&Export]) -> Option<(Self, usize)> {
-        let view = self.catalogue.view().ok()?;
-        let end = (view.applied(), view.state_hash());
-        Some((self, members.iter().position(|export| (export.to, export.state_hash) == end)? + 1))
+        let count = members_in(&self.catalogue.view().ok()?, members)?;
+        Some((self, count))
     }
 }
 

@@ -27,6 +27,7 @@ use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::Export;
 use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::newest::{self, Others};
+use crate::catalogue_rebuild::preloaded::Preloaded;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use cache::Cached;
 use farshore_core::id::{ClusterId, StripeId};
@@ -80,6 +81,12 @@ impl Offline {
     /// Whether the stripe is a pack or an export of this catalogue.
     fn needs(&self, stripe: StripeId) -> Result<bool, CatalogueError> {
         Ok(self.shards.exported.contains(&stripe) || self.view.has_pack_in(stripe)?)
+    }
+}
+
+impl From<&Offline> for Preloaded {
+    fn from(offline: &Offline) -> Self {
+        Preloaded::new(offline.view.clone(), offline.shards.known.clone())
     }
 }
 
@@ -146,6 +153,8 @@ async fn open_among(
     shards.release_kept();
     shards.exported = view.exported_stripes()?;
     shards.exported.extend(parts);
+    shards.known.parts = stripes.iter().map(|(stripe, found)| (*stripe, found.info)).collect();
+    shards.known.exports = exports.into_iter().filter(|export| export.complete.is_ok()).collect();
     Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, Forks { described, views }))
 }
 

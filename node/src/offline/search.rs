@@ -10,7 +10,7 @@ use super::manifest::Manifest;
 use super::shards::{Copy, REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
 use crate::catalogue::{CatalogueError, Part, PartHeader, View};
 use crate::catalogue_rebuild::inventory::{
-    Assembled, FoundStripe, Source, assemble_from, fetch_from, part_header,
+    Assembled, FoundStripe, Source, assemble_beside, fetch_from, part_header,
 };
 use crate::catalogue_rebuild::listing::info_of;
 use crate::catalogue_rebuild::{FoundStripes, chain};
@@ -73,7 +73,13 @@ impl Search {
     }
 
     pub fn source(&self, cluster: ClusterId) -> Source<'_> {
-        Source { cluster, io: &self.shards, health: &self.health, report: &self.loader.report }
+        Source {
+            cluster,
+            io: &self.shards,
+            health: &self.health,
+            report: &self.loader.report,
+            preloaded: None,
+        }
     }
 
     /// Inspects the stripes that may well be exports. Returns the cached catalogue, if that has helped.
@@ -216,12 +222,7 @@ impl Search {
             confirmed.retain(|other| other.id != known.id);
             confirmed.push(known.clone());
         }
-        let mut others = stripes.clone();
-        confirmed.iter().flat_map(|export| &export.parts).for_each(|stripe| drop(others.remove(stripe)));
-        let mut assembled = assemble_from(self.source(cluster), &others, 0).await;
-        assembled.exports.retain(|other| confirmed.iter().all(|export| export.id != other.id));
-        assembled.exports.extend(confirmed);
-        assembled
+        assemble_beside(self.source(cluster), stripes, 0, confirmed).await
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::discover::{NodeDir, path_of, shard_dirs};
 use crate::catalogue::part::PART_HEADER_BYTES;
+use crate::catalogue_rebuild::preloaded::KnownExports;
 use crate::store::{SHARDS_DIR, id_of_name, id_of_path, is_damage, runs_of};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub struct StoredShards {
     requests: Semaphore,
     /// The stripes of the exports that the catalogue was loaded from or records.
     pub(super) exported: BTreeSet<StripeId>,
+    /// The exports that the catalogue was chosen from.
+    pub(super) known: KnownExports,
 }
 
 impl StoredShards {
@@ -78,7 +81,14 @@ impl StoredShards {
         }
         let requests = Semaphore::new(REQUESTS_IN_FLIGHT);
         (
-            StoredShards { nodes, copies, kept: BTreeMap::new(), requests, exported: BTreeSet::new() },
+            StoredShards {
+                nodes,
+                copies,
+                kept: BTreeMap::new(),
+                requests,
+                exported: BTreeSet::new(),
+                known: KnownExports::default(),
+            },
             lens,
             failures,
         )

@@ -11,7 +11,7 @@
 
 mod quorum;
 mod rejoin;
-mod shards_only;
+pub(crate) mod shards_only;
 mod takeover;
 
 pub use crate::history::OUTDATED_FILE;

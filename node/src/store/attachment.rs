@@ -1,6 +1,7 @@
 //! A store that is away when its node starts. The node still votes, but no call reaches the store's
 //! files before they have passed the checks of a start.
 
+use super::expected::Expected;
 use super::index::{Index, Note};
 use super::ownership::{self, HERE_FILE, check_not_vanished};
 use super::summary::{Stamp, Summary};
@@ -66,8 +67,13 @@ impl Audit {
         Ok(Audit { report: reconcile::resume(host, &summary).await?, resumed: Some(summary) })
     }
 
-    async fn list(host: &Host, cluster: ClusterId, index: &Index) -> Result<Self, StoreError> {
-        Ok(Audit { report: reconcile::reconcile(host, cluster, index).await?, resumed: None })
+    async fn list(
+        host: &Host,
+        cluster: ClusterId,
+        index: &Index,
+        expected: &Expected,
+    ) -> Result<Self, StoreError> {
+        Ok(Audit { report: reconcile::reconcile(host, cluster, index, expected).await?, resumed: None })
     }
 }
 
@@ -100,13 +106,14 @@ pub(super) async fn claim_and_reconcile(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
+    expected: &Expected,
     on_found: impl FnOnce(),
 ) -> Result<Audit, StoreError> {
     if let Some(summary) = claim(host, index).await? {
         return Audit::resume(host, summary).await;
     }
     on_found();
-    Audit::list(host, cluster, index).await
+    Audit::list(host, cluster, index, expected).await
 }
 
 /// Like [`claim_and_reconcile`], but a store that is away is no error. A remote store is listed later, since
@@ -124,7 +131,9 @@ pub(super) async fn attach_if_present(
         answer?;
         Ok(match (claim(host, index).await?, host.disk.can_be_unmounted(HERE_FILE)) {
             (Some(summary), _) => (Attachment::Attached, Audit::resume(host, summary).await?),
-            (_, true) => (Attachment::Attached, Audit::list(host, cluster, index).await?),
+            (_, true) => {
+                (Attachment::Attached, Audit::list(host, cluster, index, &Expected::default()).await?)
+            }
             _ => (Attachment::Listing, Audit::default()),
         })
     };
@@ -193,7 +202,8 @@ impl ShardStore {
         if self.is_in_bucket() && *self.attachment.borrow() == Attachment::Silent {
             host.disk.room().await.map(|_| on_found())?;
         }
-        let audit = claim_and_reconcile(host, self.cluster, &self.index, on_found).await?;
+        let audit =
+            claim_and_reconcile(host, self.cluster, &self.index, &Expected::default(), on_found).await?;
         self.account.reset(audit.report.shards, audit.report.used);
         Ok(audit)
     }

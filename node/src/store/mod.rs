@@ -46,6 +46,8 @@ mod summary;
 
 mod ownership;
 
+mod expected;
+
 pub mod index;
 
 mod space;
@@ -63,6 +65,7 @@ mod tests;
 mod testkit;
 
 pub use crate::disk::SHARDS_DIR;
+pub(crate) use expected::Expected;
 pub use get::Reader;
 pub(crate) use get::runs_of;
 pub use index::Entry;
@@ -244,11 +247,23 @@ impl ShardStore {
         options: StoreOptions,
         may_be_away: bool,
     ) -> Result<(Arc<Self>, Audit), StoreError> {
-        let (index, refusals, attachment, audit) = match open_index(host, cluster, may_be_away).await {
+        Self::open_expecting(host, cluster, options, may_be_away, &Expected::default()).await
+    }
+
+    /// Like [`ShardStore::open_with`]. It reads few headers of the shards that are `expected`.
+    pub(crate) async fn open_expecting(
+        host: &Host,
+        cluster: ClusterId,
+        options: StoreOptions,
+        may_be_away: bool,
+        expected: &Expected,
+    ) -> Result<(Arc<Self>, Audit), StoreError> {
+        let open = || open_index(host, cluster, may_be_away, expected);
+        let (index, refusals, attachment, audit) = match open().await {
             Err(StoreError::Index(why)) if !matches!(why, KvError::InUse | KvError::Full(_)) => {
                 tracing::warn!(%why, "shard index is unreadable and is rebuilt from the shard files");
                 host.kv.discard(KvRole::Index).await?;
-                let (index, refusals, attachment, mut audit) = open_index(host, cluster, may_be_away).await?;
+                let (index, refusals, attachment, mut audit) = open().await?;
                 audit.report.rebuilt = true;
                 (index, refusals, attachment, audit)
             }
@@ -513,6 +528,7 @@ async fn open_index(
     host: &Host,
     cluster: ClusterId,
     may_be_away: bool,
+    expected: &Expected,
 ) -> Result<(Index, Refusals, Attachment, Audit), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
     let refusals = Refusals::load(&index)?;
@@ -521,7 +537,7 @@ async fn open_index(
     } else {
         // A recovery does not rely on the index of a directory.
         summary::Summary::take(&index).await?;
-        (Attachment::Attached, attachment::claim_and_reconcile(host, cluster, &index, || {}).await?)
+        (Attachment::Attached, attachment::claim_and_reconcile(host, cluster, &index, expected, || {}).await?)
     };
     Ok((index, refusals, attachment, audit))
 }

@@ -2,6 +2,7 @@
 //! crash. It reads only headers; the scrubber verifies payloads. It removes temp files, but never a
 //! shard.
 
+use super::expected::{Expected, SAMPLED_HEADERS};
 use super::index::{self, Entry, Index, Note};
 use super::summary::Summary;
 use super::{
@@ -11,8 +12,10 @@ use farshore_core::host::Host;
 use farshore_core::id::{ClusterId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, file_len};
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -91,6 +94,7 @@ pub(super) async fn reconcile(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
+    expected: &Expected,
 ) -> Result<ReconcileReport, StoreError> {
     let mut report = ReconcileReport::default();
     remove_temps(host, &mut report).await?;
@@ -98,12 +102,18 @@ pub(super) async fn reconcile(
     let mut listed = list_at_once(host).await?;
     let filled = if listed.is_some() { None } else { host.disk.filled(SHARDS_DIR).await? };
     let is_empty = |first: u8| filled.as_ref().is_some_and(|dirs| !dirs.contains(&format!("{first:02x}/")));
-    let dirs = (0..=u8::MAX).map(|first| {
+    let names_of = |first| {
         let names = listed.as_mut().map(|dirs| dirs.remove(&shard_dir(first)).unwrap_or_default());
+        names.or(is_empty(first).then(Vec::new))
+    };
+    let mut dirs = Vec::from_iter((0..=u8::MAX).map(names_of));
+    let is_confirmed = confirm(host, cluster, expected, &mut dirs).await?;
+    let expected = if is_confirmed { expected.clone() } else { Expected::default() };
+    let dirs = (0..=u8::MAX).zip(dirs).map(|(first, names)| {
         let host = host.clone();
         let index = index.clone();
-        let names = names.or(is_empty(first).then(Vec::new));
-        run_to_completion(async move { reconcile_dir(&host, cluster, &index, first, names).await })
+        let expected = expected.clone();
+        run_to_completion(async move { reconcile_dir(&host, cluster, &index, &expected, first, names).await })
     });
     let mut parts = stream::iter(dirs).buffered(DIRS_IN_FLIGHT);
     let mut failed = Ok(());
@@ -121,6 +131,32 @@ pub(super) async fn reconcile(
     index.set_note(Note::ListedMs, began_ms)?;
     index.flush().await?;
     Ok(report)
+}
+
+/// Whether a sample of headers agrees with the export, which it does not if the files were overwritten in place.
+/// Lists as many of the `dirs` as that takes.
+async fn confirm(
+    host: &Host,
+    cluster: ClusterId,
+    expected: &Expected,
+    dirs: &mut [Option<Names>],
+) -> Result<bool, StoreError> {
+    let mut sample = Vec::new();
+    for (first, names) in (0..=u8::MAX).zip(dirs) {
+        if expected.is_empty() || sample.len() == SAMPLED_HEADERS {
+            break;
+        }
+        if names.is_none() {
+            *names = Some(host.disk.list_sized(&shard_dir(first)).await?);
+        }
+        let ids = names.iter().flatten().filter_map(|(name, _)| id_of_name(name));
+        let known = ids.filter_map(|id| Some((id, expected.entry(id)?)));
+        sample.extend(known.take(SAMPLED_HEADERS - sample.len()));
+    }
+    let agrees = async |(id, entry): (ShardId, Entry)| {
+        adopt(host, cluster, id, entry.file_len).await.is_ok_and(|found| found == entry)
+    };
+    Ok(join_all(sample.into_iter().map(agrees)).await.into_iter().all(identity))
 }
 
 /// Starts from an index that is known to be complete.
@@ -151,6 +187,7 @@ async fn reconcile_dir(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
+    expected: &Expected,
     first: u8,
     listed: Option<Names>,
 ) -> Result<ReconcileReport, StoreError> {
@@ -181,8 +218,11 @@ async fn reconcile_dir(
         }
     }
     let adopting = to_read.into_iter().map(async |(id, len, session)| {
-        let entry = Entry { session, ..adopt(host, cluster, id, len).await? };
-        Ok::<_, StoreError>((id, entry))
+        let entry = match expected.entry(id) {
+            Some(entry) if entry.file_len == len => entry,
+            _ => adopt(host, cluster, id, len).await?,
+        };
+        Ok::<_, StoreError>((id, Entry { session, ..entry }))
     });
     let mut adopted = stream::iter(adopting).buffered(HEADERS_IN_FLIGHT);
     let mut changes = vec![];

@@ -12,7 +12,7 @@ pub async fn run(args: NodeRecoverArgs) -> Result<u8, Exit> {
     if args.node.with_parent {
         end_with_parent()?;
     }
-    recovery::serve_node(&args.node.config, &Environment::of_process(), args.take_over, stop_signal())
+    recovery::serve_node(&args.node.config, &Environment::of_process(), args.take_over, None, stop_signal())
         .await?;
     Ok(exit::OK)
 }

@@ -25,7 +25,7 @@ use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{WallClock, random, real};
 use farshore_core::topology::Region;
-use farshore_node::__private::IndexProgress;
+use farshore_node::__private::{IndexProgress, Preloaded};
 use farshore_node::cohort::STOP_WAIT;
 use farshore_proto::wire::RebuildResult;
 use futures_util::future::{Either, try_join_all, try_select};
@@ -61,6 +61,9 @@ pub async fn noted_label(store: &Store) -> Option<Region> {
 pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Result<()> {
     let Some(pending) = state.recovery.clone() else { return Ok(()) };
     rollback::run(state).await?;
+    if state.preloaded.is_none() {
+        state.preloaded = plan::read_stores(state).await.as_ref().map(Preloaded::from);
+    }
     (request.inform)("Taking over the stores, which locks the original cluster out.");
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
@@ -76,6 +79,7 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     ));
     note_proven_locks(dir, state)?;
     state.recovery = None;
+    state.preloaded = None;
     state.save(dir)
 }
 
@@ -99,8 +103,11 @@ async fn with_nodes<T>(
     progress: &IndexProgress,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let nodes =
-        try_join_all(state.nodes().map(|(member, node)| take_over(dir, member, node, progress.clone())));
+    let nodes = try_join_all(
+        state
+            .nodes()
+            .map(|(member, node)| take_over(dir, member, node, state.preloaded.clone(), progress.clone())),
+    );
     match try_select(pin!(nodes), pin!(work)).await.map_err(|failed| failed.factor_first().0)? {
         Either::Left((_, work)) => work.await,
         Either::Right((done, nodes)) => {
@@ -120,12 +127,18 @@ impl Drop for KillOnDrop {
     }
 }
 
-async fn take_over(dir: &Path, member: Option<&Member>, node: &Node, progress: IndexProgress) -> Result<()> {
+async fn take_over(
+    dir: &Path,
+    member: Option<&Member>,
+    node: &Node,
+    preloaded: Option<Preloaded>,
+    progress: IndexProgress,
+) -> Result<()> {
     layout::reset_data_dir(dir, member, node)?;
     let config = node_dir(dir, &node.name).join("node.toml");
     let env = environment_of(member.map(|member| &member.store))?;
     let scope = KillOnDrop(Scope::named(node.name.as_str()));
-    let serving = async move { serve_node(&config, &env, true, std::future::pending()).await };
+    let serving = async move { serve_node(&config, &env, true, preloaded, std::future::pending()).await };
     let ended = scope.0.spawn(u64::from_le_bytes(random(&real::OsEntropy)), progress.observe(serving)).await;
     ended.map_err(Error::failure).flatten().map_err(|why| {
         let place = member.map_or_else(|| node.name.to_string(), |member| format!("store {}", member.label));
@@ -143,7 +156,7 @@ pub async fn rebuild(recovery: &Recovery, found: &[Found], order: Order) -> Resu
     Ok(result)
 }
 
-/// Waits until every node has indexed its shards, which takes a request for each.
+/// Waits until every node has indexed its shards.
 async fn wait_for_all(recovery: &Recovery, progress: &IndexProgress) -> Vec<Found> {
     loop {
         let answers = recovery.probe().await;

@@ -5,9 +5,10 @@ use crate::provision::bucket_claim;
 use crate::provision::local_node::{self, Prepared, credentials, move_away, prepare_in, read_config};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{Host, KvError, KvRole};
+use farshore_node::__private::{Preloaded, start_recovery};
 use farshore_node::config::Config;
 use farshore_node::identity::{IDENTITY_FILE, Identity};
-use farshore_node::recovery::{self, RecoveryNode, refuse_foreign_shards};
+use farshore_node::recovery::{self, refuse_foreign_shards};
 use std::path::Path;
 
 /// Returns once the rebuild has finished, or `stop` resolves. `env` has the credentials of the node's store.
@@ -15,6 +16,7 @@ pub async fn serve_node(
     path: &Path,
     env: &Environment,
     take_over: bool,
+    preloaded: Option<Preloaded>,
     stop: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let successor = check_shards(path, env, take_over).await?;
@@ -22,7 +24,7 @@ pub async fn serve_node(
     if take_over {
         recovery::take_over(&host, successor).await.map_err(Error::failure)?;
     }
-    let node = RecoveryNode::start(host, config, credentials).await.map_err(Error::failure)?;
+    let node = start_recovery(host, config, credentials, preloaded).await.map_err(Error::failure)?;
     tokio::select! {
         biased;
         result = stop => result?,

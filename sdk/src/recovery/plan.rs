@@ -18,7 +18,7 @@ use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
-use farshore_node::offline::{self, NodeDir};
+use farshore_node::offline::{self, NodeDir, Offline};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -124,6 +124,7 @@ pub async fn plan(
     configure(&mut state)?;
     state.needed_domains = Some(needed_domains(&stored)?);
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
+    state.preloaded = Some((&stored.offline).into());
     let added = state.merge(given, &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
@@ -248,12 +249,15 @@ async fn load(
     Ok((StoredCluster::open(found.concat(), request.history.clone()).await?, found))
 }
 
+/// The newest catalogue in those stores that can be read.
+pub(super) async fn read_stores(state: &State) -> Option<Offline> {
+    let found = join_all(state.stores.iter().map(|member| nodes_of(&member.store))).await;
+    offline::open(found.into_iter().flatten().flatten().collect()).await.ok()
+}
+
 /// Whether a recovery has given the stores to nodes that `state` does not know.
 pub async fn is_taken_over(state: &State) -> bool {
-    let found = join_all(state.stores.iter().map(|member| nodes_of(&member.store))).await;
-    let Ok(stored) = offline::open(found.into_iter().flatten().flatten().collect()).await else {
-        return false;
-    };
+    let Some(stored) = read_stores(state).await else { return false };
     let mut nodes = stored.view.nodes().unwrap_or_default();
     nodes.retain(|known| state.nodes().any(|(_, node)| node.id == Some(known.id.to_string())));
     !nodes.is_empty() && nodes.iter().all(|node| node.state == NodeState::Retired)

@@ -8,6 +8,7 @@ use crate::files::parse_toml;
 use crate::provision::directory::UP_FILE;
 use crate::store::Store;
 use farshore_core::topology::{Name, Region};
+use farshore_node::__private::Preloaded;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -37,6 +38,9 @@ pub struct State {
     pub recovered_as_of: Option<u64>,
     /// Set until a recovery has finished, so that an interrupted one is repeated.
     pub recovery: Option<Recovery>,
+    /// What the plan of that recovery has read, if this process has made it.
+    #[serde(skip)]
+    pub(crate) preloaded: Option<Preloaded>,
     /// Set until `setup --recover` has ended, which is after the cluster's own recovery.
     pub pending_setup: Option<PendingSetup>,
     /// Over how many regions and providers the recovered packs must be spread. Set until they are.
@@ -93,6 +97,7 @@ impl State {
         State {
             version: VERSION,
             machine: None,
+            preloaded: None,
             pending_setup: None,
             needed_domains: None,
             advertise,
@@ -109,7 +114,7 @@ impl State {
 
     /// The same settings, without stores and nodes.
     pub fn settings_only(&self) -> Self {
-        State { recovery: None, witness: None, stores: Vec::new(), ..self.clone() }
+        State { recovery: None, preloaded: None, witness: None, stores: Vec::new(), ..self.clone() }
     }
 
     /// Reads the state in `dir`, if there is one.

@@ -14,6 +14,7 @@ on_every_backend! {
     a_corrupt_copy_does_not_take_the_space_of_its_replacement
     a_lost_file_is_reported_missing
     the_index_is_rebuilt_from_the_files
+    an_export_stands_in_for_the_headers_unless_a_sample_or_a_length_disagrees
     files_that_are_not_what_their_name_says_are_bad
 }
 
@@ -134,6 +135,45 @@ async fn the_index_is_rebuilt_from_the_files(backend: Backend) {
         assert_eq!(store.stats(), stats);
         assert_eq!(get(&store, &header).await.unwrap(), payload);
     }
+}
+
+async fn an_export_stands_in_for_the_headers_unless_a_sample_or_a_length_disagrees(backend: Backend) {
+    let bench = Bench::new(&backend).await;
+    let (store, _) = bench.open().await;
+    let mut headers = Vec::new();
+    for seed in 0..expected::SAMPLED_HEADERS as u8 + 8 {
+        let (header, payload) = shard(seed, 60, 1);
+        put(&store, &header, &payload).await.unwrap();
+        headers.push(header);
+    }
+    drop(store);
+    headers.sort_by_key(|header| header.id);
+    let [sampled, .., unknown, short, overwritten] = &headers[..] else { unreachable!() };
+    let exported = headers.iter().filter(|header| header.id != unknown.id);
+    let exported = BTreeMap::from_iter(exported.map(|header| (header.id, Entry::of(header, None, 0))));
+    let expected = Expected::new(move |id| exported.get(&id).cloned());
+    let open = async || {
+        std::fs::remove_dir_all(bench.dir.path().join("index")).unwrap();
+        let host = bench.host(bench.disk.clone());
+        let (store, mut audit) =
+            ShardStore::open_expecting(&host, CLUSTER, LARGE, false, &expected).await.unwrap();
+        assert_eq!(audit.report.shards, headers.len() as u64);
+        audit.report.bad.sort();
+        (store, audit.report.bad)
+    };
+    let zeros = vec![0; file_len(sampled.payload_len) as usize];
+    bench.overwrite(unknown.id, &zeros).await;
+    bench.overwrite(short.id, &zeros[1..]).await;
+    bench.overwrite(overwritten.id, &zeros).await;
+
+    let (store, bad) = open().await;
+    assert_eq!(bad, [unknown.id, short.id]);
+    assert!(get(&store, &headers[35]).await.is_ok());
+    assert!(matches!(get(&store, overwritten).await, Err(StoreError::Corrupt(..))));
+    drop(store);
+
+    bench.overwrite(sampled.id, &zeros).await;
+    assert_eq!(open().await.1, [sampled.id, unknown.id, short.id, overwritten.id]);
 }
 
 async fn files_that_are_not_what_their_name_says_are_bad(backend: Backend) {
