@@ -8,6 +8,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_client::Client;
 use farshore_client::api::GarbageReport;
+use farshore_core::__private::waits::Wait;
 use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
 use farshore_sdk::__private::describe_old_versions;
@@ -17,7 +18,10 @@ use serde::Serialize;
 
 /// Collects the garbage that can be removed now and prints a report. A dry run only reports.
 pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Global) -> Result<(), Exit> {
+    // Each of its calls is short, but a rate limit can make them many.
+    let wait = Wait::for_named("the collection of garbage");
     let report = client.prune(repo, dry_run).await?;
+    drop(wait);
     if global.json {
         json::print(&Output::new(&report, dry_run));
     } else if !global.quiet {
