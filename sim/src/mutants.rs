@@ -119,6 +119,7 @@ pub fn bound_of(defect: Defect) -> Bound {
         Defect::TrustReplica => Place::Pinned("machine-rolled-back"),
         Defect::DeleteSuspect => Place::Pinned("files-away"),
         Defect::BaseNotLive => Place::Pinned("patched-file-outlives-base"),
+        Defect::CompactUnpaid => Place::Pinned("compaction-over-budget"),
         Defect::ListIndex => Place::Pinned("store-emptied"),
         Defect::CodeForAbsent
         | Defect::DropStronger

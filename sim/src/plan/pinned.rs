@@ -31,6 +31,7 @@ pub const PINNED: [(&str, &str); 19] = [
 const FURTHER: &[(&str, &str)] = &[
     ("all-nodes-replaced", include_str!("../../scenarios/all-nodes-replaced.json")),
     ("brief-policy", include_str!("../../scenarios/brief-policy.json")),
+    ("compaction-over-budget", include_str!("../../scenarios/compaction-over-budget.json")),
     ("confirmed-without-stores", include_str!("../../scenarios/confirmed-without-stores.json")),
     ("export-after-cut-log", include_str!("../../scenarios/export-after-cut-log.json")),
     ("export-weaker-than-policy", include_str!("../../scenarios/export-weaker-than-policy.json")),
