@@ -21,11 +21,13 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     // Each of its calls is short, but a rate limit can make them many.
     let wait = Wait::for_named("the collection of garbage");
     let report = client.prune(repo, dry_run).await?;
+    // A compacted pack is removed whole, but its live data was written again.
+    let after = if report.compacted > 0 && !global.json { client.prune(repo, true).await.ok() } else { None };
     drop(wait);
     if global.json {
         json::print(&Output::new(&report, dry_run));
     } else if !global.quiet {
-        print!("{}", report_text(&report, dry_run, profile::is_plain(global)));
+        print!("{}", report_text(&report, after.as_ref(), dry_run, profile::is_plain(global)));
     }
     let is_stuck = report.dropped == 0 && report.dead + report.condemned > report.waiting;
     // A client that may only prune cannot ask.
@@ -83,7 +85,7 @@ enum Output {
         trash: u64,
         /// Number of packs removed.
         dropped: u64,
-        /// Bytes of the removed packs.
+        /// Bytes of the removed packs, including the live data that compaction has copied out of them.
         dropped_bytes: u64,
         /// Number of shards that their nodes have yet to delete.
         unswept: u64,
@@ -116,7 +118,7 @@ impl Output {
     }
 }
 
-fn report_text(r: &GarbageReport, dry_run: bool, is_plain: bool) -> String {
+fn report_text(r: &GarbageReport, after: Option<&GarbageReport>, dry_run: bool, is_plain: bool) -> String {
     let amount = |packs: u64, bytes: u64, state: &str| match is_plain {
         true => format!("{} {state}", Bytes(bytes)),
         false => format!("{} {state}, {}", count(packs, "pack"), Bytes(bytes)),
@@ -142,6 +144,10 @@ fn report_text(r: &GarbageReport, dry_run: bool, is_plain: bool) -> String {
     line(r.unswept, format!("{} awaiting deletion in the stores", count(r.unswept, "file")));
     if dry_run {
         line(1, "nothing was removed: --dry-run".into());
+    } else if let Some(after) = after {
+        let freed = r.dropped_bytes.min(r.bytes.saturating_sub(after.bytes));
+        line(1, amount(r.dropped, freed, "removed"));
+        line(1, amount(after.packs, after.bytes, "stored now"));
     } else {
         line(1, amount(r.dropped, r.dropped_bytes, "removed"));
     }
@@ -150,8 +156,20 @@ fn report_text(r: &GarbageReport, dry_run: bool, is_plain: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn data_that_compaction_has_copied_does_not_count_as_removed() {
+        let before = GarbageReport { bytes: 800, dropped: 2, dropped_bytes: 800, ..GarbageReport::default() };
+        let after = GarbageReport { bytes: 300, ..GarbageReport::default() };
+        assert_eq!(
+            report_text(&before, Some(&after), false, true),
+            "800 B stored\n500 B removed\n300 B stored now\n"
+        );
+    }
+
     #[test]
     fn schema_is_current() {
-        crate::output::json::testing::assert_schema::<super::Output>("prune");
+        crate::output::json::testing::assert_schema::<Output>("prune");
     }
 }
