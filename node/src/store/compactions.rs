@@ -31,8 +31,8 @@ pub(crate) struct Compactions {
     resumed_ms: AtomicU64,
     /// The errors of the tasks that their last round has left undone.
     unfinished: Mutex<BTreeMap<Task, String>>,
-    /// The budget that has held up the last compaction in this pass over the repositories.
-    held: Mutex<Option<String>>,
+    /// The budget that has held up each task in this pass over the repositories.
+    held: Mutex<BTreeMap<Task, String>>,
 }
 
 impl Compactions {
@@ -78,7 +78,7 @@ impl Compactions {
         self.resumed_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    pub fn held(&self) -> MutexGuard<'_, Option<String>> {
+    pub fn held(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

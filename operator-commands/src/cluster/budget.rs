@@ -103,14 +103,14 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     let operator = client.operator()?;
     let before = operator.upkeep().await?;
     let mut upkeep = before.clone();
-    for ((from, to, link), text) in links.into_iter().zip(&args.link) {
+    for (from, to, link) in links {
         if let Some(old) = before.link(&from, &to)
-            && link.is_some()
+            && let Some(new) = &link
         {
-            for setting in dropped_settings(old, text) {
+            for setting in dropped_settings(old, new) {
                 warn(
                     global,
-                    &format!("the link from {from} to {to} loses its {setting}=, which was not given again"),
+                    &format!("the link from {from} to {to} loses its {setting}=; to keep it, give it again"),
                 );
             }
         }
@@ -144,12 +144,14 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// The settings of `old` that the `--link` which replaces it does not mention.
-fn dropped_settings(old: &LinkBudget, text: &str) -> Vec<&'static str> {
-    let settings =
-        [("rate", old.bytes_s.is_some()), ("day", old.bytes_day.is_some()), ("price", old.micros_gib > 0)];
-    let is_dropped = |(name, is_set): &(&str, bool)| *is_set && !text.contains(&format!(",{name}="));
-    settings.into_iter().filter(is_dropped).map(|(name, _)| name).collect()
+/// The settings of `old` that the link which replaces it lacks.
+fn dropped_settings(old: &LinkBudget, new: &LinkBudget) -> Vec<&'static str> {
+    let settings = [
+        ("rate", old.bytes_s.is_some() && new.bytes_s.is_none()),
+        ("day", old.bytes_day.is_some() && new.bytes_day.is_none()),
+        ("price", old.micros_gib > 0 && new.micros_gib == 0),
+    ];
+    settings.into_iter().filter_map(|(name, is_dropped)| is_dropped.then_some(name)).collect()
 }
 
 /// A warning for each link that names a region without nodes. It is kept, for its nodes may join later.
@@ -230,8 +232,9 @@ mod tests {
 
     #[test]
     fn a_price_that_a_new_limit_drops_is_named() {
-        let old = link_of("aws/a,gcp/b,day=1K,price=20").unwrap().2.unwrap();
-        assert_eq!(dropped_settings(&old, "aws/a,gcp/b,day=1G"), ["price"]);
+        let link = |text| link_of(text).unwrap().2.unwrap();
+        let old = link("aws/a,gcp/b,day=1K,price=20");
+        assert_eq!(dropped_settings(&old, &link("aws/a,gcp/b,day=1G")), ["price"]);
     }
 
     #[test]

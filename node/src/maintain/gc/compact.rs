@@ -52,7 +52,7 @@ pub(crate) struct Compactor<'a> {
     pub requests: &'a GcRequests,
     /// Compaction shares the budgets and the traffic counters of repair.
     pub repairs: &'a Repairs,
-    /// Whether the packs are only narrow. Nobody waits for those.
+    /// Whether the packs are only narrow or small. Nobody waits for those.
     pub is_widening: bool,
     /// Whether an operator has asked for this round, which therefore does not back off.
     pub is_requested: bool,
@@ -186,13 +186,13 @@ impl Compactor<'_> {
             match self.charge(&now.upkeep, &expected).await {
                 Ok(()) => break (worker, expected),
                 Err(exceeded) if exceeded.is_short() || order.sources.len() == 1 => {
-                    *attempts.held() = Some(exceeded.to_string());
+                    attempts.held().insert(task, exceeded.to_string());
                     return Ok(None);
                 }
                 Err(_) => order.sources.truncate(order.sources.len() / 2),
             }
         };
-        attempts.held().take();
+        attempts.held().remove(&task);
         attempts.charge(task, pack_len(&order.sources), self.ctx.host.clock.now_ms())?;
         Ok(Some(Job {
             ctx: self.ctx.clone(),

@@ -203,7 +203,7 @@ impl Worker for GcWorker {
         if self.after.is_none() {
             self.began = Instant::now();
             self.last = std::mem::take(&mut self.pass);
-            ctx.store.compactions.held().take();
+            ctx.store.compactions.held().clear();
             self.forget_retired(&view).await?;
         }
         let Some(repo) = view.repos(self.after, 1)?.rows.pop() else {

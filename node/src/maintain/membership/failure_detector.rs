@@ -375,13 +375,28 @@ impl FailureDetector {
 
     /// Returns the reachable nodes that are slow enough to be read from last.
     pub fn slow(&self, nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
+        self.slow_beside(nodes, None)
+    }
+
+    /// Like [`Self::slow`]. The pauses of a `pausing_leader` are part of every round trip, so then only
+    /// the disks of the others can be judged.
+    pub(super) fn slow_beside(
+        &self,
+        nodes: &[NodeRecord],
+        pausing_leader: Option<NodeId>,
+    ) -> BTreeSet<NodeId> {
         let table = self.table();
         let answering = nodes.iter().filter(|node| node.state.answers());
         let pace = |node: &NodeRecord| {
-            let heard = table.nodes.get(&node.id)?;
-            Some((node.id, node.region.clone(), heard.load.pace))
+            let mut pace = table.nodes.get(&node.id)?.load.pace;
+            if pausing_leader.is_some() {
+                pace.rtt = None;
+            }
+            Some((node.id, node.region.clone(), pace))
         };
-        find_slow_nodes(&answering.filter_map(pace).collect::<Vec<_>>())
+        let mut slow = find_slow_nodes(&answering.filter_map(pace).collect::<Vec<_>>());
+        slow.extend(pausing_leader);
+        slow
     }
 
     /// Shards found missing or corrupt, summed over all nodes that have sent a heartbeat.

@@ -217,10 +217,8 @@ impl HeartbeatWorker {
         let incarnations = view.incarnations()?;
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
-        // The leader's pauses are part of every round trip.
-        let is_pausing = self.delays.usual_pause().is_some();
-        let slow = if is_pausing { [self.ctx.own.id].into() } else { self.health.slow(&known.nodes) };
-        self.peer_health.set_reported_slow(slow);
+        let pausing = self.delays.usual_pause().map(|_| self.ctx.own.id);
+        self.peer_health.set_reported_slow(self.health.slow_beside(&known.nodes, pausing));
         self.health.resume_grace(&known.nodes, &view.grace_used_ms()?);
         self.health.extend_grace(&known.nodes, now);
         for command in self.health.decide(&known, now) {
