@@ -62,7 +62,7 @@ pub(super) struct ClusterView {
 impl ClusterView {
     pub fn new(ctx: &Context, mut topology: Topology, policy: Policy) -> Result<Self> {
         topology.nodes = assume_up(&topology.nodes, NodeState::Suspect);
-        Ok(ClusterView {
+        let view = ClusterView {
             candidates: candidates(&topology.nodes),
             with_down: candidates(&assume_up(&topology.nodes, NodeState::Down)),
             needs_down: AtomicBool::new(false),
@@ -74,7 +74,18 @@ impl ClusterView {
             sizes: Arc::default(),
             topology,
             policy,
-        })
+        };
+        Ok(view.without_slow_nodes())
+    }
+
+    /// Passes over the nodes that the cluster has found slow, unless their whole region is.
+    fn without_slow_nodes(self) -> Self {
+        let (slow, fast): (Vec<_>, Vec<_>) =
+            self.candidates.iter().partition(|node| self.topology.slow.contains(&node.id));
+        for node in slow.iter().filter(|node| fast.iter().any(|other| other.region == node.region)) {
+            self.pass_over(node.id);
+        }
+        self
     }
 
     /// The view that follows this one. A node that is down may recover long before the next, so it stays
@@ -84,14 +95,15 @@ impl ClusterView {
         self.excluded()
             .retain(|id, at| at.elapsed() < EXCLUDED_FOR && new.candidates.iter().any(|up| up.id == *id));
         self.refusing().retain(|id| self.excluded().contains_key(id));
-        Ok(ClusterView {
+        let view = ClusterView {
             candidates: new.with_down.clone(),
             excluded: self.excluded.clone(),
             refusing: self.refusing.clone(),
             handicaps: self.handicaps.clone(),
             sizes: self.sizes.clone(),
             ..new
-        })
+        };
+        Ok(view.without_slow_nodes())
     }
 
     /// Leaves out nodes that refuse writes, unless the policy needs them. They may work again by now.

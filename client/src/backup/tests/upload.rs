@@ -165,6 +165,18 @@ async fn a_node_that_has_come_back_and_a_new_policy_count_for_the_packs_that_fol
     assert_eq!(bench.ctx.health.slow(), [slow].into());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_the_cluster_has_found_slow_gets_no_shard_unless_its_region_is_slow() {
+    for slow_nodes in [1, 3] {
+        let bench = bench_of(3);
+        let slow = Vec::from_iter(bench.cluster.region(0).into_iter().take(slow_nodes));
+        bench.cluster.state().slow.clone_from(&slow);
+        let pack = sent_after(&bench, &bench.cluster.topology().await.unwrap(), Duration::ZERO).await;
+        let held = pack.shards.iter().filter(|shard| slow.contains(&shard.node.unwrap())).count();
+        assert_eq!(held > 0, slow_nodes == 3, "{pack:?}");
+    }
+}
+
 /// Several nodes restarting together must not fail a long backup.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_has_worked_for_a_while_waits_for_several_nodes() {
