@@ -23,6 +23,8 @@ use tokio::net::unix::pipe::Receiver;
 
 pub struct Command {
     subject: String,
+    /// The heading of its page after a success.
+    result: Option<&'static str>,
     arguments: Vec<OsString>,
     /// Set for `setup`.
     keys: Option<Keys>,
@@ -35,10 +37,15 @@ impl Command {
     pub fn new(subject: impl Into<String>, arguments: &[&str]) -> Self {
         Command {
             subject: subject.into(),
+            result: None,
             arguments: arguments.iter().map(Into::into).collect(),
             keys: None,
             passphrase: None,
         }
+    }
+
+    pub fn result(self, heading: &'static str) -> Self {
+        Command { result: Some(heading), ..self }
     }
 
     /// Adds a flag, unless its value is empty.
@@ -72,6 +79,7 @@ impl Command {
         pass_flags(&own.unwrap_or_else(|| console.with_typed()), &mut process);
         let adopted = if self.arguments.contains(&"--dry-run".into()) { None } else { self.passphrase };
         let typed = console.typed.clone();
+        let heading = self.result;
         let kind = if self.keys.is_some() { Kind::Setup } else { Kind::Command };
         let input =
             self.keys.map(|keys| serde_json::to_vec(&keys.0)).transpose().map_err(Failure::invalid)?;
@@ -88,7 +96,7 @@ impl Command {
                 });
             }
             Ok(match ended {
-                Ok(is_ok) => Outcome::Exited { is_ok, next: if is_ok { next } else { back } },
+                Ok(is_ok) => Outcome::Exited { is_ok, heading, next: if is_ok { next } else { back } },
                 Err(why) => Outcome::Failed(format!("cannot run farshore: {why}")),
             })
         };

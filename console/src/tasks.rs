@@ -37,6 +37,7 @@ pub enum Outcome {
     /// The end of a command, with the buttons that lead on.
     Exited {
         is_ok: bool,
+        heading: Option<&'static str>,
         next: Markup,
     },
     Failed(String),

@@ -50,14 +50,16 @@ impl Line {
 /// The warnings, and then a card with the rest.
 pub fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
     let (warnings, mut others): (Vec<_>, Vec<_>) = lines.partition(|line| matches!(line, Line::Warning(_)));
-    others.retain(|line| **line != Line::Text(String::new()));
+    // An empty line only ends a table.
+    let is_empty = |line: &Line| *line == Line::Text(String::new());
+    others.truncate(others.iter().rposition(|line| !is_empty(line)).map_or(0, |last| last + 1));
     let is_one_table = |a: &&Line, b: &&Line| matches!((a, b), (Line::Header(head) | Line::Row(head), Line::Row(row)) if head.len() == row.len());
     html! {
         @for line in warnings { (element(line)) }
         @if !others.is_empty() {
             section.card.report {
                 @for block in others.chunk_by(is_one_table) {
-                    @if block[0].is_in_table() { table { @for line in block { (element(line)) } } } @else { (element(block[0])) }
+                    @if block[0].is_in_table() { table { @for line in block { (element(line)) } } } @else if !is_empty(block[0]) { (element(block[0])) }
                 }
             }
         }

@@ -114,21 +114,40 @@ pub fn sentence(text: &str) -> String {
     visible(first.chain(rest).collect::<String>())
 }
 
-/// Text in which commands stand between backticks.
+/// Text in which commands stand between backticks. From a path or a quotation on, a backtick may be the
+/// user's, and stays unless it starts a command of this program.
 pub fn prose(text: &str) -> Markup {
-    html! {
-        @for (at, piece) in text.split('`').enumerate() {
-            @if !text.matches('`').count().is_multiple_of(2) { @if at > 0 { "`" } (piece) }
-            @else if at.is_multiple_of(2) { (piece) }
-            @else { code { (piece) } }
+    let mut pieces = Vec::new();
+    let mut done = 0;
+    let mut ticks = text.match_indices('`').map(|(at, _)| at).peekable();
+    let mut may_be_users = false;
+    while let Some(start) = ticks.next() {
+        may_be_users |= text[done..start].contains(['/', '"']);
+        if let Some(end) = ticks.next_if(|_| !may_be_users || text[start..].starts_with("`farshore ")) {
+            pieces.push(html! { (text[done..start]) code { (text[start + 1..end]) } });
+            done = end + 1;
         }
     }
+    html! { @for piece in pieces { (piece) } (text[done..]) }
+}
+
+#[test]
+fn backticks_in_a_path_are_kept() {
+    assert_eq!(
+        prose("`ssh` lacks /a`b`c`; see `farshore status`").into_string(),
+        "<code>ssh</code> lacks /a`b`c`; see <code>farshore status</code>"
+    );
 }
 
 /// A part of a whole, as a horizontal bar. It is an image, because inline styles are forbidden.
 pub fn bar(part: u64, whole: u64) -> Markup {
     let percent = (100.0 * part as f64 / whole.max(1) as f64).clamp(if part > 0 { 1.0 } else { 0.0 }, 100.0);
     html! { svg.meter aria-hidden="true" { rect width={ (format!("{percent:.1}")) "%" } height="100%" {} } }
+}
+
+/// A [`banner`] for work that is under way.
+pub fn spinner(title: &str, detail: Markup) -> Markup {
+    html! { div.banner { span.spinner {} div.grow { h1 { (title) } p { (detail) } } } }
 }
 
 /// The most prominent statement of a page.

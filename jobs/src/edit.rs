@@ -252,9 +252,33 @@ pub fn remove(document: &mut DocumentMut, name: &str) -> Result<(), Exit> {
     Ok(())
 }
 
+/// A job's retention in words, such as `7 daily, 12 monthly`. Rules beyond [`KEEP`] keep their flags.
+pub fn describe_keep(keep: &[String]) -> String {
+    let mut rules = Vec::new();
+    let mut others = keep.to_vec();
+    for flag in KEEP {
+        for (at, len, value) in flag.uses(&others).into_iter().rev() {
+            others.drain(at..at + len);
+            rules.push(match flag.0.trim_start_matches("--keep-") {
+                "last" => format!("the last {value}"),
+                "within" => format!("all within {value}"),
+                period => format!("{value} {period}"),
+            });
+        }
+    }
+    rules.extend((!others.is_empty()).then(|| others.join(" ")));
+    if rules.is_empty() { "every snapshot".into() } else { rules.join(", ") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retention_is_described_without_losing_a_rule() {
+        let keep = ["--keep-within-daily=3d", "-m", "12", "--keep-last=2"].map(String::from);
+        assert_eq!(describe_keep(&keep), "the last 2, 12 monthly, --keep-within-daily=3d");
+    }
 
     const BY_HAND: &str = "# mine\nstate = '/s'\n\n# [[job]] off for now\n\n# about a\n[[job]]\nname = 'a'\npaths = ['/a'] # why\n\
         schedule = 'daily' # at night\nkeep = [\n  '-d', '7', # a week\n  '--keep-monthly=12', # a year\n]\n\n\

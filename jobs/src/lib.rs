@@ -57,7 +57,7 @@ pub mod __private {
         pub use crate::credentials::renew;
     }
     pub mod edit {
-        pub use crate::edit::{ACCEPT, EXCLUDE, KEEP};
+        pub use crate::edit::{ACCEPT, EXCLUDE, KEEP, describe_keep};
     }
     pub mod environment {
         pub use crate::environment::unpinned;

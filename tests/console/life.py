@@ -97,9 +97,9 @@ class Life(Visitor):
         self.click(button, "button")
 
     def finish(self, name, link=None):
-        expect(self.page.locator("#state")).to_contain_text(re.compile("is complete|failed"))
-        assert "is complete" in self.page.locator("#state").inner_text(), self.page.locator("main").inner_text()
-        assert not re.search("farshore (undelete|restore|schedule)", self.page.locator("main").inner_text()), name
+        expect(self.page.locator("#state .seal")).to_be_visible()
+        assert self.page.locator("#state .banner.ok").count() == 1, self.page.locator("main").inner_text()
+        assert not re.search("farshore (undelete|restore|schedule)|--keep|Found cluster", self.page.locator("main").inner_text()), name
         assert not re.search(r"progress: |\[\d+:\d\d]", self.page.locator("main").inner_text()), name
         self.look(name)
         if link:
@@ -275,7 +275,7 @@ class Life(Visitor):
         self.submit("Check the recovery", {"Passphrase": PASSPHRASE})
         self.finish("recovery-checked")
         self.click("Lock the old machine out and recover", "button")
-        self.sees("Recovering the settings")
+        self.sees("Your backups are recovered")
         self.finish("recovered", "Next: restore the files")
         self.look("restore-all")
         self.click("Use my home instead", "button")

@@ -6,14 +6,14 @@ use crate::console::Console;
 use crate::exit;
 use crate::failure::{Failure, Result};
 use crate::jobs::agent::state::{Kind, Run, RunResult};
-use crate::jobs::edit::{ACCEPT, EXCLUDE};
+use crate::jobs::edit::{ACCEPT, EXCLUDE, describe_keep};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::output::text::period;
 use crate::output::zone;
 use crate::query::{Link, Query};
-use crate::widgets::{banner, counted, deferred, name, sentence, size, visible};
+use crate::widgets::{banner, counted, deferred, name, sentence, size, spinner, visible};
 use farshore_sdk::health::Severity;
 use farshore_sdk::spawn;
 use maud::{Markup, html};
@@ -56,7 +56,7 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
                 dt { "Runs" } dd { (name(view.when())) @if job.on_ac_power { ", on mains power" } }
                 @if !runs.is_empty() { dt { "Last runs" } dd { (strip(&runs)) } }
                 dt { "Next run" } dd { (view.next()) }
-                dt { "Keeps" } dd { @if job.keep.is_empty() { "every snapshot" } @else { code { (name(job.keep.join(" "))) } } }
+                dt { "Keeps" } dd { (name(describe_keep(&job.keep))) }
                 dt { "Notifies" } dd { @for target in &config.notify { (name(target.to_string())) br; } @if config.notify.is_empty() { "nobody" } }
             } }
         }
@@ -72,10 +72,6 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         div #runs data-live { @if !runs.is_empty() { (runs_card(&runs)) } }
     };
     Ok(Page::new("jobs", format!("Job {}", view.name), body).refreshed(Some(REFRESH_MS)))
-}
-
-fn spinner(title: &str, detail: Markup) -> Markup {
-    html! { div.banner { span.spinner {} div.grow { h1 { (title) } p { (detail) } } } }
 }
 
 fn state(run: &Run) -> Markup {

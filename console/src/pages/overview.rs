@@ -5,17 +5,19 @@ use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::Filter;
+use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::output::text::{ago, span};
 use crate::query::{Link, Query};
 use crate::tasks::{Kind, Outcome};
-use crate::widgets::{banner, bar, counted, name, number, sentence, size};
+use crate::widgets::{banner, bar, counted, name, number, sentence, size, spinner};
 use axum::http::StatusCode;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
+use farshore_sdk::health::stores::StoreStatus;
 use farshore_sdk::health::{Severity, repair};
 use maud::{Markup, html};
 use std::time::Duration;
@@ -92,6 +94,11 @@ fn verdict(console: &Console, all: &Assessment) -> Markup {
         @if all.has_other_machines(&console.global) { br; (machines::totals(all)) }
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
+    let is_running = |job: &JobView| job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
+    let is_first_backup = matches!(all.last_backup_ms, Ok(None)) && all.own_jobs.iter().any(is_running);
+    if is_first_backup && *severity < Severity::Error && !report.stores().iter().any(StoreStatus::is_down) {
+        return spinner("The first backup is running.", detail);
+    }
     banner(*severity, verdict, detail)
 }
 

@@ -64,6 +64,7 @@ pub async fn recover_jobs(console: &Console, form: &Query) -> Result<Link> {
     console.repository().await?;
     let back = Link::to("restore-all");
     Command::new("Bringing back the jobs", &["schedule", "recover"])
+        .result("Your jobs are back.")
         .flag("--old-home", form.text("old_home").trim())
         .start(console, link_button(&back, "Next: restore the files"), &back)
 }

@@ -93,7 +93,7 @@ fn recovery_fields(values: &Query) -> Markup {
             (field("Its home folder", "old_home", &values.text("old_home"), "Only if your user name has changed, such as /home/anna"))
             (field("Its name in the stores", "machine", &values.text("machine"), "Only if several machines share them; the sheet has it after --machine"))
         }
-        label.check { input type="checkbox" name="accept_less" value="1" checked[values.has("accept_less")]; "Give up any data that these stores cannot supply (--accept-less)" }
+        label.check { input type="checkbox" name="accept_less" value="1" checked[values.has("accept_less")]; "Give up any data that these stores cannot supply" }
         div.row { button.primary { "Check the recovery" } span.dim { "This changes nothing yet." } }
     }
 }
@@ -117,11 +117,12 @@ pub fn submit(console: &Console, form: &Query) -> Result<Link> {
     console.typed.send_modify(|typed| typed.candidate = Some(passphrase));
     if !form.has("recover") {
         let next = html! { a.button.primary href="./edit-job?first=1" { "Next: choose what to back up" } a.button href="./sheet" { "Print the recovery sheet" } };
-        return start(console, "Setting up the stores", &[], form, next);
+        return start(console, ["Setting up the stores", "Your stores are ready."], &[], form, next);
     }
     let confirm = html! { button.primary.danger { "Lock the old machine out and recover" } };
     let next = html! { (form.select("recover", &ANSWERS).form("post", "", confirm)) (link_button(&form.select("setup", &ANSWERS), "Go back")) };
-    start(console, "Checking the stores and the passphrase", &["--recover", "--dry-run"], form, next)
+    let headings = ["Checking the stores and the passphrase", "These stores can be recovered."];
+    start(console, headings, &["--recover", "--dry-run"], form, next)
 }
 
 fn check_new(console: &Console, passphrase: &str, form: &Query) -> Result<()> {
@@ -142,15 +143,23 @@ pub fn recover(console: &Console, form: &Query) -> Result<Link> {
         return Ok(form.select("setup", &ANSWERS));
     }
     let next = html! { a.button.primary href="./restore-all" { "Next: restore the files" } a.button href="./sheet" { "Print the recovery sheet" } };
-    start(console, "Recovering the settings and the jobs", &["--recover"], form, next)
+    let headings = ["Recovering the settings and the jobs", "Your backups are recovered."];
+    start(console, headings, &["--recover"], form, next)
 }
 
-fn start(console: &Console, subject: &str, flags: &[&str], form: &Query, next: Markup) -> Result<Link> {
+fn start(
+    console: &Console,
+    [subject, result]: [&'static str; 2],
+    flags: &[&str],
+    form: &Query,
+    next: Markup,
+) -> Result<Link> {
     let stores = console.typed.borrow().stores[usize::from(form.has("recover"))].clone();
     let (stores, keys) = stores.into_iter().map(|(argument, store)| (argument, store.variables)).unzip();
     let passphrase = console.typed.borrow().candidate.clone();
     let less = form.has("accept_less").then_some("--accept-less");
     Command::new(subject, &[&["setup"], flags, less.as_slice()].concat())
+        .result(result)
         .flag(
             "--repo",
             console.global.repo.as_deref().filter(|_| console.global.repo_typed).unwrap_or_default(),

@@ -8,7 +8,7 @@ use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::tasks::{Counts, Kind, Outcome, Task};
 use crate::transcript::{self, Line};
-use crate::widgets::{banner, bar, counted, name, sentence, size};
+use crate::widgets::{banner, bar, counted, name, sentence, size, spinner};
 use farshore_sdk::health::Severity;
 use maud::{Markup, html};
 use std::sync::Arc;
@@ -28,12 +28,15 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
     };
     let is_command = matches!(task.kind, Kind::Setup | Kind::Command);
     let (severity, state) = state(outcome);
-    let title = format!("{noun} {state}.");
+    let (title, subject) = match outcome {
+        Some(Outcome::Exited { is_ok: true, heading: Some(heading), .. }) => (heading.to_string(), ""),
+        _ => (format!("{noun} {state}."), task.subject.as_str()),
+    };
     let body = html! {
         div #state data-live aria-live="polite" {
             @match severity {
-                Some(severity) => (banner(severity, &title, html! { (task.subject) })),
-                None => div.banner { span.spinner {} div { h1 { (title) } p { (task.subject) } } },
+                Some(severity) => (banner(severity, &title, html! { (subject) })),
+                None => (spinner(&title, html! { (subject) })),
             }
         }
         div #result data-live {

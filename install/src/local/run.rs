@@ -11,7 +11,7 @@ use crate::local::host::Host;
 use crate::local::{drain, labels, sheet};
 use crate::monitor::notify::Target;
 use crate::output::table::{Table, left};
-use crate::output::terminal::{print_info, warn};
+use crate::output::terminal::{is_for_console, print_info, warn};
 use crate::output::zone;
 use farshore_client::Client;
 use farshore_node::__private::is_receiving_snapshot;
@@ -365,6 +365,7 @@ async fn plan_recovery(
 fn recovery_request<'a>(args: &SetupArgs, global: &'a Global) -> Result<recovery::Request<'a>, Exit> {
     let mut request = recovery::Request::new(|text| print_info(global, text));
     request.accept_less = args.accept_less;
+    request.reports_steps = !is_for_console();
     request.as_of_ms = as_of_ms(global)?;
     request.history.clone_from(&global.history);
     Ok(request)

@@ -17,7 +17,8 @@ use crate::file::{self, JobsFile};
 use crate::input::{profile, prompt, secret};
 use crate::install::identity::Identity;
 use crate::install::local::sheet;
-use crate::output::terminal::{print_info, sanitize};
+use crate::output::table::{Table, left};
+use crate::output::terminal::{is_for_console, print_info, sanitize};
 use crate::record::{self, Record, has_saved};
 use crate::view::describe_source;
 use crate::{credentials, edit, environment, save, timer};
@@ -84,7 +85,8 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
             .iter_mut()
             .flat_map(|record| record.lists.values_mut())
             .for_each(|list| *list = home::replace(list, moved));
-        notes.info.push(format!("`restore --all` puts the files of {} into {}.", moved.from, moved.to));
+        let restore = if is_for_console() { "The restore" } else { "`restore --all`" };
+        notes.info.push(format!("{restore} puts the files of {} into {}.", moved.from, moved.to));
     }
     source::hold_outdated(&file.config, global).await?;
     let recorded = record.as_ref().map(Recorded::parse).transpose()?;
@@ -287,6 +289,21 @@ fn describe(job: &Job, file: &JobsFile) -> String {
     let flags = Vec::from_iter(job.flags.iter().take_while(|flag| *flag != "--").cloned()).join(" ");
     let targets = Vec::from_iter(file.config.notify.iter().map(ToString::to_string)).join(" ");
     let when = job.schedule.clone().unwrap_or("on changes".into());
+    if is_for_console() {
+        let mut table = Table::new([left(""), left("")]);
+        let rows = [
+            ("Job", job.name.to_string()),
+            ("Backs up", describe_source(job)),
+            ("Runs", when),
+            ("Keeps", edit::describe_keep(&job.keep)),
+            ("Notifies", targets),
+            ("Options", flags),
+        ];
+        for (label, text) in rows.iter().filter(|(_, text)| !text.is_empty()) {
+            table.row([*label, &sanitize(text)]);
+        }
+        return format!("{table}\n");
+    }
     let rows = [("with", flags), ("runs", when), ("keeps", job.keep.join(" ")), ("notifies", targets)];
     let rows = rows.into_iter().filter(|(_, text)| !text.is_empty()).map(row);
     format!("\nJob {} backs up {}{}", job.name, describe_source(job), rows.collect::<String>())

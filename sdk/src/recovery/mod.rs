@@ -41,13 +41,27 @@ pub struct Request<'a> {
     pub as_of_ms: Option<u64>,
     /// The history to continue, if the stores hold several.
     pub history: Option<String>,
+    /// Whether to report the steps as well as their results.
+    pub reports_steps: bool,
     inform: Box<dyn Fn(&str) + 'a>,
 }
 
 impl<'a> Request<'a> {
     /// Asks for the latest state, whole. `inform` gets a line for each step.
     pub fn new(inform: impl Fn(&str) + 'a) -> Self {
-        Request { accept_less: false, as_of_ms: None, history: None, inform: Box::new(inform) }
+        Request {
+            accept_less: false,
+            as_of_ms: None,
+            history: None,
+            reports_steps: true,
+            inform: Box::new(inform),
+        }
+    }
+
+    fn report_step(&self, text: &str) {
+        if self.reports_steps {
+            (self.inform)(text);
+        }
     }
 }
 
@@ -64,7 +78,7 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     if state.preloaded.is_none() {
         state.preloaded = plan::read_stores(state).await.as_ref().map(Preloaded::from);
     }
-    (request.inform)("Taking over the stores, which locks the original cluster out.");
+    request.report_step("Taking over the stores, which locks the original cluster out.");
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
     let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);

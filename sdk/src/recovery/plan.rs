@@ -325,7 +325,7 @@ fn assess(
     }
     let cluster = stored.offline.cluster;
     let repositories = stored.repositories().join(", ");
-    (request.inform)(&format!("Found cluster {cluster}, with these repositories: {repositories}"));
+    request.report_step(&format!("Found cluster {cluster}, with these repositories: {repositories}"));
     Ok(state::Recovery {
         cluster: cluster.to_string(),
         accept_less,
