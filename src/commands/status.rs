@@ -246,6 +246,9 @@ struct Store {
     /// Its state. One that refuses requests is `down`, and `problems` has `STORE_REFUSING`.
     #[schemars(extend("enum" = ["ok", "slow", "full", "leaving", "damaged", "unknown", "down", "lost"]))]
     state: &'static str,
+    /// Whether it is `down` only because it is away, within the time that its `away` option allows.
+    #[schemars(default)]
+    away: bool,
     /// Bytes of its shards; null if it does not answer.
     used: Option<u64>,
     /// Bytes of deleted data that its bucket is known to keep as old versions, and to bill.
@@ -264,6 +267,7 @@ impl Output {
             address: store.info.address.clone(),
             // The released schema has no other word for it.
             state: if store.state() == "refusing" { "down" } else { store.state() },
+            away: store.is_away(),
             used: store.used(),
             old_version_bytes: store.old_version_bytes(),
         });

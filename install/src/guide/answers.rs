@@ -4,7 +4,7 @@ use crate::exit::Exit;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Undoes the quotes and escapes of a shell.
-fn unquoted(typed: &str) -> String {
+pub(super) fn unquoted(typed: &str) -> String {
     typed.trim().trim_matches(['\'', '"']).replace("\\ ", " ")
 }
 

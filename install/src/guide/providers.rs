@@ -2,6 +2,7 @@
 
 use super::answers;
 use crate::exit::Exit;
+use farshore_bucket::__private::SftpAddress;
 use std::collections::BTreeMap;
 
 /// A question about a store.
@@ -22,7 +23,7 @@ enum Form {
     Any,
     Part,
     Path,
-    /// A part, which may end in a port.
+    /// The user, the host and the port of an SFTP address.
     Server,
 }
 
@@ -38,17 +39,18 @@ impl Field {
             Form::Any => Ok(typed),
             Form::Part => answers::part(&typed, self.question),
             Form::Path => answers::path(&typed),
-            Form::Server => match split_port(&typed) {
-                Some((server, port)) => Ok(format!("{}:{port}", answers::part(server, self.question)?)),
-                None => answers::part(&typed, self.question),
-            },
+            Form::Server => {
+                let server = answers::unquoted(&typed).trim_end_matches([':', '/']).to_owned();
+                match SftpAddress::parse(&format!("//{server}")) {
+                    Ok(address) if address.path.is_empty() => Ok(server),
+                    _ => Err(Exit::failure(format!(
+                        "give only USER@HOST or USER@HOST:PORT: {}",
+                        self.question
+                    ))),
+                }
+            }
         }
     }
-}
-
-fn split_port(server: &str) -> Option<(&str, u16)> {
-    let (host, port) = server.rsplit_once(':')?;
-    Some((host, port.parse().ok()?))
 }
 
 #[non_exhaustive]
@@ -74,7 +76,6 @@ const FOLDER: Field = Field { form: Form::Any, ..part("Folder in it", "farshore"
 const KEY_ID: Field = key("Access key ID", "AWS_ACCESS_KEY_ID", false);
 const SECRET_KEY: Field = key("Secret key (not shown)", "AWS_SECRET_ACCESS_KEY", true);
 const CREATE_BUCKET: &str = "Create a bucket, and a key that may list, read, write and delete in it.";
-const SFTP_WITH_PORT: &str = "sftp://{0}/{1}";
 const GOOGLE_KEY_FILE: &str = "GOOGLE_SERVICE_ACCOUNT";
 
 pub const STORES: [Provider; 13] = [
@@ -183,7 +184,7 @@ pub const STORES: [Provider; 13] = [
     Provider {
         name: "A server or a NAS that you reach with ssh (SFTP)",
         advice: "ssh must log in there without a question: copy a key with `ssh-copy-id` first.",
-        address: "sftp:{0}:{1}",
+        address: "sftp://{0}/{1}",
         fields: &[
             Field {
                 form: Form::Server,
@@ -236,12 +237,9 @@ impl Provider {
             .iter()
             .zip(answers)
             .filter_map(|(field, answer)| Some((field.variable?.into(), answer.clone())));
-        let has_port = |(field, answer): (&Field, &String)| {
-            matches!(field.form, Form::Server) && split_port(answer).is_some()
-        };
-        let address =
-            if self.fields.iter().zip(answers).any(has_port) { SFTP_WITH_PORT } else { self.address };
-        (parts.fold(address.into(), fill), keys.collect())
+        let address = parts.fold(self.address.into(), fill);
+        let usual = address.strip_prefix("sftp:").and_then(|rest| SftpAddress::parse(rest).ok());
+        (usual.map_or(address, |usual| usual.to_string()), keys.collect())
     }
 }
 

@@ -229,8 +229,8 @@ impl Backup<'_> {
             return Err(Exit::code(ended.code.max(exit::FAILURE), ended.because("the backup failed")));
         };
         self.record(id, &summary);
-        self.record_redundancy(&summary).await;
         self.snapshot = Some(Snapshot { id, summary: summary.clone() });
+        self.unless_stopped(self.record_redundancy(&summary)).await?;
         let checked = self.unless_stopped(sources::check(job, &summary, &runner.agent.store)).await?;
         checked
             .and(sources)

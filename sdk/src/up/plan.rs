@@ -55,9 +55,15 @@ pub async fn apply(
 
 /// An empty directory may be a new disk or a mount point, so giving it again never replaces the store.
 fn warn_of_absence(Member { label, store, leaving, .. }: &Member) {
-    if let Some(why) = store.absence()
-        && !leaving
-    {
+    let Some(why) = store.absence() else { return };
+    if *leaving {
+        return;
+    }
+    if store.away().is_some() {
+        warn(&format!(
+            "store {label} is away, so it stays as it is. Only if its disk is lost for good, add --remove {label}"
+        ));
+    } else {
         warn(&format!(
             "store {label} was not found ({why}). To replace it by a new disk at {store}, add --remove {label}"
         ));
