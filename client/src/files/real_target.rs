@@ -237,15 +237,13 @@ impl Target for RealTarget {
     }
     async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
         let path = path.clone();
-        let to = to.to_vec();
-        let meta = meta.clone();
-        self.run(move |root| {
-            root.replace(&path, |dir, temp| {
-                fs::symlinkat(OsStr::from_bytes(&to), dir, temp)?;
-                Ok(root.link_meta(dir, temp, &meta, false))
-            })
-        })
-        .await
+        let link = (to.to_vec(), meta.clone());
+        self.run(move |root| root.symlink(&path, link)).await
+    }
+    async fn symlinks(&self, links: Vec<(RelPath, (Vec<u8>, Meta))>) -> Vec<io::Result<MetaOutcome>> {
+        // Of two spellings of one name, the first in the snapshot wins.
+        links.iter().for_each(|(path, _)| drop(self.root.check_case_collision(path)));
+        self.for_each(links, Order::ParentsFirst, Root::symlink).await
     }
     async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let first = first.clone();
@@ -503,6 +501,13 @@ impl Root {
                     && (stat.st_uid, stat.st_gid) == self.numbers(meta)
                     && stat.st_mode & 0o7777 == meta.mode & 0o7777
             })
+    }
+
+    fn symlink(&self, path: &RelPath, (to, meta): (Vec<u8>, Meta)) -> io::Result<MetaOutcome> {
+        self.replace(path, |dir, temp| {
+            fs::symlinkat(OsStr::from_bytes(&to), dir, temp)?;
+            Ok(self.link_meta(dir, temp, &meta, false))
+        })
     }
 
     fn temp_name(&self) -> String {

@@ -200,6 +200,15 @@ pub trait Target: Send + Sync {
         }
         results
     }
+    /// Creates symbolic links; one result per link, in order.
+    #[doc(hidden)]
+    async fn symlinks(&self, links: Vec<(RelPath, (Vec<u8>, Meta))>) -> Vec<io::Result<MetaOutcome>> {
+        let mut results = Vec::with_capacity(links.len());
+        for (path, (to, meta)) in &links {
+            results.push(self.symlink(path, to, meta).await);
+        }
+        results
+    }
     /// For a dry run: fails each path that could not be written, and leaves the notices that a write would.
     /// The root stands for setting the target's own attributes.
     #[doc(hidden)]

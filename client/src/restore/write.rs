@@ -192,6 +192,7 @@ impl<'a> Writer<'a> {
 
     /// Creates symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
+        let mut links = Vec::new();
         for step in steps {
             let link = if let Before::Symlink(_, target, _) = &step { Some(&target[..]) } else { None };
             if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = &step
@@ -207,15 +208,16 @@ impl<'a> Writer<'a> {
                     self.count_kept(&path, 0);
                 }
                 Before::Dir(_) => {}
-                Before::Symlink(path, to, meta) => {
-                    let made = self.target.symlink(&path, &to, &meta).await;
-                    self.other(&path, meta.nlink, "make link", made);
-                }
+                Before::Symlink(path, to, meta) => links.push((path, (to, meta))),
                 Before::Special(path, kind, meta) => {
                     let made = self.target.special(&path, &kind, &meta).await;
                     self.other(&path, meta.nlink, "make special file", made);
                 }
             }
+        }
+        let names = Vec::from_iter(links.iter().map(|(path, (_, meta))| (path.clone(), meta.nlink)));
+        for ((path, nlink), made) in names.iter().zip(self.target.symlinks(links).await) {
+            self.other(path, *nlink, "make link", made);
         }
     }
 
@@ -253,9 +255,9 @@ impl<'a> Writer<'a> {
                 if matches!(what, Counted::File) && bytes > 0 {
                     self.full_errors = 0;
                 }
-                let name =
-                    if *path == RelPath::root() { "the target itself".into() } else { path.to_string() };
                 for lost in outcome.lost {
+                    let name =
+                        if *path == RelPath::root() { "the target itself".into() } else { path.to_string() };
                     self.summary.attributes_lost += 1;
                     self.progress.event(Event::Notice { text: &format!("{name}: {lost}") });
                 }
