@@ -1,9 +1,9 @@
 //! Short runs alone keep the stores in order. What waits for a timer is in `sim/src/story/`.
 
-use crate::harness::home::{Home, STORES};
+use crate::harness::home::{Home, PASSPHRASE, STORES};
 use crate::harness::runner::assert_restores;
 use crate::harness::s3::S3;
-use crate::harness::{deadline, noise};
+use crate::harness::{cheapen_key, deadline, noise};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -68,4 +68,27 @@ fn object_locks_are_extended() {
     let first = locked_until();
     s3.contents().locks.clock.advance(Duration::from_secs(6));
     run_until(&home, "the lock is extended", || locked_until() > first);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_small_packs_of_many_backups_are_merged_if_a_store_is_remote() {
+    let home = Home::empty();
+    let s3 = S3::start();
+    home.write("keys", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret");
+    home.ok(&[
+        "setup",
+        STORES[0],
+        STORES[1],
+        &format!("c/x=s3://shards/x?endpoint={}&credentials=keys", s3.url),
+    ]);
+    cheapen_key(&home.cluster().join("profile.toml"), "main", PASSPHRASE);
+    for night in (0..64).map(|night| format!("source/{night}")) {
+        home.write(&night, noise(&night, 20_000));
+        home.back_up();
+    }
+    home.ok(&["maintain"]);
+    assert!(home.json(&["prune", "--dry-run"])["packs"].as_u64().unwrap() <= 4);
+    home.ok(&["check", "--read-data"]);
+    assert_restores(home.command().args(["-r", "main", "--store=./a", "--store=./b"]), &home.path("source"));
 }

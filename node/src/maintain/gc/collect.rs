@@ -9,9 +9,10 @@ use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::compact::{Compactor, drop_at_once};
 use crate::maintain::gc::dispatch::Running;
 use crate::maintain::gc::hold::is_held;
+use crate::maintain::gc::merge::{RemoteStores, is_small, worth_merging};
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{GcRequests, work_time};
-use crate::maintain::gc::widen::narrow_packs;
+use crate::maintain::gc::widen::{is_whole, narrow_packs};
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ const PACKS_PER_PAGE: usize = 256;
 /// Reports the garbage in a repository without changing anything.
 pub async fn dry_run(view: &View, repo: RepoId, sparse_percent: u64) -> Result<GcReport, WorkFailed> {
     let of = view.repo_use(repo)?;
-    let (_, totals) = plan(view, &of, sparse_percent).await?;
+    let (_, totals, _) = plan(view, &of, sparse_percent).await?;
     let trash = trash_of(view, repo)?.len() as u64;
     Ok(GcReport { totals, sessions: of.sessions, trash, ..GcReport::default() })
 }
@@ -65,6 +66,7 @@ pub(super) struct Pending {
     /// Since when drops have waited for an export.
     waiting: Option<Instant>,
     pub compactions: Running,
+    remote_stores: RemoteStores,
 }
 
 /// Runs rounds of garbage collection.
@@ -101,11 +103,12 @@ impl Collector {
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
-        let (mut plan, mut totals) = plan(&view, &of, sparse_percent).await?;
+        let (mut plan, mut totals, small) = plan(&view, &of, sparse_percent).await?;
         let due = [plan.sparse, plan.recode_weak].concat();
-        let narrow = self.plan_widening(&view, &of, &due, &mut totals).await?;
-        drop(view);
+        let mut narrow = self.plan_widening(&view, &of, &due, &mut totals).await?;
         let looking = began.elapsed();
+        narrow.extend(self.plan_merging(&view, repo, small, &[&due, &narrow], pending).await?);
+        drop(view);
         if !plan.drop.is_empty() && is_held(ctx).await? {
             plan.drop.clear();
         }
@@ -196,6 +199,26 @@ impl Collector {
         Ok(narrow)
     }
 
+    /// The small packs to merge, of those that are not `planned` anyway. Like widening, that can wait until
+    /// all nodes take shards.
+    async fn plan_merging(
+        &self,
+        view: &View,
+        repo: RepoId,
+        mut small: Vec<PackUse>,
+        planned: &[&Vec<PackUse>],
+        pending: &mut Pending,
+    ) -> Result<Vec<PackUse>, WorkFailed> {
+        let planned = BTreeSet::from_iter(planned.iter().copied().flatten().map(|pack| pack.no));
+        small.retain(|pack| !planned.contains(&pack.no) && !pending.compactions.is_copying(pack.no));
+        let small = worth_merging(small);
+        let is_due = !small.is_empty()
+            && self.ctx.timing.compact_below > 0
+            && is_whole(view, repo, &self.health.free_space(&self.ctx, Instant::now())?)?
+            && pending.remote_stores.exist(&self.ctx, view).await?;
+        Ok(if is_due { small } else { Vec::new() })
+    }
+
     /// Whether packs condemned up to `index` may be dropped. An export must first record where
     /// compaction moved their chunks, or a recovered catalogue would point to deleted packs.
     ///
@@ -220,7 +243,19 @@ impl Collector {
     }
 }
 
-async fn plan(view: &View, of: &RepoUse, sparse_percent: u64) -> Result<(GarbagePlan, Totals), WorkFailed> {
+/// Also returns the small packs that could be copied now.
+async fn plan(
+    view: &View,
+    of: &RepoUse,
+    sparse_percent: u64,
+) -> Result<(GarbagePlan, Totals, Vec<PackUse>), WorkFailed> {
+    let is_settled = |pack: &PackUse| {
+        pack.live > 0
+            && pack.condemned.is_none()
+            && !pack.weak
+            && of.first_own.is_none_or(|own| pack.no < own)
+    };
+    let mut small = Vec::new();
     let mut whole = GarbagePlan::default();
     let mut totals = Totals::default();
     let mut from = PackNo(0);
@@ -232,9 +267,10 @@ async fn plan(view: &View, of: &RepoUse, sparse_percent: u64) -> Result<(Garbage
         whole.drop.extend(part.drop);
         whole.sparse.extend(part.sparse);
         whole.recode_weak.extend(part.recode_weak);
+        small.extend(page.rows.iter().filter(|pack| is_small(pack) && is_settled(pack)));
         match page.next {
             Some(next) => from = next,
-            None => return Ok((whole, totals)),
+            None => return Ok((whole, totals, small)),
         }
         tokio::task::yield_now().await;
     }

@@ -21,5 +21,7 @@ pub(crate) mod stronger;
 pub mod sweep;
 pub(crate) mod widen;
 
+mod merge;
+
 #[cfg(test)]
 mod orphans_test;

@@ -37,6 +37,12 @@ pub(super) async fn narrow_packs(
     Ok(found)
 }
 
+/// Whether a new pack would get the policy's full scheme.
+pub(super) fn is_whole(view: &View, repo: RepoId, free: &FreeSpace) -> Result<bool, CatalogueError> {
+    let Some(repo) = view.repo(repo)? else { return Ok(false) };
+    Ok(possible_scheme(view, &repo.policy, free)?.is_some())
+}
+
 /// The scheme of a new pack, unless a node that it needs is away or full, or a drain is under way.
 fn possible_scheme(view: &View, policy: &Policy, free: &FreeSpace) -> Result<Option<Scheme>, CatalogueError> {
     let mut nodes = view.nodes()?;

@@ -85,7 +85,8 @@ pub(super) fn of_this_node(
     facts.space = space(ctx);
     facts.upload_bytes_s = ctx.store.uploads.median();
     facts.old_version_bytes = ctx.store.old_versions().bytes;
-    facts.held_compaction = ctx.leading().and(ctx.store.compactions.held().as_ref()).cloned();
+    facts.held_compaction = ctx.leading().and(ctx.store.compactions.held().values().next()).cloned();
+    facts.is_remote = ctx.store.is_in_bucket();
     facts.is_recently_recovered = ctx.is_recently_recovered();
     let unexplained = ctx.store.unexplained();
     (facts.unexplained_shards, facts.unexplained_bytes) = (unexplained.shards, unexplained.bytes);
