@@ -83,12 +83,14 @@ def print_worst_day(user: Account, restic: Restic) -> None:
     line.shape(50, 60)
     stores = [f"s3://{name}?endpoint={line.url}" for name in ["nas", "usb"]]
     dump = ["dump", "latest", user.root / "nightly/file"]
-    ours = [user.program, *(f"--store={store}" for store in stores), *dump]
+    alone = [user.program, *(f"--store={store}" for store in stores)]
+    ours = [*alone, *dump]
     theirs = [restic.binary, "-r", f"s3:{line.url}/repository", "-o", "s3.region=x", "--no-cache", "--no-lock", *dump]
     with Account(user.program, Path(tempfile.mkdtemp(dir=user.root))) as new:
         reading = new.env | {"FARSHORE_REPOSITORY": "large"}
         steps = [("restic without its cache", theirs, restic.env), ("first file", ours, reading)]
-        steps += [("next file", ours, reading), ("recovery", [new.program, "setup", "--recover", *stores], new.env)]
+        steps += [("whole catalogue", [*alone, "ls", "latest"], reading), ("next file", ours, reading)]
+        steps += [("recovery", [new.program, "setup", "--recover", *stores], new.env)]
         rows = []
         for name, command, env in steps:
             server.answers.clear()

@@ -229,6 +229,8 @@ fn export(bytes: &[u8]) {
         Some(again.close(&part.header).to_vec())
     };
     exact(recode, bytes);
+    // The key of what would be the first row of a range.
+    let _ = farshore_node::__private::find_chunk(bytes, bytes.get(7..55).unwrap_or_default());
     if bytes.len() >= PART_HEADER_BYTES {
         let mut part = bytes.to_vec();
         part[104..112].copy_from_slice(&((bytes.len() - PART_HEADER_BYTES) as u64).to_le_bytes());

@@ -60,6 +60,7 @@ pub use aliases::consensus::root::*;
 /// For the other crates of Farshore. Not part of the API.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::catalogue::outline::find_chunk;
     pub use crate::catalogue_rebuild::preloaded::Preloaded;
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
     pub use crate::cohort::resync::is_receiving_snapshot;
@@ -67,6 +68,7 @@ pub mod __private {
     pub use crate::offline::discover::shard_dirs;
     pub use crate::offline::loader::Loader;
     pub use crate::offline::manifest::Manifest;
+    pub use crate::offline::outline::Outline;
     pub use crate::recovery::shards_only::start_recovery;
     pub use crate::store::reconcile::IndexProgress;
 }

@@ -22,7 +22,7 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     args.target.iter().try_for_each(|target| paths::refuse_address("--target", target))?;
     let what = ObjectUrl::stored_path(args.what.as_encoded_bytes())
         .unwrap_or_else(|| args.what.as_encoded_bytes().into());
-    let repository = profile::open_for_transfer(global).await?;
+    let repository = profile::open_for_path(global).await?;
     let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_encoded_bytes(), &filter).await?;
     let dump = match repository.dump(&snapshot, root.as_deref(), &what).await {

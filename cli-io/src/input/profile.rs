@@ -213,7 +213,16 @@ pub async fn open_for_listing(global: &Global) -> Result<Repository, Exit> {
 
 /// Like [`open`], for reading file contents. It connects to the storage nodes meanwhile.
 pub async fn open_for_transfer(global: &Global) -> Result<Repository, Exit> {
-    let (client, sealed) = find(global, Need::Data).await?;
+    open_to_read(global, Need::Data).await
+}
+
+/// Like [`open_for_transfer`], for one path of a snapshot.
+pub async fn open_for_path(global: &Global) -> Result<Repository, Exit> {
+    open_to_read(global, Need::Path).await
+}
+
+async fn open_to_read(global: &Global, need: Need) -> Result<Repository, Exit> {
+    let (client, sealed) = find(global, need).await?;
     client.warm_up();
     let client = with_read_prices(client, global).await;
     unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await

@@ -237,7 +237,9 @@ impl ImageReader {
     /// Verifies the image and installs it atomically. It is durable after the store's next flush.
     /// Afterwards, call [`Catalogue::drop_old_generation`] until it returns 0.
     pub fn finish(self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
-        self.check(rows, hash)?;
+        if !self.catalogue.is_outline() {
+            self.check(rows, hash)?;
+        }
         let head = self.head.unwrap_or_default();
         let records = &self.catalogue.inner.records;
         let state =

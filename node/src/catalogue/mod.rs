@@ -10,6 +10,8 @@ pub mod part;
 
 pub mod image;
 
+pub(crate) mod outline;
+
 pub mod safety;
 
 mod size;
@@ -92,6 +94,8 @@ pub(crate) struct Inner {
     live: Mutex<Live>,
     /// Highest feature level this node supports. It refuses to serve a cluster above that level.
     level: u32,
+    /// See [`outline`].
+    is_outline: bool,
 }
 
 /// The writer's cached state. Readers load theirs from a frozen view.
@@ -130,12 +134,16 @@ impl Catalogue {
     /// Opens the catalogue on a node limited to feature level `level`. Fails if the cluster's level
     /// is higher.
     pub fn open_at(kv: Arc<dyn Kv>, level: u32) -> Result<Self, CatalogueError> {
+        Self::open_as(kv, level, false)
+    }
+
+    fn open_as(kv: Arc<dyn Kv>, level: u32, is_outline: bool) -> Result<Self, CatalogueError> {
         let records = Records::new(kv);
         let (generation, head, state) = load(&records)?;
         let cluster = state.level;
         let cleared = BTreeMap::new();
         let live = Mutex::new(Live { generation, head, state, change: 0, staging: false, cleared });
-        let inner = Inner { records, live, level };
+        let inner = Inner { records, live, level, is_outline };
         inner.check_level(cluster)?;
         Ok(Catalogue { inner: Arc::new(inner) })
     }

@@ -245,15 +245,28 @@ impl Part {
 
     /// Parses the records as image rows.
     pub fn rows(&self) -> Result<Vec<ImageRow>, BadPart> {
-        let row = |record: Option<Bytes>| {
-            let record = record?;
-            let (head, rest) = record.split_first_chunk::<3>()?;
-            let (key, value) = rest.split_at_checked(usize::from(u16::from_le_bytes([head[1], head[2]])))?;
-            Some(ImageRow { table: head[0], key: key.to_vec(), value: value.to_vec() })
-        };
-        let rows: Option<Vec<ImageRow>> = self.records().map(row).collect();
+        let rows: Option<Vec<ImageRow>> = self.records().map(|record| row_of(&record?)).collect();
         rows.ok_or(BadPart::Field("a row is truncated"))
     }
+}
+
+fn row_of(record: &[u8]) -> Option<ImageRow> {
+    let (head, rest) = record.split_first_chunk::<3>()?;
+    let (key, value) = rest.split_at_checked(usize::from(u16::from_le_bytes([head[1], head[2]])))?;
+    Some(ImageRow { table: head[0], key: key.to_vec(), value: value.to_vec() })
+}
+
+/// Parses the row whose record starts these bytes of a part. Its value may be cut short.
+pub(crate) fn peek_row(bytes: &[u8]) -> Option<ImageRow> {
+    let (len, rest) = bytes.split_first_chunk::<4>()?;
+    row_of(&rest[..rest.len().min(u32::from_le_bytes(*len) as usize)])
+}
+
+/// Finds a row in any range of a part. Its key must be too long to occur by chance.
+pub(crate) fn find_row(bytes: &[u8], table: u8, key: &[u8]) -> Option<ImageRow> {
+    let start = [&[table], &(key.len() as u16).to_le_bytes()[..], key].concat();
+    let at = bytes.windows(4 + start.len()).position(|record| record[4..] == start)?;
+    peek_row(&bytes[at..])
 }
 
 #[cfg(test)]
@@ -333,6 +346,7 @@ mod tests {
 
         #[test]
         fn rubbish_never_panics(bytes: Vec<u8>, body: Vec<u8>) {
+            let _ = (peek_row(&bytes), find_row(&bytes, 0, &[]));
             let _ = Part::decode(bytes.into());
             // Malformed records under a valid checksum.
             let mut builder = PartBuilder::default();

@@ -73,6 +73,10 @@ impl Tx {
         }
     }
 
+    pub(super) fn is_outline(&self) -> bool {
+        self.inner.is_outline
+    }
+
     /// Fails if this node does not support the feature level.
     pub(crate) fn check_level(&self, cluster: u32) -> Result<(), CatalogueError> {
         self.inner.check_level(cluster)

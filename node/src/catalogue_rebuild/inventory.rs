@@ -20,6 +20,7 @@ use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Concurrent reads of headers or of small parts. A year of nightly backups leaves hundreds of each.
@@ -274,15 +275,22 @@ pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, si
 
 /// Reads the header of an export part.
 pub(crate) async fn part_header(source: Source<'_>, seen: &FoundStripe) -> Result<PartHeader, String> {
-    let len = seen.info.pack_len.min(PART_HEADER_BYTES as u64);
-    let io = source.io;
-    let head = [PackRange { offset: 0, len }];
-    let record = seen.record();
+    let bytes = read_range(source, seen, 0..PART_HEADER_BYTES as u64).await?;
+    PartHeader::peek(&bytes).map(|(header, _)| header).map_err(|why| why.to_string())
+}
+
+/// Reads as much of a range as an export part has.
+pub(crate) async fn read_range(
+    source: Source<'_>,
+    seen: &FoundStripe,
+    range: Range<u64>,
+) -> Result<Bytes, String> {
     let pack_len = seen.info.pack_len;
-    let read = gather_ranges(io, &record, EXPORT_REPO, pack_len, &head, &|_| 0, source.health).await;
-    let read = read.map_err(|why| why.to_string())?;
-    let bytes = read.bytes.first().map(Bytes::as_ref).unwrap_or_default();
-    PartHeader::peek(bytes).map(|(header, _)| header).map_err(|why| why.to_string())
+    let wanted =
+        [PackRange { offset: range.start, len: range.end.min(pack_len).saturating_sub(range.start) }];
+    let record = seen.record();
+    let read = gather_ranges(source.io, &record, EXPORT_REPO, pack_len, &wanted, &|_| 0, source.health).await;
+    Ok(read.map_err(|why| why.to_string())?.bytes.pop().unwrap_or_default())
 }
 
 /// Reads a whole pack and verifies it against its id.

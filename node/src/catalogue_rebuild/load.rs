@@ -164,7 +164,11 @@ async fn next_part(parts: &mut Parts) -> Result<Part, String> {
     parts.recv().await.ok_or("a part is missing")?.0
 }
 
-async fn read_part(source: Source<'_>, export: &Export, seen: Option<&FoundStripe>) -> Result<Part, String> {
+pub(crate) async fn read_part(
+    source: Source<'_>,
+    export: &Export,
+    seen: Option<&FoundStripe>,
+) -> Result<Part, String> {
     let seen = seen.ok_or("a part is missing")?;
     // `fetch` verifies the pack's id, so a decoding error below is permanent.
     let bytes = with_retries(|| fetch_from(source, seen)).await?;
@@ -228,7 +232,13 @@ async fn replay(parts: &mut Parts, catalogue: &Catalogue, increment: &Export) ->
         }
     }
     let view = catalogue.view().map_err(|why| why.to_string())?;
-    if view.applied() != increment.to || view.state_hash() != increment.state_hash {
+    if catalogue.is_outline() {
+        let counts = view.counts();
+        let found = (view.applied(), counts.snapshots, counts.packs);
+        if found != (increment.to, increment.snapshots, increment.packs) {
+            return Err(format!("after log entry {} the counts differ", view.applied()));
+        }
+    } else if view.applied() != increment.to || view.state_hash() != increment.state_hash {
         return Err(format!(
             "after log entry {} the state hashes to {}, not to {}",
             view.applied(),
@@ -242,28 +252,11 @@ async fn replay(parts: &mut Parts, catalogue: &Catalogue, increment: &Export) ->
 #[cfg(test)]
 mod tests {
     use super::super::inventory::assemble_from;
-    use super::super::listing::info_of;
+    use super::super::testkit::{CLUSTER, DistantStore, ROUND_TRIP};
     use super::*;
     use crate::catalogue::{PartBuilder, PartHeader, StateHash};
-    use farshore_core::catalogue::EXPORT_REPO;
-    use farshore_core::erasure::Scheme;
     use farshore_core::health::NodeHealth;
-    use farshore_core::id::{ClusterId, NodeId, PackId, ShardId};
-    use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
-    use farshore_core::shard::ShardRange;
-    use farshore_core::stripe::{Coding, shards_of};
-    use std::collections::BTreeMap;
-    use std::time::Duration;
     use tokio::time::Instant;
-
-    const CLUSTER: ClusterId = ClusterId([7; 16]);
-    const ROUND_TRIP: Duration = Duration::from_millis(60);
-
-    #[derive(Default)]
-    struct DistantStore {
-        payloads: BTreeMap<ShardId, bytes::Bytes>,
-        stripes: FoundStripes,
-    }
 
     impl DistantStore {
         fn add_increment(&mut self, to: u8) {
@@ -282,36 +275,7 @@ mod tests {
                 era: 0,
                 after: Default::default(),
             };
-            let part = PartBuilder::default().close(&header);
-            let scheme = Scheme::new(1, 1, 1).unwrap();
-            let coding = Coding { cluster: CLUSTER, repo: EXPORT_REPO, session: None, scheme };
-            let shard = shards_of(coding, PackId::of(&part), part).unwrap().remove(0);
-            let shards = [(0, vec![(shard.header.hash, NodeId(1))])].into();
-            self.stripes.insert(shard.header.id.stripe, FoundStripe { info: info_of(&shard.header), shards });
-            self.payloads.insert(shard.header.id, shard.payload);
-        }
-    }
-
-    #[async_trait::async_trait]
-    impl ShardIo for DistantStore {
-        async fn put(&self, _: NodeId, _: ShardPut) -> Result<Receipt, ShardError> {
-            unreachable!()
-        }
-        async fn get(
-            &self,
-            _: NodeId,
-            shard: ShardRef,
-            ranges: &[ShardRange],
-        ) -> Result<Vec<bytes::Bytes>, ShardError> {
-            tokio::time::sleep(ROUND_TRIP).await;
-            let payload = &self.payloads[&shard.id];
-            Ok(ranges
-                .iter()
-                .map(|range| payload.slice(range.offset as usize..(range.offset + range.len) as usize))
-                .collect())
-        }
-        async fn verify(&self, _: NodeId, _: ShardRef) -> Result<(), ShardError> {
-            unreachable!()
+            self.add(PartBuilder::default().close(&header));
         }
     }
 

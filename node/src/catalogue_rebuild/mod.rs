@@ -28,7 +28,7 @@ pub mod chain;
 pub mod retry;
 
 #[cfg(test)]
-mod testkit;
+pub(crate) mod testkit;
 
 #[cfg(test)]
 mod tests;

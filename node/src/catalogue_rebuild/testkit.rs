@@ -1,12 +1,19 @@
-//! An in-memory shard listing for this module's tests.
+//! An in-memory shard listing and an in-memory store of exports, for tests.
 
-use super::listing::{Listed, Listing};
+use super::FoundStripes;
+use super::inventory::FoundStripe;
+use super::listing::{Listed, Listing, info_of};
 use async_trait::async_trait;
-use farshore_core::id::{NodeId, ShardHash, ShardId};
-use farshore_core::shard::{PackInfo, ShardHeader};
+use farshore_core::catalogue::EXPORT_REPO;
+use farshore_core::erasure::Scheme;
+use farshore_core::id::{ClusterId, NodeId, PackId, ShardHash, ShardId};
+use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
+use farshore_core::shard::{PackInfo, ShardHeader, ShardRange};
+use farshore_core::stripe::{Coding, shards_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// The shards of each node, with fault injection.
 #[derive(Default)]
@@ -55,5 +62,51 @@ impl Listing for Map {
         self.answers(node)?;
         self.headers_read.fetch_add(shards.len(), Ordering::Relaxed);
         Ok(shards.iter().filter_map(|shard| self.shards[&node].get(shard).cloned()).collect())
+    }
+}
+
+pub const CLUSTER: ClusterId = ClusterId([7; 16]);
+pub const ROUND_TRIP: Duration = Duration::from_millis(60);
+
+/// Parts of exports behind a long link.
+#[derive(Default)]
+pub struct DistantStore {
+    payloads: BTreeMap<ShardId, bytes::Bytes>,
+    pub stripes: FoundStripes,
+    pub bytes_read: AtomicUsize,
+}
+
+impl DistantStore {
+    pub fn add(&mut self, part: bytes::Bytes) {
+        let scheme = Scheme::new(1, 1, 1).unwrap();
+        let coding = Coding { cluster: CLUSTER, repo: EXPORT_REPO, session: None, scheme };
+        let shard = shards_of(coding, PackId::of(&part), part).unwrap().remove(0);
+        let shards = [(0, vec![(shard.header.hash, NodeId(1))])].into();
+        self.stripes.insert(shard.header.id.stripe, FoundStripe { info: info_of(&shard.header), shards });
+        self.payloads.insert(shard.header.id, shard.payload);
+    }
+}
+
+#[async_trait]
+impl ShardIo for DistantStore {
+    async fn put(&self, _: NodeId, _: ShardPut) -> Result<Receipt, ShardError> {
+        unreachable!()
+    }
+    async fn get(
+        &self,
+        _: NodeId,
+        shard: ShardRef,
+        ranges: &[ShardRange],
+    ) -> Result<Vec<bytes::Bytes>, ShardError> {
+        tokio::time::sleep(ROUND_TRIP).await;
+        self.bytes_read.fetch_add(ranges.iter().map(|range| range.len as usize).sum(), Ordering::Relaxed);
+        let payload = &self.payloads[&shard.id];
+        Ok(ranges
+            .iter()
+            .map(|range| payload.slice(range.offset as usize..(range.offset + range.len) as usize))
+            .collect())
+    }
+    async fn verify(&self, _: NodeId, _: ShardRef) -> Result<(), ShardError> {
+        unreachable!()
     }
 }

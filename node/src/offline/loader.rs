@@ -1,7 +1,8 @@
 //! The options of a load from the stores.
 
 use super::cache::Cache;
-use super::{Forks, NodeDir, Offline, OfflineError, open_among};
+use super::outline::Outline;
+use super::{Forks, NodeDir, Offline, OfflineError, open_among, open_as};
 use futures_util::future::BoxFuture;
 use std::path::PathBuf;
 
@@ -38,5 +39,13 @@ impl Loader {
         history: Option<String>,
     ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
         Box::pin(open_among(nodes, history, Box::new(|_| None), self))
+    }
+
+    /// Like [`Self::open`], for reading a few chunks. If it returns an [`Outline`], the view lacks most chunks.
+    pub async fn open_outline(
+        self,
+        nodes: Vec<NodeDir>,
+    ) -> Result<(Offline, Forks, Option<Outline>), OfflineError> {
+        Box::pin(open_as(nodes, None, Box::new(|_| None), self, true)).await
     }
 }

@@ -6,7 +6,11 @@ pub mod as_of;
 
 mod shortfall;
 
+pub(crate) mod outline;
+
 mod search;
+
+pub(crate) mod chunk_index;
 
 pub(crate) mod loader;
 
@@ -24,15 +28,18 @@ pub use shortfall::Shortfall;
 
 use crate::catalogue::{CatalogueError, View};
 use crate::catalogue_rebuild::branches::Found;
-use crate::catalogue_rebuild::chain::Export;
+use crate::catalogue_rebuild::chain::{Export, choose};
 use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::newest::{self, Others};
 use crate::catalogue_rebuild::preloaded::Preloaded;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use cache::Cached;
-use farshore_core::id::{ClusterId, StripeId};
+use chunk_index::{ChunkIndex, load_outline};
+use farshore_core::health::NodeHealth;
+use farshore_core::id::{ClusterId, ExportId, StripeId};
 use futures_util::future::{BoxFuture, OptionFuture};
 use loader::Loader;
+use outline::Outline;
 use search::Search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,7 +134,20 @@ async fn open_among(
     select: Select,
     loader: Loader,
 ) -> Result<(Offline, Forks), OfflineError> {
+    let (offline, forks, _) = open_as(nodes, history, select, loader, false).await?;
+    Ok((offline, forks))
+}
+
+/// With `wants_outline`, the view may be only an outline. It then comes with what completes it.
+async fn open_as(
+    nodes: Vec<NodeDir>,
+    history: Option<String>,
+    select: Select,
+    loader: Loader,
+    wants_outline: bool,
+) -> Result<(Offline, Forks, Option<Outline>), OfflineError> {
     let (mut search, mut doubts) = Search::begin(nodes, loader).await;
+    search.wants_outline = wants_outline;
     let mut cached = search.inspect_likely().await;
     let mut loaded = loop {
         let loaded = match load(&search, &select, cached.take()).await {
@@ -143,11 +163,12 @@ async fn open_among(
             .then(|| format!("{} pieces of stored data have no readable header", search.unread)),
     );
     doubts.append(&mut loaded.doubts);
-    let Loaded { cluster, stripes, exports, newest, .. } = loaded;
+    let Loaded { cluster, stripes, exports, newest, index, .. } = loaded;
+    let newest_chain = newest.chain.clone();
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
     let parts = Vec::from_iter(newest.chain.members().flat_map(|at| &exports[at].parts).copied());
     let selected = found.select_history(None, newest, history.as_deref()).await?;
-    let (newest::Loaded { view, .. }, Others { described, views }) =
+    let (newest::Loaded { view, chain }, Others { described, views }) =
         selected.map_err(OfflineError::History)?;
     let mut shards = search.shards;
     shards.release_kept();
@@ -155,7 +176,20 @@ async fn open_among(
     shards.exported.extend(parts);
     shards.known.parts = stripes.iter().map(|(stripe, found)| (*stripe, found.info)).collect();
     shards.known.exports = exports.into_iter().filter(|export| export.complete.is_ok()).collect();
-    Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, Forks { described, views }))
+    let shards = Arc::new(shards);
+    // Any other history was loaded whole.
+    let index = if chain == newest_chain { index } else { None };
+    let outline = index.map(|index| Outline {
+        cluster,
+        view: view.clone(),
+        index,
+        shards: shards.clone(),
+        stripes,
+        loader: search.loader,
+        health: NodeHealth::new(),
+        whole: Default::default(),
+    });
+    Ok((Offline { cluster, view, shards, doubts }, Forks { described, views }, outline))
 }
 
 /// A catalogue, and the exports that it was chosen from.
@@ -164,6 +198,8 @@ struct Loaded {
     stripes: FoundStripes,
     exports: Vec<Export>,
     newest: newest::Loaded,
+    /// Set if that is an outline.
+    index: Option<ChunkIndex>,
     doubts: Vec<String>,
 }
 
@@ -175,11 +211,11 @@ async fn load(search: &Search, select: &Select, cached: Option<Cached>) -> Resul
     let Assembled { exports, unread, gone } = search.assemble(cluster, &stripes).await;
     let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
     let mut unusable = BTreeMap::new();
-    let cached = OptionFuture::from(search.loader.cache.as_ref().map(|cache| cache.load(found, cached)))
-        .await
-        .flatten();
-    let newest =
-        if cached.is_some() { cached } else { found.load_newest(None, &mut unusable, |_| ()).await? };
+    let outline = if search.wants_outline && cached.is_none() { try_outline(found).await } else { None };
+    let (newest, index) = match outline {
+        Some((newest, index)) => (Some(newest), Some(index)),
+        None => (load_whole(&search.loader, found, cached, &mut unusable).await?, None),
+    };
     let Some(newest) = newest else {
         let lacking =
             stripes.values().map(|stripe| stripe.info.scheme.k().saturating_sub(stripe.shards.len()));
@@ -189,7 +225,27 @@ async fn load(search: &Search, select: &Select, cached: Option<Cached>) -> Resul
     if let unread @ 1.. = unread + gone {
         doubts.push(format!("{unread} parts of exports cannot be read from these stores, and may be newer"));
     }
-    Ok(Loaded { cluster, stripes, exports, newest, doubts })
+    Ok(Loaded { cluster, stripes, exports, newest, index, doubts })
+}
+
+async fn try_outline(found: Found<'_>) -> Option<(newest::Loaded, ChunkIndex)> {
+    let chain = choose(found.exports, &BTreeMap::new())?;
+    let loaded = load_outline(found, &chain).await;
+    let (view, index) = loaded.inspect_err(|why| tracing::info!(%why, "loading the whole catalogue")).ok()?;
+    Some((newest::Loaded { view, chain }, index))
+}
+
+/// Loads the newest chain that can be loaded, through the cache if possible.
+async fn load_whole(
+    loader: &Loader,
+    found: Found<'_>,
+    cached: Option<Cached>,
+    unusable: &mut BTreeMap<ExportId, String>,
+) -> Result<Option<newest::Loaded>, CatalogueError> {
+    match OptionFuture::from(loader.cache.as_ref().map(|cache| cache.load(found, cached))).await.flatten() {
+        Some(loaded) => Ok(Some(loaded)),
+        None => found.load_newest(None, unusable, |_| ()).await,
+    }
 }
 
 fn only_cluster(stripes: &FoundStripes) -> Result<ClusterId, OfflineError> {

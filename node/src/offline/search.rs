@@ -5,6 +5,7 @@
 //! A wrong guess costs requests and nothing else: [`Search::inspect_unexplained`] reads the rest.
 
 use super::cache::Cached;
+use super::chunk_index::divide;
 use super::loader::Loader;
 use super::manifest::Manifest;
 use super::shards::{Copy, REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
@@ -33,6 +34,7 @@ const PARTS_READ_AHEAD: usize = 4;
 /// The state of a search.
 pub(super) struct Search {
     pub loader: Loader,
+    pub wants_outline: bool,
     pub shards: StoredShards,
     /// The stripes of exports that were found so far.
     pub found: FoundStripes,
@@ -59,6 +61,7 @@ impl Search {
         (
             Search {
                 loader,
+                wants_outline: false,
                 shards,
                 found,
                 unread: 0,
@@ -180,7 +183,11 @@ impl Search {
         let newest =
             exports.iter().filter(|export| export.base).max_by_key(|base| (base.parts.len(), base.end()));
         let parts = newest.map_or(&[][..], |base| &base.parts);
-        self.ahead = parts.iter().take(PARTS_READ_AHEAD).map(|stripe| self.found[stripe].info).collect();
+        let mut wanted = Vec::from_iter(parts.iter().map(|stripe| &self.found[stripe]));
+        if self.wants_outline {
+            wanted = divide(self.source(cluster), &wanted).await.needed;
+        }
+        self.ahead = wanted.iter().take(PARTS_READ_AHEAD).map(|part| part.info).collect();
         for stripe in parts {
             if !self.ahead.is_empty() {
                 let shards = self.shards.read_ahead(self.ahead.remove(0)).await;

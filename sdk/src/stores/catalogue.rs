@@ -1,5 +1,6 @@
 //! The client's view of a catalogue that was loaded from its exports. It answers reads only.
 
+use crate::activity;
 use async_trait::async_trait;
 use farshore_client::api::{
     CatalogueApi, ChunkPlace, ClusterStatus, Dates, GarbageReport, Located, OpenedSession, PackPage,
@@ -15,7 +16,8 @@ use farshore_core::id::{
 };
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::Name;
-use farshore_node::catalogue::{CatalogueError, View};
+use farshore_node::__private::Outline;
+use farshore_node::catalogue::View;
 use farshore_node::offline::StoredShards;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +28,8 @@ const HISTORY_SHIFT: u32 = 56;
 pub(super) struct ExportedCatalogue {
     pub cluster: ClusterId,
     pub view: View,
+    /// Set if `view` is only an outline.
+    pub outline: Option<Outline>,
     /// Other histories. Their snapshots, chunks and packs are added to those of `view`.
     pub forks: Vec<View>,
     pub shards: Arc<StoredShards>,
@@ -34,6 +38,15 @@ pub(super) struct ExportedCatalogue {
 impl ExportedCatalogue {
     fn views(&self) -> impl Iterator<Item = &View> {
         std::iter::once(&self.view).chain(&self.forks)
+    }
+
+    /// Like [`Self::views`], with all chunks and the state of all packs.
+    async fn whole_views(&self) -> Result<Vec<&View>> {
+        let own = match &self.outline {
+            Some(outline) => activity::during(outline.whole()).await.map_err(corrupt)?,
+            None => &self.view,
+        };
+        Ok(std::iter::once(own).chain(&self.forks).collect())
     }
 
     /// Makes a record list exactly the shards that the stores have. They are read by name, so a
@@ -52,7 +65,7 @@ fn numbered(pack: PackNo, history: usize) -> PackNo {
     PackNo(pack.0 | (history as u64) << HISTORY_SHIFT)
 }
 
-fn corrupt(error: CatalogueError) -> Error {
+fn corrupt(error: impl ToString) -> Error {
     Error::Corrupt { what: "the exported catalogue".into(), why: error.to_string() }
 }
 
@@ -119,8 +132,16 @@ impl CatalogueApi for ExportedCatalogue {
 
     async fn locate(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Located> {
         let mut located = Located { places: vec![None; ids.len()], ..Located::default() };
-        for (history, view) in self.views().enumerate() {
-            let chunks = view.locate(repo, ids, |pack| Ok(self.shards.can_read(pack))).map_err(corrupt)?;
+        let mut known = match &self.outline {
+            Some(outline) => outline.locate(repo, ids).await,
+            None => None,
+        };
+        let views = if known.is_some() { vec![&self.view] } else { self.whole_views().await? };
+        for (history, view) in views.into_iter().enumerate() {
+            let chunks = match known.take() {
+                Some(known) => known.into_iter().map(Some).collect(),
+                None => view.locate(repo, ids, |pack| Ok(self.shards.can_read(pack))).map_err(corrupt)?,
+            };
             for (place, chunk) in located.places.iter_mut().zip(chunks) {
                 let found = place.as_ref().and_then(|place| located.packs.get(&place.pack));
                 let is_readable = found.is_some_and(|pack| !pack.stripe.is_lost(|_| true));
@@ -142,7 +163,7 @@ impl CatalogueApi for ExportedCatalogue {
 
     async fn list_packs(&self, repo: RepoId, from: PackNo) -> Result<PackPage> {
         let history = (from.0 >> HISTORY_SHIFT) as usize;
-        let Some(view) = self.views().nth(history) else {
+        let Some(view) = self.whole_views().await?.get(history).copied() else {
             return Ok(PackPage { packs: Vec::new(), next: None });
         };
         let page = view.packs(repo, PackNo(from.0 % (1 << HISTORY_SHIFT)), PAGE_ROWS_MAX).map_err(corrupt)?;

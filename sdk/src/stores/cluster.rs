@@ -11,7 +11,7 @@ use farshore_core::host::{Host, WallClock, real::SystemClock};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
-use farshore_node::__private::Loader;
+use farshore_node::__private::{Loader, Outline};
 use farshore_node::offline::as_of::PastStore;
 use farshore_node::offline::{Forks, NodeDir, Offline, OfflineError, Shortfall};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ use std::sync::Arc;
 pub enum Need {
     /// Only the catalogue, which far fewer stores suffice for.
     Catalogue,
+    /// Probably only one directory or file, which needs only a part of a large catalogue.
+    Path,
     /// Directories or files of snapshots.
     Data,
 }
@@ -34,6 +36,8 @@ pub struct StoredCluster {
     pub forks: Forks,
     /// Whether the stores are those of `up`, which hold all nodes of a region.
     by_region: bool,
+    /// Set if the view of `offline` is only an outline.
+    outline: Option<Outline>,
 }
 
 impl StoredCluster {
@@ -49,6 +53,16 @@ impl StoredCluster {
     ) -> Result<Self, Error> {
         let by_region = nodes.iter().any(|node| !node.prefix.is_empty());
         Self::of(activity::during(loader.open(nodes, history)).await, by_region)
+    }
+
+    pub(super) async fn load_outline(loader: Loader, nodes: Vec<NodeDir>) -> Result<Self, Error> {
+        let by_region = nodes.iter().any(|node| !node.prefix.is_empty());
+        match activity::during(loader.open_outline(nodes)).await {
+            Ok((offline, forks, outline)) => {
+                Ok(StoredCluster { outline, ..Self::of(Ok((offline, forks)), by_region)? })
+            }
+            Err(error) => Self::of(Err(error), by_region),
+        }
     }
 
     /// Like [`StoredCluster::open`], for stores as of some time.
@@ -77,7 +91,7 @@ impl StoredCluster {
             _ => Error::failure(error),
         })?;
         offline.doubts.iter().for_each(|doubt| warn(doubt));
-        Ok(StoredCluster { offline, forks, by_region })
+        Ok(StoredCluster { offline, forks, by_region, outline: None })
     }
 
     /// A read-only client for one repository, and whether that has snapshots and all its packs. `prices` has
@@ -101,7 +115,7 @@ impl StoredCluster {
         let mut is_whole =
             !self.offline.view.snapshots(repo.id, None, 1, false).map_err(Error::failure)?.rows.is_empty();
         if let Some((shortfall, advice)) = self.shortfall(Some(repo.id))? {
-            if need == Need::Data && shortfall.unreadable == shortfall.packs && forks.is_empty() {
+            if need != Need::Catalogue && shortfall.unreadable == shortfall.packs && forks.is_empty() {
                 return Err(Error::unavailable(advice));
             }
             warn(&advice);
@@ -110,14 +124,21 @@ impl StoredCluster {
         self.warn_of_absent_stores()?;
         let prices = prices_by_node(&self.offline, repo.id, prices)?;
         let Offline { cluster, view, shards, .. } = self.offline;
-        let catalogue = ExportedCatalogue { cluster, view, forks, shards: shards.clone() };
+        let catalogue =
+            ExportedCatalogue { cluster, view, outline: self.outline, forks, shards: shards.clone() };
         Ok((Client::from_parts(host, Arc::new(catalogue), shards).with_read_prices(prices), is_whole))
     }
 
     /// A client for the catalogue alone, for example to test a secret.
     pub(crate) fn into_catalogue_client(self, host: Host) -> Client {
         let Offline { cluster, view, shards, .. } = self.offline;
-        let catalogue = ExportedCatalogue { cluster, view, forks: Vec::new(), shards: shards.clone() };
+        let catalogue = ExportedCatalogue {
+            cluster,
+            view,
+            outline: self.outline,
+            forks: Vec::new(),
+            shards: shards.clone(),
+        };
         Client::from_parts(host, Arc::new(catalogue), shards)
     }
 

@@ -86,7 +86,7 @@ impl Stores {
     /// A read-only client for one repository, and its name. Without a name, the stores must have only one.
     #[doc(hidden)]
     pub async fn connect(&self, name: Option<&str>, need: Need) -> Result<(Client, String)> {
-        let (loaded, sharing) = futures_util::future::join(self.load(), self.sharing_machines()).await;
+        let (loaded, sharing) = futures_util::future::join(self.load(need), self.sharing_machines()).await;
         if sharing.iter().any(|name| name != machines::TOP) {
             let choice = machines::describe_choice(&sharing);
             if loaded.is_err() && !sharing.contains(machines::TOP) {
@@ -129,7 +129,7 @@ impl Stores {
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
     #[doc(hidden)]
     pub async fn labels(&self) -> Result<Vec<Option<Region>>> {
-        let (stored, sources) = self.load().await?;
+        let (stored, sources) = self.load(Need::Catalogue).await?;
         let mut labels = vec![None; self.stores.len()];
         for (dir, label) in stored.labels()? {
             labels[sources[dir]] = Some(label);
@@ -148,12 +148,17 @@ impl Stores {
     }
 
     /// Loads the catalogue. Also returns the position of the store of each node directory.
-    async fn load(&self) -> Result<(StoredCluster, Vec<usize>)> {
+    async fn load(&self, need: Need) -> Result<(StoredCluster, Vec<usize>)> {
         let stores = &self.stores;
         let history = self.history.clone();
         if self.as_of_ms.is_none() {
             let (nodes, sources) = survey::reachable_nodes(stores).await?.into_iter().unzip();
-            return Ok((StoredCluster::load(self.loader.clone(), nodes, history).await?, sources));
+            let stored = if need == Need::Data || history.is_some() {
+                StoredCluster::load(self.loader.clone(), nodes, history).await?
+            } else {
+                StoredCluster::load_outline(self.loader.clone(), nodes).await?
+            };
+            return Ok((stored, sources));
         }
         let (positions, past) = as_of::open_reachable(stores, self.as_of_ms).await?;
         let sources =

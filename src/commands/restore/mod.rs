@@ -304,7 +304,9 @@ async fn count_subtree(meter: &Meter, repository: &Repository, snapshot: &Snapsh
 }
 
 async fn open(args: &RestoreArgs, global: &Global) -> Result<Repository, Exit> {
+    let has_path = args.snapshot.as_ref().is_some_and(|spec| Spec::parse(spec.as_bytes()).path.is_some());
     match args.avoid_region[..] {
+        [] if has_path => profile::open_for_path(global).await,
         [] => profile::open_for_transfer(global).await,
         ref regions => {
             profile::open_with(global, profile::connect(global).await?.avoiding(regions).await?).await

@@ -114,6 +114,9 @@ fn claim_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
 
 /// Checks that every chunk exists, and revives the condemned packs that hold any of them.
 fn require_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
+    if tx.is_outline() {
+        return Ok(());
+    }
     let mut gone = Vec::new();
     let mut condemned = false;
     let next = tx.get::<NextOrdinals>(&repo)?.unwrap_or_default();

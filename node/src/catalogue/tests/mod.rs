@@ -10,3 +10,4 @@ mod history;
 mod live_parts;
 mod model;
 mod operations;
+mod outline;
