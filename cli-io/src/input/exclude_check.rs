@@ -64,7 +64,7 @@ impl<'a> ExcludeCheck<'a> {
         let why = self
             .misses_its_spelling(&pattern, &text)
             .or_else(|| self.has_foreign_syntax(&text))
-            .or_else(|| self.cannot_match(&pattern, text.as_os_str()))?;
+            .or_else(|| self.cannot_match(&pattern, case))?;
         Some(format!("the exclude pattern {} {why}", text.display()))
     }
 
@@ -86,7 +86,7 @@ impl<'a> ExcludeCheck<'a> {
         (!is_name).then(|| format!("is taken literally, and probably matches nothing: {advice}"))
     }
 
-    fn cannot_match(&self, pattern: &Pattern, text: &OsStr) -> Option<String> {
+    fn cannot_match(&self, pattern: &Pattern, case: Case) -> Option<String> {
         let spelled = PathBuf::from(pattern.to_string());
         if self.sources.is_empty() {
             return None;
@@ -104,7 +104,7 @@ impl<'a> ExcludeCheck<'a> {
                 .exclude
                 .iter()
                 .chain(&flags.iexclude)
-                .any(|flag| os::stored_path(flag.as_ref()) == text.as_encoded_bytes())
+                .any(|flag| Pattern::parse(&os::stored_path(flag.as_ref()), case).as_ref() == Ok(pattern))
         });
         let literal = PathBuf::from_iter(
             rest.iter().take_while(|name| !name.to_string_lossy().contains(['*', '?', '['])),
@@ -153,6 +153,10 @@ fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
     let starts = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
     let is_quote = |c: char| "\"'“”‘’".contains(c);
     let alternatives = line.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+    let is_regex = line.contains("\\.") && line.ends_with('$');
+    let has_backslash_as_separator =
+        line.split('\\').skip(1).any(|rest| rest.starts_with(char::is_alphanumeric))
+            && !line.contains("\\\\");
     let signs = [
         (line.contains(" #") || line.contains("\t#"), "a comment needs a line of its own"),
         (line.starts_with(is_quote) && line.ends_with(is_quote), "leave out the quotes"),
@@ -162,7 +166,11 @@ fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
         ),
         (starts(&["- ", "+ "]), "leave out rsync's `- `, and write ! for its `+ `"),
         (starts(&["sh:", "fm:", "pp:", "pf:"]), "leave out borg's prefix"),
-        (starts(&["re:"]), "there are no regular expressions; use * and **"),
+        (starts(&["re:"]) || is_regex, "there are no regular expressions; use * and **"),
+        (starts(&["$HOME/", "${"]), "variables are not expanded here; write ~ for your home"),
+        (line.contains(",*") || line.contains(";*"), "give each pattern by itself"),
+        (line.ends_with(' ') && !line.ends_with("\\ "), "it ends in a blank"),
+        (has_backslash_as_separator, "write / between folders"),
         (line.contains('\u{a0}'), "it has a no-break space"),
         (
             line.contains(|c| ('\u{300}'..='\u{36f}').contains(&c)),
@@ -186,7 +194,21 @@ fn lines_for_other_programs_are_told_from_ours() {
     let foreign =
         ["*.iso # big", "\"/a b\"", "'x'", "*.{iso,img}", "- /x", "sh:**/x", "re:^a", "a\u{a0}b", "e\u{301}"];
     assert!(foreign.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
+    let slips = ["$HOME/x", "cache ", "*.tmp,*.bak", r".*\.tmp$", r"sub\a.txt"];
+    assert!(slips.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
     assert!(foreign_syntax(b"caf\xe9").is_some());
-    let ours = ["*.iso", "#*#", "/a b/it's", "{guid}", "-x", "C#", "café", "share:x"];
+    let ours = [
+        "*.iso",
+        "#*#",
+        "/a b/it's",
+        "{guid}",
+        "-x",
+        "C#",
+        "café",
+        "share:x",
+        "$RECYCLE.BIN",
+        r"a\[1]",
+        "*,v",
+    ];
     assert!(ours.iter().all(|line| foreign_syntax(line.as_bytes()).is_none()));
 }
