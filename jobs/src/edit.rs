@@ -42,6 +42,13 @@ impl Flag<'_> {
         self.uses(words).into_iter().map(|(.., value)| value).collect()
     }
 
+    /// Removes the flag from `words`, and returns its values.
+    pub(crate) fn take(self, words: &mut Vec<String>) -> Vec<String> {
+        let uses = self.uses(words);
+        uses.iter().rev().for_each(|(at, len, _)| drop(words.drain(*at..at + len)));
+        uses.into_iter().map(|(.., value)| value).collect()
+    }
+
     /// Gives the flag these values in the list `key`. A value is joined to its flag, so that it cannot
     /// become a flag itself.
     fn set(self, job: &mut Table, key: &str, values: &[&str]) {
@@ -257,8 +264,7 @@ pub fn describe_keep(keep: &[String]) -> String {
     let mut rules = Vec::new();
     let mut others = keep.to_vec();
     for flag in KEEP {
-        for (at, len, value) in flag.uses(&others).into_iter().rev() {
-            others.drain(at..at + len);
+        for value in flag.take(&mut others) {
             rules.push(match flag.0.trim_start_matches("--keep-") {
                 "last" => format!("the last {value}"),
                 "within" => format!("all within {value}"),

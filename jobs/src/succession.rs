@@ -42,7 +42,7 @@ pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Globa
     lifted.retain(|pattern| !excludes.contains(pattern));
     let mut notes = Vec::from_iter((!lifted.is_empty()).then(|| {
         format!(
-            "--exclude replaces the job's whole list, so this is no longer excluded: {}",
+            "the new excludes replace the job's whole list, so this is no longer excluded: {}",
             lifted.join(", ")
         )
     }));

@@ -101,6 +101,9 @@ impl JobView {
         }
         let mut findings = config.state_of(job).findings(&results, &subject, now);
         findings.retain(|finding| finding.code != Code::RpoMissed || !is_shared(job, &global));
+        for finding in findings.iter_mut().filter(|finding| is_running && finding.code == Code::JobNew) {
+            *finding = subject.finding(Code::JobNew, "is making its first backup", "wait for it to end");
+        }
         findings.extend(overdue.map(|at| {
             let what = format!("was due {}, and no timer has started it", ago(now.saturating_sub(at)));
             subject.finding(Code::TimerSilent, &what, install_timer(job))

@@ -100,10 +100,10 @@ fn state(run: &Run) -> Markup {
 
 /// It follows the upload, which lags the reading on a slow link. The total grows until the scan has ended,
 /// so the time left is an estimate.
-fn describe_progress(run: &Run) -> String {
+pub(super) fn describe_progress(run: &Run) -> String {
     let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes_stored));
     let total = if run.bytes_total > 0 { format!(" of {}", size(run.bytes_total)) } else { String::new() };
-    let per_second = (u128::from(run.bytes_stored) * 1_000 / u128::from(run.duration_ms.max(1))) as u64;
+    let per_second = run.bytes_per_second.unwrap_or(0);
     let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes_stored)) {
         (0, _) => String::new(),
         (_, 0) => format!(" at {}/s", size(per_second)),
@@ -185,6 +185,7 @@ fn a_running_backup_shows_its_total_its_speed_and_the_time_left() {
         bytes: 30 << 20,
         bytes_stored: 10 << 20,
         bytes_total: 30 << 20,
+        bytes_per_second: Some(2 << 20),
         duration_ms: 5_000,
         ..Run::default()
     };

@@ -1,5 +1,6 @@
 //! The list of this machine's jobs. It needs neither the cluster nor a passphrase.
 
+use super::job::describe_progress;
 use crate::console::Console;
 use crate::failure::Result;
 use crate::jobs::agent::state::{Run, RunResult};
@@ -53,7 +54,9 @@ fn row(job: &JobView) -> Markup {
     html! {
         tr {
             td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(&job.source)) } }
-            td { span class={ "pill " (job.last_run.as_ref().map_or("", tone)) } { (job.last()) } }
+            td { span class={ "pill " (job.last_run.as_ref().map_or("", tone)) } { (job.last()) }
+                @if let Some(run) = job.last_run.as_ref().filter(|run| run.exit_code.is_none()) { br; span.dim { (describe_progress(run)) } }
+            }
             td { (job.next()) br; span.dim { "schedule: " (name(job.when())) } }
             td.actions { (run_button(job)) }
         }

@@ -17,8 +17,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
-use farshore_sdk::health::stores::StoreStatus;
-use farshore_sdk::health::{Severity, repair};
+use farshore_sdk::health::{Code, Severity, repair};
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     })
     .await
     {
-        Ok(all) => parts(console, query, &filter, &all),
+        Ok(all) => parts(console, query, &filter, all),
         Err(failure) => {
             let title = "The cluster does not answer, so the state of your data is unknown.";
             let mut parts: [Markup; 7] = Default::default();
@@ -64,7 +63,9 @@ async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
 }
 
-fn parts(console: &Console, query: &Query, filter: &Filter, all: &Assessment) -> [Markup; 7] {
+fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment) -> [Markup; 7] {
+    let is_first_backup = set_first_backups_aside(&mut all);
+    let all = &all;
     let report = &all.report;
     // Catalogue time stands still while nothing is written.
     let now = report.status().catalogue_ms.max(SystemClock.now_ms());
@@ -72,7 +73,7 @@ fn parts(console: &Console, query: &Query, filter: &Filter, all: &Assessment) ->
         div.columns { @if report.stores().is_empty() { (repair_card(report)) } (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
     };
     [
-        verdict(console, all),
+        verdict(console, all, is_first_backup),
         machines::search(all, query),
         html! { (task::list("Running now", &console.tasks.running())) (findings::card(console, all, filter)) },
         html! { (super::jobs::card(&all.own_jobs)) (machines::card(console, all, filter, query, now)) },
@@ -82,7 +83,16 @@ fn parts(console: &Console, query: &Query, filter: &Filter, all: &Assessment) ->
     ]
 }
 
-fn verdict(console: &Console, all: &Assessment) -> Markup {
+/// Removes the findings that only say that a running job has no backup yet. Returns whether they were all.
+fn set_first_backups_aside(all: &mut Assessment) -> bool {
+    let is_running = |job: &&JobView| job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
+    let running = Vec::from_iter(all.own_jobs.iter().filter(is_running).flat_map(|job| &job.findings));
+    let count = all.findings.len();
+    all.findings.retain(|found| found.code != Code::JobNew || !running.contains(&found));
+    count > 0 && all.findings.is_empty() && all.severity < Severity::Error
+}
+
+fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Markup {
     let Assessment { report, severity, verdict, .. } = all;
     let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
     let detail = html! {
@@ -94,10 +104,8 @@ fn verdict(console: &Console, all: &Assessment) -> Markup {
         @if all.has_other_machines(&console.global) { br; (machines::totals(all)) }
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
-    let is_running = |job: &JobView| job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
-    let is_first_backup = matches!(all.last_backup_ms, Ok(None)) && all.own_jobs.iter().any(is_running);
-    if is_first_backup && *severity < Severity::Error && !report.stores().iter().any(StoreStatus::is_down) {
-        return spinner("The first backup is running.", detail);
+    if is_first_backup {
+        return spinner("A first backup is running.", detail);
     }
     banner(*severity, verdict, detail)
 }

@@ -59,7 +59,8 @@ pub fn page(console: &Console, values: &Query, error: &str) -> Page {
             }
             @if !stores.is_empty() { table { tbody { @for (argument, _) in stores {
                 tr {
-                    td { (name(argument)) " " span.pill.ok { "tested" } }
+                    @let (label, address) = argument.split_once('=').unwrap_or(("", argument));
+                    td { (name(label)) " " span.pill.ok { "tested" } br; span.dim { (name(address)) } }
                     td.actions { (post_button(&values.select("drop-store", &ANSWERS).with("store", argument), "Leave out")) }
                 }
             } } } }

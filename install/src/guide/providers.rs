@@ -43,10 +43,9 @@ impl Field {
                 let server = answers::unquoted(&typed).trim_end_matches([':', '/']).to_owned();
                 match SftpAddress::parse(&format!("//{server}")) {
                     Ok(address) if address.path.is_empty() => Ok(server),
-                    _ => Err(Exit::failure(format!(
-                        "give only USER@HOST or USER@HOST:PORT: {}",
-                        self.question
-                    ))),
+                    _ => Err(Exit::failure(
+                        "write the server as USER@HOST or USER@HOST:PORT; its folder is a question of its own",
+                    )),
                 }
             }
         }

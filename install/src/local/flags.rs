@@ -42,7 +42,7 @@ pub(super) fn describe_limits(state: &State) -> Option<String> {
 }
 
 /// The limits, written as flags.
-pub(super) fn limits(state: &State) -> Option<String> {
+fn limits(state: &State) -> Option<String> {
     let flags = [("upload", &state.limit_upload), ("download", &state.limit_download)];
     let flags = flags.into_iter().filter_map(|(name, saved)| {
         Some(format!("--limit-{name} {}", saved.as_ref()?.parse::<Limits>().ok()?))

@@ -349,7 +349,7 @@ async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), E
 pub async fn preview_recovery(args: &SetupArgs, global: &Global) -> Result<recovery::Plan, Exit> {
     let saved = State::load(&args.dir)?;
     let plan = plan_recovery(&labels::complete(args, saved.as_ref(), global).await?, saved, global).await?;
-    flags::limits(&plan.state).inspect(|limits| print_info(global, &format!("The cluster has {limits}")));
+    flags::describe_limits(&plan.state).inspect(|limits| print_info(global, limits));
     describe(&plan.state, Mode::Setup, global).map(|()| plan)
 }
 

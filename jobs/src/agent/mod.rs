@@ -27,6 +27,7 @@ pub mod schedule;
 #[cfg_attr(windows, path = "../windows/shell.rs")]
 pub mod shell;
 pub mod sources;
+mod speed;
 pub mod state;
 mod turns;
 mod watch;

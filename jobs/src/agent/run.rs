@@ -7,6 +7,7 @@ use super::publish::Publisher;
 use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
+use super::speed::Speed;
 use super::state::Kind;
 use super::steps::{ELSEWHERE, Event, Outcome, RunState, Shape, Step};
 use super::turns::Turn;
@@ -206,6 +207,7 @@ impl Backup<'_> {
         }
         let mut summary = None;
         let mut last = None;
+        let mut speed = Speed::default();
         let mut on_line = |line: String| match serde_json::from_str(&line) {
             Ok(BackupLine::Summary(found)) => summary = Some(*found),
             Ok(BackupLine::Status(now)) if last.replace(now) != Some(now) => {
@@ -214,11 +216,14 @@ impl Backup<'_> {
                     (run.files, run.bytes, run.bytes_total) =
                         (now.files_done, now.bytes_done, now.total_bytes);
                     run.bytes_stored = (now.total_bytes as f64 * now.percent_stored) as u64;
+                    run.bytes_per_second = speed.record(runner.agent.clock.now_ms(), run.bytes_stored);
                 });
             }
             _ => {}
         };
-        let ended = runner.farshore(backup_args(job, &flags), run, pending(), &mut on_line).await?;
+        let ended = runner.farshore(backup_args(job, &flags), run, pending(), &mut on_line).await;
+        run.log.update(|run| run.bytes_per_second = None);
+        let ended = ended?;
         // With these codes a snapshot was saved, even if files were unreadable or packs are degraded.
         let summary = if matches!(ended.code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET) {
             summary

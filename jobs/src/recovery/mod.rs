@@ -290,6 +290,8 @@ fn describe(job: &Job, file: &JobsFile) -> String {
     let targets = Vec::from_iter(file.config.notify.iter().map(ToString::to_string)).join(" ");
     let when = job.schedule.clone().unwrap_or("on changes".into());
     if is_for_console() {
+        let mut others = Vec::from_iter(job.flags.iter().take_while(|flag| *flag != "--").cloned());
+        let excludes = edit::EXCLUDE.take(&mut others);
         let mut table = Table::new([left(""), left("")]);
         let rows = [
             ("Job", job.name.to_string()),
@@ -297,7 +299,8 @@ fn describe(job: &Job, file: &JobsFile) -> String {
             ("Runs", when),
             ("Keeps", edit::describe_keep(&job.keep)),
             ("Notifies", targets),
-            ("Options", flags),
+            ("Excludes", excludes.join(", ")),
+            ("Options", others.join(" ")),
         ];
         for (label, text) in rows.iter().filter(|(_, text)| !text.is_empty()) {
             table.row([*label, &sanitize(text)]);

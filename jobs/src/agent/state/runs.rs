@@ -65,6 +65,9 @@ pub struct Run {
     pub bytes: u64,
     /// How many of those are in the stores, by an estimate while it runs.
     pub bytes_stored: u64,
+    /// How fast that has grown in the last seconds; absent unless it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
     /// Bytes in the files found so far.
     pub bytes_total: u64,
     /// Bytes added to the repository, after compression and before parity.
