@@ -36,7 +36,7 @@ pub enum BudgetExceeded {
     #[error("the link from {0} to {1} has reached its rate budget")]
     Rate(Region, Region),
     /// The link's daily volume is used up.
-    #[error("the link from {0} to {1} has used up its budget for the day")]
+    #[error("the link from {0} to {1} has too little left of its budget for the day")]
     Day(Region, Region),
     /// The daily spending limit is reached.
     #[error("too little is left of the spending limit for the day")]

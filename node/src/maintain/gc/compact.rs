@@ -10,7 +10,7 @@ use super::copy::{Order, Source, bytes_of};
 pub use super::dispatch::STORE_TIMEOUT_PASSES;
 use super::dispatch::{Emptied, Job, POLL, Running, lacks_unreachable_nodes};
 use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
-use crate::maintain::budgets::{BudgetExceeded, Traffic};
+use crate::maintain::budgets::{BudgetExceeded, Budgets, Traffic};
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
@@ -186,7 +186,7 @@ impl Compactor<'_> {
             match self.charge(&now.upkeep, &expected).await {
                 Ok(()) => break (worker, expected),
                 Err(exceeded) if exceeded.is_short() || order.sources.len() == 1 => {
-                    attempts.held().insert(task, exceeded.to_string());
+                    attempts.held().insert(task, describe_wait(&exceeded, &now.upkeep, &expected));
                     return Ok(None);
                 }
                 Err(_) => order.sources.truncate(order.sources.len() / 2),
@@ -269,6 +269,16 @@ impl Compactor<'_> {
             tokio::time::sleep(POLL).await;
         }
         Ok(())
+    }
+}
+
+/// Says so if waiting for the next day would not help.
+fn describe_wait(exceeded: &BudgetExceeded, limits: &Upkeep, traffic: &Traffic) -> String {
+    let mut new_day = Budgets::new(Instant::now());
+    new_day.limit(limits.clone(), Instant::now());
+    match new_day.check_day(traffic) {
+        Ok(()) => exceeded.to_string(),
+        Err(never) => format!("{never}, and one pack needs more than a whole day's"),
     }
 }
 
