@@ -12,7 +12,12 @@ use farshore_core::units::Bytes;
 use farshore_sdk::__private::in_plain_words;
 use farshore_sdk::control::Maintenance;
 use farshore_sdk::health::Code;
+use farshore_sdk::health::report::Report;
+use farshore_sdk::health::stores::StoreStatus;
 use farshore_sdk::{local_cluster, on_demand};
+
+/// Less than this is usually an export of the catalogue.
+const GROWTH_BYTES_MIN: u64 = 1 << 20;
 
 /// Runs `farshore maintain`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {
@@ -23,6 +28,7 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
         )
     };
     let dir = local_cluster::up(global.profile()).ok_or_else(elsewhere)?;
+    let before = local_cluster::report(&client, global.profile()).await.ok();
     let line = Line::new(global);
     // Maintenance must run on a full disk too.
     let _ = std::fs::write(dir.join(RETRY_FILE), "");
@@ -51,14 +57,23 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
         ));
     }
     for store in report.stores() {
+        let received = before.as_ref().and_then(|before| growth(before, &store));
         if store.is_away() {
             print_info(global, &format!("Store {} is away, and was left out.", store.info.label));
+        } else if let Some(bytes @ GROWTH_BYTES_MIN..) = received {
+            print_info(global, &format!("Store {} has received {}.", store.info.label, Bytes(bytes)));
         } else if store.info.away.is_some() && report.settled() {
             print_info(global, &format!("Store {} is up to date.", store.info.label));
         }
     }
     print_info(global, "No more maintenance is due.");
     Ok(exit::OK)
+}
+
+/// Re-encoding for a store that has returned rebuilds no shard, so only its size shows that work.
+fn growth(before: &Report, store: &StoreStatus) -> Option<u64> {
+    let earlier = before.stores().into_iter().find(|earlier| earlier.info.address == store.info.address)?;
+    store.used()?.checked_sub(earlier.used()?)
 }
 
 fn describe(done: &Maintenance, global: &Global) -> String {

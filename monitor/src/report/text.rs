@@ -309,6 +309,7 @@ impl Sections<'_> {
             }
             None if is_draining => "wait for the drain; farshore cluster repair shows its queue",
             None if self.status().packs == 0 => "farshore backup PATH",
+            None if self.only_awaits_stores() => "no action needed while a store is away as expected",
             None => "no action needed",
         };
         let mut table = Table::new([left(""), wrapped("")]);

@@ -11,7 +11,7 @@ use farshore_core::topology::NodeState;
 /// changed yet or cannot change without a quorum.
 pub const HEARTBEAT_OVERDUE_MS: u64 = 3_000;
 
-/// A node with less free space than this, and than a quarter of its capacity, is reported as full: one
+/// A node with less free space than this, and than an eighth of its capacity, is reported as full: one
 /// large shard would fill it.
 const FULL_BELOW_BYTES: u64 = SHARD_BYTES_MAX as u64;
 
@@ -50,7 +50,7 @@ pub fn is_full(n: &NodeStatus) -> bool {
 pub(crate) fn is_full_with(n: &NodeStatus, free: u64) -> bool {
     let below_capacity = n.node.capacity.saturating_sub(n.used);
     let space = below_capacity.min(free.saturating_sub(DISK_RESERVE_BYTES));
-    n.heard && n.node.state.answers() && space < FULL_BELOW_BYTES.min(n.node.capacity.div_ceil(4))
+    n.heard && n.node.state.answers() && space < FULL_BELOW_BYTES.min(n.node.capacity.div_ceil(8))
 }
 
 /// Converts a latency in microseconds to milliseconds. Zero means that it is unknown.

@@ -334,7 +334,7 @@ impl StoreStatus<'_> {
                 Code::NodeFull,
                 &format!("is full{}", cause.unwrap_or_default()),
                 &*format!(
-                    "free space there, or forget old snapshots with --purge{pause}; {}",
+                    "free space there or raise its capacity=, or forget old snapshots with --purge{pause}; {}",
                     self.replacement()
                 ),
             ),

@@ -189,6 +189,9 @@ async fn report(
         && origin::inherited().is_none()
     {
         let next = match now {
+            _ if !local_cluster::expected_absent(global.profile()).is_empty() => {
+                "a store that is away gets its share when it is back".into()
+            }
             _ if local_cluster::up(global.profile()).is_some() => "`farshore status` says what to do".into(),
             Some(status) => until_full(status),
             None => "repair will add the missing shards".into(),

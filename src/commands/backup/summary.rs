@@ -236,7 +236,10 @@ pub fn survives(under_target: u32, new_degraded: u64, policy: Policy, now: Optio
         .collect();
     match (under_target, now) {
         (0, Some(status)) if !status.survives_region && !unreachable.is_empty() => {
-            format!("the loss of {policy} once these nodes are back: {}", unreachable.join(", "))
+            format!(
+                "the loss of {policy} once these nodes are back, if they hold any of its data: {}",
+                unreachable.join(", ")
+            )
         }
         (0, _) => format!("the loss of {policy}"),
         // The write floor holds only for the packs that this backup wrote.
