@@ -380,6 +380,8 @@ pub struct NodeFacts {
     pub old_version_bytes: u64,
     /// The budget that compaction waits for. Only the leader knows it.
     pub held_compaction: Option<String>,
+    /// The bytes of its shards; `None` while its store does not work, or from an earlier release.
+    pub used: Option<u64>,
 }
 
 impl NodeFacts {

@@ -17,7 +17,7 @@ use farshore_sdk::health::stores::StoreStatus;
 use farshore_sdk::{local_cluster, on_demand};
 
 /// Less than this is usually an export of the catalogue.
-const GROWTH_BYTES_MIN: u64 = 1 << 20;
+const GROWTH_BYTES_MIN: u64 = 64 << 10;
 
 /// Runs `farshore maintain`.
 pub async fn run(global: &Global) -> Result<u8, Exit> {

@@ -30,13 +30,14 @@ const NAMED_MAX: usize = 5;
 pub async fn run(args: &MachineFilter, global: &Global) -> Result<u8, Exit> {
     let filter = Filter::parse(&args.state, &args.name)?;
     let client = profile::connect(global).await?;
-    let all = Assessment::load(&client, global).await?;
+    let mut all = Assessment::load(&client, global).await?;
     if let Err(exit @ Exit { code: exit::NO_REPOSITORY, .. }) = all.last_backup_ms {
         return Err(exit);
     }
     if global.json {
         json::print(&Output::new(all, &filter));
     } else if filter.is_empty() {
+        all.set_first_backups_aside();
         print!("{}", text(&all, global));
     } else {
         all.known_jobs.as_ref().map_err(Exit::clone)?;
@@ -131,6 +132,9 @@ fn text(all: &Assessment, global: &Global) -> String {
     let now = SystemClock.now_ms();
     let last = match all.last_backup_ms.clone() {
         Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
+        Ok(None) if all.own_jobs.iter().flat_map(|job| &job.last_run).any(|run| run.exit_code.is_none()) => {
+            "none yet".into()
+        }
         Ok(None) => "never; make the first with `farshore backup PATH`".into(),
         Err(exit) => match last_good_run_ms(all) {
             Some(at) => format!(

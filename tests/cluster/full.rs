@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A capacity that leaves less free space than one large shard needs.
-const LITTLE: &str = "24M";
+/// A capacity that the first backup has nearly used up.
+const LITTLE: &str = "7M";
 
 /// Waits until the status reports these nodes as full. A new leader needs their heartbeats first.
 fn wait_for_full(dev: &Dev, names: &[String]) {

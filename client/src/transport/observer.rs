@@ -121,6 +121,7 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         upload_bytes_s: facts.upload_bytes_s,
         old_version_bytes: facts.old_version_bytes,
         held_compaction: facts.held_compaction,
+        used: facts.space.map(|space| space.used),
         unconfirmed_ms: facts.unconfirmed_ms,
         export_weak: facts.export_weak,
         lock_period_ms: facts.lock_period_ms,

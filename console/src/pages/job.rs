@@ -1,7 +1,7 @@
 //! One job: its progress or last result, its runs and its log.
 
 use super::job_actions::buttons;
-use super::jobs::{link, notes, run_button, tone};
+use super::jobs::{describe_progress, link, notes, run_button, tone};
 use crate::console::Console;
 use crate::exit;
 use crate::failure::{Failure, Result};
@@ -98,23 +98,6 @@ fn state(run: &Run) -> Markup {
     }
 }
 
-/// It follows the upload, which lags the reading on a slow link. The total grows until the scan has ended,
-/// so the time left is an estimate.
-pub(super) fn describe_progress(run: &Run) -> String {
-    let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes_stored));
-    let total = if run.bytes_total > 0 { format!(" of {}", size(run.bytes_total)) } else { String::new() };
-    let per_second = run.bytes_per_second.unwrap_or(0);
-    let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes_stored)) {
-        (0, _) => String::new(),
-        (_, 0) => format!(" at {}/s", size(per_second)),
-        (_, left) => {
-            let left_ms = left.div_ceil(per_second).saturating_mul(1_000);
-            format!(" at {}/s, about {} left", size(per_second), period(left_ms))
-        }
-    };
-    format!("{done}{total} in {}{pace}", period(run.duration_ms))
-}
-
 /// A mark for each of the last runs, with the newest on the right.
 fn strip(runs: &[Run]) -> Markup {
     html! {
@@ -176,19 +159,4 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
         }
         tokio::time::sleep(START_POLL).await;
     }
-}
-
-#[test]
-fn a_running_backup_shows_its_total_its_speed_and_the_time_left() {
-    let run = Run {
-        files: 3,
-        bytes: 30 << 20,
-        bytes_stored: 10 << 20,
-        bytes_total: 30 << 20,
-        bytes_per_second: Some(2 << 20),
-        duration_ms: 5_000,
-        ..Run::default()
-    };
-    assert_eq!(describe_progress(&run), "3 files, 10.0 MiB of 30.0 MiB in 5 s at 2.0 MiB/s, about 10 s left");
-    assert_eq!(describe_progress(&Run::default()), format!("0 files, 0 B in {}", period(0)));
 }

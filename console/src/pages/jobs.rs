@@ -1,14 +1,14 @@
 //! The list of this machine's jobs. It needs neither the cluster nor a passphrase.
 
-use super::job::describe_progress;
 use crate::console::Console;
 use crate::failure::Result;
 use crate::jobs::agent::state::{Run, RunResult};
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
 use crate::layout::Page;
+use crate::output::text::period;
 use crate::query::{Link, Query};
-use crate::widgets::{name, prose, sentence};
+use crate::widgets::{counted, name, prose, sentence, size};
 use maud::{Markup, html};
 
 const REFRESH_MS: u32 = 2_000;
@@ -83,4 +83,36 @@ pub(super) fn tone(run: &Run) -> &'static str {
         RunResult::Incomplete => "warn",
         RunResult::Good => "ok",
     }
+}
+
+/// It follows the upload, which lags the reading on a slow link. The total grows until the scan has ended,
+/// so the time left is an estimate.
+pub(super) fn describe_progress(run: &Run) -> String {
+    let done = format!("{}, {}", counted(run.files, "file"), size(run.bytes_stored));
+    let total = if run.bytes_total > 0 { format!(" of {}", size(run.bytes_total)) } else { String::new() };
+    let per_second = run.bytes_per_second.unwrap_or(0);
+    let pace = match (per_second, run.bytes_total.saturating_sub(run.bytes_stored)) {
+        (0, _) => String::new(),
+        (_, 0) => format!(" at {}/s", size(per_second)),
+        (_, left) => {
+            let left_ms = left.div_ceil(per_second).saturating_mul(1_000);
+            format!(" at {}/s, about {} left", size(per_second), period(left_ms))
+        }
+    };
+    format!("{done}{total} in {}{pace}", period(run.duration_ms))
+}
+
+#[test]
+fn a_running_backup_shows_its_total_its_speed_and_the_time_left() {
+    let run = Run {
+        files: 3,
+        bytes: 30 << 20,
+        bytes_stored: 10 << 20,
+        bytes_total: 30 << 20,
+        bytes_per_second: Some(2 << 20),
+        duration_ms: 5_000,
+        ..Run::default()
+    };
+    assert_eq!(describe_progress(&run), "3 files, 10.0 MiB of 30.0 MiB in 5 s at 2.0 MiB/s, about 10 s left");
+    assert_eq!(describe_progress(&Run::default()), format!("0 files, 0 B in {}", period(0)));
 }

@@ -5,7 +5,6 @@ use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::jobs::assessment::Assessment;
 use crate::jobs::machines::Filter;
-use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::output::text::{ago, span};
 use crate::query::{Link, Query};
@@ -17,7 +16,7 @@ use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
-use farshore_sdk::health::{Code, Severity, repair};
+use farshore_sdk::health::{Severity, repair};
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -64,7 +63,7 @@ async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment) -> [Markup; 7] {
-    let is_first_backup = set_first_backups_aside(&mut all);
+    let is_first_backup = all.set_first_backups_aside();
     let all = &all;
     let report = &all.report;
     // Catalogue time stands still while nothing is written.
@@ -83,15 +82,6 @@ fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment)
     ]
 }
 
-/// Removes the findings that only say that a running job has no backup yet. Returns whether they were all.
-fn set_first_backups_aside(all: &mut Assessment) -> bool {
-    let is_running = |job: &&JobView| job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
-    let running = Vec::from_iter(all.own_jobs.iter().filter(is_running).flat_map(|job| &job.findings));
-    let count = all.findings.len();
-    all.findings.retain(|found| found.code != Code::JobNew || !running.contains(&found));
-    count > 0 && all.findings.is_empty() && all.severity < Severity::Error
-}
-
 fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Markup {
     let Assessment { report, severity, verdict, .. } = all;
     let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
@@ -105,7 +95,7 @@ fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Markup
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
     if is_first_backup {
-        return spinner("A first backup is running.", detail);
+        return spinner(verdict, detail);
     }
     banner(*severity, verdict, detail)
 }

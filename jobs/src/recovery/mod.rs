@@ -299,7 +299,7 @@ fn describe(job: &Job, file: &JobsFile) -> String {
             ("Runs", when),
             ("Keeps", edit::describe_keep(&job.keep)),
             ("Notifies", targets),
-            ("Excludes", excludes.join(", ")),
+            ("Excludes", excludes.join(" · ")),
             ("Options", others.join(" ")),
         ];
         for (label, text) in rows.iter().filter(|(_, text)| !text.is_empty()) {

@@ -41,7 +41,11 @@ pub fn report(status: ClusterStatus) -> Report {
 }
 
 /// Evaluates a status and its details.
-pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
+pub fn detailed_report((mut status, details): (ClusterStatus, StatusDetails)) -> Report {
+    // A heartbeat may predate the backup that has just ended.
+    for node in status.nodes.iter_mut().filter(|node| node.heard) {
+        node.used = details.facts.get(&node.node.id).and_then(|facts| facts.used).unwrap_or(node.used);
+    }
     Report {
         status,
         details,
@@ -208,4 +212,26 @@ impl Report {
         }
         regions
     }
+}
+
+#[test]
+fn a_small_node_is_full_only_when_little_of_it_is_left() {
+    let mut node = sample().nodes.remove(0);
+    node.heard = true;
+    node.node.state = NodeState::Up;
+    node.node.capacity = 40 << 20;
+    node.free = 1 << 40;
+    assert_eq!(
+        [0, 38 << 20].map(|used| super::status::is_full(&NodeStatus { used, ..node.clone() })),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_node_knows_its_size_better_than_the_leader() {
+    let mut status = sample();
+    status.nodes[0].heard = true;
+    let mut details = StatusDetails::default();
+    details.facts.entry(status.nodes[0].node.id).or_default().used = Some(12_345);
+    assert_eq!(detailed_report((status, details)).status().nodes[0].used, 12_345);
 }

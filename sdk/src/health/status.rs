@@ -11,9 +11,9 @@ use farshore_core::topology::NodeState;
 /// changed yet or cannot change without a quorum.
 pub const HEARTBEAT_OVERDUE_MS: u64 = 3_000;
 
-/// A node with less free space than this, and than an eighth of its capacity, is reported as full: one
-/// large shard would fill it.
-const FULL_BELOW_BYTES: u64 = SHARD_BYTES_MAX as u64;
+/// A node is reported as full when less than an eighth of its capacity is free, within these bounds. One
+/// large shard would fill the upper.
+const FULL_BELOW_BYTES: (u64, u64) = (1 << 20, SHARD_BYTES_MAX as u64);
 
 /// Advice on how degraded packs can regain full redundancy.
 pub fn until_full(status: &ClusterStatus) -> String {
@@ -50,7 +50,8 @@ pub fn is_full(n: &NodeStatus) -> bool {
 pub(crate) fn is_full_with(n: &NodeStatus, free: u64) -> bool {
     let below_capacity = n.node.capacity.saturating_sub(n.used);
     let space = below_capacity.min(free.saturating_sub(DISK_RESERVE_BYTES));
-    n.heard && n.node.state.answers() && space < FULL_BELOW_BYTES.min(n.node.capacity.div_ceil(8))
+    let least = (n.node.capacity / 8).clamp(FULL_BELOW_BYTES.0, FULL_BELOW_BYTES.1);
+    n.heard && n.node.state.answers() && n.node.capacity > 0 && space < least
 }
 
 /// Converts a latency in microseconds to milliseconds. Zero means that it is unknown.
@@ -73,14 +74,4 @@ pub fn break_before_command(advice: &str) -> String {
 pub fn name_of(status: &ClusterStatus, id: NodeId) -> String {
     let node = status.nodes.iter().find(|n| n.node.id == id);
     node.map_or_else(|| id.to_string(), |n| n.node.name.as_str().into())
-}
-
-#[test]
-fn a_small_node_is_full_only_when_little_of_it_is_left() {
-    let mut node = super::report::sample().nodes.remove(0);
-    node.heard = true;
-    node.node.state = NodeState::Up;
-    node.node.capacity = 40 << 20;
-    node.free = 1 << 40;
-    assert_eq!([0, 38 << 20].map(|used| is_full(&NodeStatus { used, ..node.clone() })), [false, true]);
 }

@@ -278,7 +278,7 @@ mod tests {
         let mut status = report::sample();
         status.nodes.truncate(1);
         (status.nodes[0].node.state, status.nodes[0].silent_ms) = (NodeState::Draining, 90_000);
-        assert!(survives(0, 0, Policy::default(), Some(&status)).ends_with("are back: n1"));
+        assert!(survives(0, 0, Policy::default(), Some(&status)).ends_with("of its data: n1"));
     }
 
     #[test]
