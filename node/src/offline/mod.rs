@@ -33,7 +33,7 @@ use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::newest::{self, Others};
 use crate::catalogue_rebuild::preloaded::Preloaded;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
-use cache::Cached;
+use cache::{Cache, Cached};
 use chunk_index::{ChunkIndex, load_outline};
 use farshore_core::health::NodeHealth;
 use farshore_core::id::{ClusterId, ExportId, StripeId};
@@ -185,7 +185,8 @@ async fn open_as(
         index,
         shards: shards.clone(),
         stripes,
-        loader: search.loader,
+        cache: search.loader.cache,
+        report: search.loader.report,
         health: NodeHealth::new(),
         whole: Default::default(),
     });
@@ -214,7 +215,7 @@ async fn load(search: &Search, select: &Select, cached: Option<Cached>) -> Resul
     let outline = if search.wants_outline && cached.is_none() { try_outline(found).await } else { None };
     let (newest, index) = match outline {
         Some((newest, index)) => (Some(newest), Some(index)),
-        None => (load_whole(&search.loader, found, cached, &mut unusable).await?, None),
+        None => (load_whole(search.loader.cache.as_ref(), found, cached, &mut unusable).await?, None),
     };
     let Some(newest) = newest else {
         let lacking =
@@ -237,12 +238,12 @@ async fn try_outline(found: Found<'_>) -> Option<(newest::Loaded, ChunkIndex)> {
 
 /// Loads the newest chain that can be loaded, through the cache if possible.
 async fn load_whole(
-    loader: &Loader,
+    cache: Option<&Cache>,
     found: Found<'_>,
     cached: Option<Cached>,
     unusable: &mut BTreeMap<ExportId, String>,
 ) -> Result<Option<newest::Loaded>, CatalogueError> {
-    match OptionFuture::from(loader.cache.as_ref().map(|cache| cache.load(found, cached))).await.flatten() {
+    match OptionFuture::from(cache.map(|cache| cache.load(found, cached))).await.flatten() {
         Some(loaded) => Ok(Some(loaded)),
         None => found.load_newest(None, unusable, |_| ()).await,
     }

@@ -1,8 +1,8 @@
 //! Serves a few chunks from an [outline](crate::catalogue::outline), and loads the whole catalogue once more
 //! are wanted.
 
+use super::cache::Cache;
 use super::chunk_index::ChunkIndex;
-use super::loader::Loader;
 use super::{OfflineError, StoredShards, load_whole};
 use crate::catalogue::View;
 use crate::catalogue_rebuild::FoundStripes;
@@ -23,7 +23,8 @@ pub struct Outline {
     pub(super) index: ChunkIndex,
     pub(super) shards: Arc<StoredShards>,
     pub(super) stripes: FoundStripes,
-    pub(super) loader: Loader,
+    pub(super) cache: Option<Cache>,
+    pub(super) report: fn(String),
     pub(super) health: NodeHealth,
     pub(super) whole: OnceCell<View>,
 }
@@ -46,7 +47,7 @@ impl Outline {
         let load = async {
             let exports = &self.shards.known.exports;
             let found = Found { source: self.source(), exports, stripes: &self.stripes };
-            let loaded = load_whole(&self.loader, found, None, &mut BTreeMap::new()).await?;
+            let loaded = load_whole(self.cache.as_ref(), found, None, &mut BTreeMap::new()).await?;
             loaded.map(|loaded| loaded.view).ok_or(OfflineError::TooFew { cluster: self.cluster, more: 1 })
         };
         self.whole.get_or_try_init(|| Box::pin(load)).await
@@ -57,7 +58,7 @@ impl Outline {
             cluster: self.cluster,
             io: self.shards.as_ref(),
             health: &self.health,
-            report: &self.loader.report,
+            report: &self.report,
             preloaded: None,
         }
     }
