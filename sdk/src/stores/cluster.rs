@@ -23,10 +23,10 @@ use std::sync::Arc;
 pub enum Need {
     /// Only the catalogue, which far fewer stores suffice for.
     Catalogue,
-    /// Probably only one directory or file, which needs only a part of a large catalogue.
-    Path,
     /// Directories or files of snapshots.
     Data,
+    /// Probably only one directory or file, which needs only a part of a large catalogue.
+    Path,
 }
 
 /// A cluster as some of its stores describe it.
