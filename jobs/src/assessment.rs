@@ -105,18 +105,20 @@ impl Assessment {
         })
     }
 
-    /// For people: removes the findings that only say that a running job has no backup yet. If there are no
-    /// others, the verdict says so instead, and this returns true.
+    /// For people: if all that the findings say is that running jobs have no backup yet, the verdict says so
+    /// in their place. Returns whether it does.
     pub fn set_first_backups_aside(&mut self) -> bool {
         let is_running = |job: &&JobView| job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
         let running = Vec::from_iter(self.own_jobs.iter().filter(is_running).flat_map(|job| &job.findings));
-        let count = self.findings.len();
-        self.findings.retain(|found| found.code != Code::JobNew || !running.contains(&found));
-        let were_all = count > 0 && self.findings.is_empty() && self.severity < Severity::Error;
-        if were_all {
+        let is_first = |found: &Finding| found.code == Code::JobNew && running.contains(&found);
+        let are_all = !self.findings.is_empty()
+            && self.findings.iter().all(is_first)
+            && self.severity < Severity::Error;
+        if are_all {
+            self.findings.clear();
             self.verdict = "A first backup is running.".into();
         }
-        were_all
+        are_all
     }
 
     /// The rows that `filter` selects. An empty repository that is no machine's is left out among machines.
