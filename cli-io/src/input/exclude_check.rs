@@ -81,7 +81,7 @@ impl<'a> ExcludeCheck<'a> {
     /// Such a line matches only a name that has these very characters.
     fn has_foreign_syntax(&self, text: &Path) -> Option<String> {
         self.typed.as_ref()?;
-        if text.to_string_lossy().contains("[!") {
+        if text.to_string_lossy().replace("\\[", "").contains("[!") {
             return Some("matches the characters in its brackets; write [^ to match all others".into());
         }
         let advice = foreign_syntax(text.as_os_str().as_encoded_bytes())?;
@@ -156,8 +156,9 @@ fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
     let starts = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
     let is_quote = |c: char| "\"'“”‘’".contains(c);
     let alternatives = line.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
-    let is_list = [",*", ";*", "|*", ", *.", "; *."].iter().any(|joint| line.contains(joint))
-        || line.starts_with("*.") && line.contains(" *.");
+    let is_list =
+        [",*.", ";*.", "|*.", ", *.", "; *.", ",/", ";/", " /"].iter().any(|joint| line.contains(joint))
+            || line.starts_with("*.") && line.contains(" *.");
     let is_regex = line.contains("\\.") && line.ends_with('$');
     let has_backslash_as_separator =
         line.split('\\').skip(1).any(|rest| rest.starts_with(char::is_alphanumeric))
@@ -174,7 +175,7 @@ fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
         (starts(&["re:"]) || is_regex, "there are no regular expressions; use * and **"),
         (starts(&["$HOME/", "${"]), "variables are not expanded here; write ~ for your home"),
         (is_list, "give each pattern by itself"),
-        (line.ends_with(' ') && !line.ends_with("\\ "), "it ends in a blank"),
+        (line.ends_with([' ', '\t']) && !line.ends_with("\\ "), "it ends in a blank"),
         (line.starts_with(' '), "it starts with a blank"),
         (has_backslash_as_separator, "write / between folders"),
         (line.contains('\u{a0}'), "it has a no-break space"),
@@ -200,8 +201,17 @@ fn lines_for_other_programs_are_told_from_ours() {
     let foreign =
         ["*.iso # big", "\"/a b\"", "'x'", "*.{iso,img}", "- /x", "sh:**/x", "re:^a", "a\u{a0}b", "e\u{301}"];
     assert!(foreign.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
-    let slips =
-        ["$HOME/x", "cache ", "*.tmp,*.bak", r".*\.tmp$", r"sub\a.txt", "*.a *.b", "*.a, *.b", " *.a"];
+    let slips = [
+        "$HOME/x",
+        "cache ",
+        "*.tmp,*.bak",
+        r".*\.tmp$",
+        r"sub\a.txt",
+        "*.a *.b",
+        "*.a, *.b",
+        " *.a",
+        "/a,/b",
+    ];
     assert!(slips.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
     assert!(foreign_syntax(b"caf\xe9").is_some());
     let ours = [
@@ -216,6 +226,7 @@ fn lines_for_other_programs_are_told_from_ours() {
         "$RECYCLE.BIN",
         r"a\[1]",
         "*,v",
+        "*,*",
     ];
     assert!(ours.iter().all(|line| foreign_syntax(line.as_bytes()).is_none()));
 }
