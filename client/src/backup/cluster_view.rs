@@ -141,10 +141,12 @@ impl ClusterView {
 
     /// Leaves out a straggler if the pack stays fully redundant without it, and returns whether it does.
     pub fn pass_over(&self, node: NodeId) -> bool {
-        let before = self.handicaps().insert(node, (Handicap::Late, Instant::now()));
-        let is_dispensable = self.full_layout(0).is_some();
-        if !is_dispensable && before.is_none() {
-            self.handicaps().remove(&node);
+        let mut handicaps = self.handicap_kinds();
+        // A full node stays full, which narrows the layout at no cost in space.
+        let handicap = *handicaps.entry(node).or_insert(Handicap::Late);
+        let is_dispensable = self.layout_with(&handicaps, 0).is_some();
+        if is_dispensable && handicap == Handicap::Late {
+            self.handicaps().insert(node, (handicap, Instant::now()));
         }
         is_dispensable
     }
@@ -173,6 +175,10 @@ impl ClusterView {
         handicaps
     }
 
+    fn handicap_kinds(&self) -> BTreeMap<NodeId, Handicap> {
+        self.handicaps().iter().map(|(node, (handicap, _))| (*node, *handicap)).collect()
+    }
+
     pub fn refusing(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.refusing.lock().expect("lock poisoned")
     }
@@ -194,6 +200,10 @@ impl ClusterView {
 
     /// A layout in which the next pack is fully redundant, if there is one. See [`Layout::choose`].
     pub fn full_layout(&self, draw: u32) -> Option<Layout> {
+        self.layout_with(&self.handicap_kinds(), draw)
+    }
+
+    fn layout_with(&self, handicaps: &BTreeMap<NodeId, Handicap>, draw: u32) -> Option<Layout> {
         let unusable = self.unusable(self.excluded().keys().copied());
         let sizes = self.sizes.lock().expect("lock poisoned");
         let sized = |node: &NodeRecord| NodeRecord {
@@ -202,8 +212,7 @@ impl ClusterView {
         };
         let nodes =
             Vec::from_iter(self.topology.nodes.iter().filter(|node| !unusable.contains(&node.id)).map(sized));
-        let handicaps = self.handicaps().iter().map(|(node, (handicap, _))| (*node, *handicap)).collect();
-        Layout::choose(&self.policy, self.scheme(), &nodes, &handicaps, draw)
+        Layout::choose(&self.policy, self.scheme(), &nodes, handicaps, draw)
     }
 
     /// The scheme for all nodes that are present.
@@ -280,4 +289,40 @@ fn assume_up(nodes: &[NodeRecord], state: NodeState) -> Vec<NodeRecord> {
     let mut nodes = nodes.to_vec();
     nodes.iter_mut().filter(|node| node.state == state).for_each(|node| node.state = NodeState::Up);
     nodes
+}
+
+#[tokio::test]
+async fn a_full_node_that_is_also_slow_costs_no_space() {
+    let node = |id: u64| NodeRecord {
+        id: NodeId(id),
+        name: "n".parse().unwrap(),
+        region: format!("p{}/x", id / 3).parse().unwrap(),
+        zone: None,
+        addr: String::new(),
+        capacity: 1 << 30,
+        state: NodeState::Up,
+    };
+    let nodes = Vec::from_iter((0..9).map(node));
+    let view = ClusterView {
+        candidates: candidates(&nodes),
+        with_down: Vec::new(),
+        needs_down: AtomicBool::new(false),
+        policy: Policy::ONE_PROVIDER,
+        full_scheme: farshore_core::policy::compile(&Policy::ONE_PROVIDER, &nodes).unwrap(),
+        health: Arc::new(NodeHealth::new()),
+        excluded: Arc::default(),
+        refusing: Arc::default(),
+        handicaps: Arc::default(),
+        sizes: Arc::default(),
+        topology: Topology {
+            cluster: farshore_core::id::ClusterId([0; 16]),
+            nodes,
+            leader: None,
+            applied: 0,
+            slow: Vec::new(),
+        },
+    };
+    view.handicaps().insert(NodeId(0), (Handicap::Full, Instant::now()));
+    assert!(view.pass_over(NodeId(0)));
+    assert_eq!(view.full_layout(0).unwrap().scheme.to_string(), "4+2");
 }

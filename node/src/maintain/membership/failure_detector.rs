@@ -579,6 +579,20 @@ mod tests {
     }
 
     #[test]
+    fn a_pausing_leader_is_slow_itself_and_hides_no_slow_disk() {
+        let health = FailureDetector::new(Timing::default());
+        let now = Instant::now();
+        health.begin(1, now);
+        let nodes = [1, 2, 3].map(|id| node(id, NodeState::Up));
+        let minute = Some(Duration::from_secs(60));
+        for (node, disk) in nodes.iter().zip([None, None, minute]) {
+            let load = Load { pace: Latency { rtt: minute, disk }, ..Load::default() };
+            health.record_heartbeat(node.clone(), 5, FEATURE_LEVEL, load, now);
+        }
+        assert_eq!(health.slow_beside(&nodes, Some(NodeId(1))), [1, 3].map(NodeId).into());
+    }
+
+    #[test]
     fn a_new_leader_neither_blames_nor_revives_anyone() {
         let timing = Timing::default();
         let health = FailureDetector::new(timing);
