@@ -22,7 +22,8 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     let wait = Wait::for_named("the collection of garbage");
     let report = client.prune(repo, dry_run).await?;
     // A compacted pack is removed whole, but its live data was written again.
-    let after = if report.compacted > 0 && !global.json { client.prune(repo, true).await.ok() } else { None };
+    let has_changed = report.dropped + report.compacted > 0;
+    let after = if has_changed && !global.json { client.prune(repo, true).await.ok() } else { None };
     drop(wait);
     if global.json {
         json::print(&Output::new(&report, dry_run));
@@ -150,6 +151,7 @@ fn report_text(r: &GarbageReport, after: Option<&GarbageReport>, dry_run: bool, 
         line(1, amount(after.packs, after.bytes, "stored now"));
     } else {
         line(1, amount(r.dropped, r.dropped_bytes, "removed"));
+        line(r.compacted, "  less was freed, because the data still in use was copied first".into());
     }
     out
 }
@@ -166,6 +168,8 @@ mod tests {
             report_text(&before, Some(&after), false, true),
             "800 B stored\n500 B removed\n300 B stored now\n"
         );
+        let unmeasured = GarbageReport { compacted: 2, ..before };
+        assert!(report_text(&unmeasured, None, false, true).contains("less was freed"));
     }
 
     #[test]
