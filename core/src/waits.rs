@@ -16,6 +16,8 @@ static WAITS: OnceLock<Mutex<Waits>> = OnceLock::new();
 struct Waits {
     /// In the order of their starts.
     open: BTreeMap<u64, (Instant, Awaited)>,
+    /// The last named wait that took a while, and when it ended. It explains the pause before the next attempt.
+    stalled: Option<(Instant, Awaited)>,
     issued: u64,
     names: BTreeMap<NodeId, String>,
 }
@@ -54,6 +56,14 @@ impl Waits {
         self.issued
     }
 
+    fn remove(&mut self, number: u64) {
+        if let Some((since, awaited @ (Awaited::Node(_) | Awaited::Named(_)))) = self.open.remove(&number)
+            && since.elapsed() >= NAMED_AFTER
+        {
+            self.stalled = Some((Instant::now(), awaited));
+        }
+    }
+
     fn longest(&self) -> Option<(Duration, BTreeSet<String>)> {
         let (since, _) = self.open.values().next()?;
         let name = |(_, awaited): &(Instant, Awaited)| match awaited {
@@ -63,7 +73,9 @@ impl Waits {
         };
         let long = self.open.values().filter(|(since, _)| since.elapsed() >= NAMED_AFTER);
         let names = BTreeSet::from_iter(long.filter_map(name));
-        Some((since.elapsed(), if names.is_empty() { ["the stores".into()].into() } else { names }))
+        let stalled = self.stalled.as_ref().filter(|(ended, _)| ended > since).and_then(name);
+        let fallback = stalled.unwrap_or_else(|| "the stores".into());
+        Some((since.elapsed(), if names.is_empty() { [fallback].into() } else { names }))
     }
 }
 
@@ -92,7 +104,7 @@ impl Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         if let Some((number, mut waits)) = self.0.zip(waits()) {
-            waits.open.remove(&number);
+            waits.remove(number);
         }
     }
 }
@@ -101,11 +113,15 @@ impl Drop for Wait {
 async fn only_what_has_taken_a_while_is_named() {
     let mut waits = Waits { names: [(NodeId(1), "usb/x".into())].into(), ..Waits::default() };
     assert_eq!(waits.longest(), None);
-    waits.add(Awaited::Stores);
+    let upload = waits.add(Awaited::Stores);
     tokio::time::sleep(NAMED_AFTER).await;
-    waits.add(Awaited::Node(NodeId(1)));
+    let call = waits.add(Awaited::Node(NodeId(1)));
     assert_eq!(waits.longest(), Some((NAMED_AFTER, ["the stores".into()].into())));
     tokio::time::sleep(NAMED_AFTER).await;
     waits.add(Awaited::Named("the cluster".into()));
     assert_eq!(waits.longest(), Some((2 * NAMED_AFTER, ["usb/x".into()].into())));
+    waits.remove(call);
+    assert_eq!(waits.longest(), Some((2 * NAMED_AFTER, ["usb/x".into()].into())), "between two attempts");
+    waits.remove(upload);
+    assert_eq!(waits.longest(), Some((Duration::ZERO, ["the stores".into()].into())));
 }
