@@ -214,7 +214,7 @@ impl Collector {
         let small = worth_merging(small);
         let is_due = !small.is_empty()
             && self.ctx.timing.compact_below > 0
-            && is_whole(view, repo, &self.health.free_space(&self.ctx, Instant::now())?)?
+            && is_whole(view, repo, &self.health.free_space(&self.ctx, Instant::now())?, &small)?
             && pending.remote_stores.exist(&self.ctx, view).await?;
         Ok(if is_due { small } else { Vec::new() })
     }

@@ -44,7 +44,10 @@ impl RemoteStores {
         others.retain(|node| node.takes_shards() && node.id != ctx.own.id);
         let facts = join_all(others.iter().map(|node| ctx.facts_of(node.id))).await;
         let exist = ctx.store.is_in_bucket() || facts.iter().flatten().any(|facts| facts.is_remote);
-        self.0 = Some((exist, Instant::now()));
+        // A node that has not answered may be the remote one.
+        if exist || facts.iter().all(Option::is_some) {
+            self.0 = Some((exist, Instant::now()));
+        }
         Ok(exist)
     }
 }

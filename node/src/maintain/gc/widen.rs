@@ -9,6 +9,9 @@ use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
 use farshore_core::policy::{Policy, can_place, compile_at};
 use farshore_core::topology::{NodeRecord, NodeState};
 
+/// A node with less is full, however small the packs are.
+const FREE_BYTES_MIN: u64 = 1 << 20;
+
 /// The live packs that take more space than they would now.
 pub(super) async fn narrow_packs(
     view: &View,
@@ -18,11 +21,8 @@ pub(super) async fn narrow_packs(
     let mut found = Vec::new();
     let mut next = Some(PackNo(0));
     let Some(policy) = view.repo(of.repo)?.map(|repo| repo.policy) else { return Ok(found) };
-    let (Some(possible), Some(usual)) =
-        (possible_scheme(view, &policy, free)?, usual_scheme(view, of.repo, &policy, view.nodes()?)?)
-    else {
-        return Ok(found);
-    };
+    let Some(possible) = possible_scheme(view, &policy, free, &[])? else { return Ok(found) };
+    let Some(usual) = usual_scheme(view, of.repo, &policy, view.nodes()?)? else { return Ok(found) };
     while let Some(from) = next {
         let page = view.packs(of.repo, from, PAGE_ROWS_MAX)?;
         for pack in page.rows.iter().filter(|pack| of.first_own.is_none_or(|first| pack.no < first)) {
@@ -34,23 +34,33 @@ pub(super) async fn narrow_packs(
         tokio::task::yield_now().await;
     }
     found.retain(|pack| pack.live > 0 && pack.condemned.is_none());
-    Ok(found)
+    Ok(if possible_scheme(view, &policy, free, &found)?.is_some() { found } else { Vec::new() })
 }
 
-/// Whether a new pack would get the policy's full scheme.
-pub(super) fn is_whole(view: &View, repo: RepoId, free: &FreeSpace) -> Result<bool, CatalogueError> {
+/// Whether the copies of these packs would get the policy's full scheme.
+pub(super) fn is_whole(
+    view: &View,
+    repo: RepoId,
+    free: &FreeSpace,
+    packs: &[PackUse],
+) -> Result<bool, CatalogueError> {
     let Some(repo) = view.repo(repo)? else { return Ok(false) };
-    Ok(possible_scheme(view, &repo.policy, free)?.is_some())
+    Ok(possible_scheme(view, &repo.policy, free, packs)?.is_some())
 }
 
-/// The scheme of a new pack, unless a node that it needs is away or full, or a drain is under way.
-fn possible_scheme(view: &View, policy: &Policy, free: &FreeSpace) -> Result<Option<Scheme>, CatalogueError> {
+/// The scheme for the copies of `packs`, unless a node that it needs is away or lacks space for the largest
+/// copy, or a drain is under way.
+fn possible_scheme(
+    view: &View,
+    policy: &Policy,
+    free: &FreeSpace,
+    packs: &[PackUse],
+) -> Result<Option<Scheme>, CatalogueError> {
+    let needed = packs.iter().map(|pack| pack.len).sum::<u64>().clamp(FREE_BYTES_MIN, PACK_BYTES_MAX as u64);
     let mut nodes = view.nodes()?;
     let is_draining = nodes.iter().any(|node| node.state == NodeState::Draining);
     let scheme = compile_at(view.level(), policy, &nodes).ok();
-    nodes.retain(|node| {
-        node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= PACK_BYTES_MAX as u64)
-    });
+    nodes.retain(|node| node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= needed));
     Ok(scheme.filter(|scheme| !is_draining && can_place(*scheme, &nodes)))
 }
 
