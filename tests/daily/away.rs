@@ -134,6 +134,9 @@ fn an_expected_absence_raises_no_alarm_until_its_time_is_over() {
     home.back_up();
     unplug(&home, "c");
     assert_eq!(home.json(&["cluster", "status"])["health"], "ok");
+    assert!(home.ok(&["cluster", "status"]).starts_with("AWAY "));
+    let said = home.text(&["backup", "source"]);
+    assert!(said.contains("when it is back") && !said.contains("unreachable"), "{said}");
     let said = home.ok(&["status"]);
     assert!(said.starts_with("Your data is readable, and c/x is away as expected."), "{said}");
     assert!(said.contains("last seen") && !said.contains("does not work"), "{said}");
@@ -165,7 +168,8 @@ fn a_running_cluster_uses_a_returned_disk_at_once() {
 #[ignore = "slow"]
 fn maintain_fills_a_disk_that_returns_to_a_running_cluster() {
     let home = Home::empty();
-    home.ok(&["setup", "a/x=./a", "b/x=./b", "c/x=./c?away=30d"]);
+    // It has less free space than the largest pack would take.
+    home.ok(&["setup", "a/x=./a", "b/x=./b", "c/x=./c?away=30d&capacity=60M"]);
     home.back_up();
     fs::rename(home.path("c"), home.path("c.away")).unwrap();
     home.write("source/large", noise("large", 3_000_000));

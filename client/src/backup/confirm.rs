@@ -18,14 +18,16 @@ pub(super) async fn restorable(run: &Run<'_>, id: SnapshotId, expected_absent: &
     let Run { ctx, topology, report, .. } = run;
     let saved_but =
         |what: &str, why| Error::at(&format!("snapshot {} is saved, but {what}", id.short()), Arc::new(why));
-    let probe = probe(&*ctx.catalogue, ctx.repo.id, id)
+    let mut probe = probe(&*ctx.catalogue, ctx.repo.id, id)
         .await
         .map_err(|why| saved_but("could not be checked", why))?;
-    let causes = causes(&probe, topology);
+    let is_expected = |node: &NodeRecord| expected_absent.iter().any(|name| name == node.name.as_str());
     let Some(pack) = probe.unreadable_pack else {
-        causes.iter().for_each(|text| report.event(Event::Notice { text }));
+        probe.failed.retain(|id| !topology.nodes.iter().any(|node| node.id == *id && is_expected(node)));
+        causes(&probe, topology).iter().for_each(|text| report.event(Event::Notice { text }));
         return Ok(probe.degraded);
     };
+    let causes = causes(&probe, topology);
     let is_absent = |node: &&NodeRecord| probe.failed.contains(&node.id) && node.state != NodeState::Retired;
     let absent = Vec::from_iter(topology.nodes.iter().filter(is_absent));
     let why = if absent.is_empty() || !probe.lacking.is_empty() {
@@ -40,7 +42,7 @@ pub(super) async fn restorable(run: &Run<'_>, id: SnapshotId, expected_absent: &
             if regions.len() > 1 { "one or more of " } else { "" },
             Vec::from_iter(regions).join(", ")
         );
-        if absent.iter().all(|node| expected_absent.iter().any(|name| name == node.name.as_str())) {
+        if absent.into_iter().all(is_expected) {
             report.event(Event::Notice { text: &text });
             return Ok(probe.degraded);
         }

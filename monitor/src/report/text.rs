@@ -106,6 +106,8 @@ impl Sections<'_> {
         let status = self.status();
         let health = match self.severity() {
             Severity::Ok if !self.has_store_down() => "OK",
+            // The store was not observed, so this is not "OK".
+            Severity::Ok if self.only_awaits_stores() => "AWAY",
             Severity::Ok | Severity::Warn => "WARNING",
             _ => "ERROR",
         };
