@@ -48,4 +48,9 @@ fn a_line_for_another_program_is_named_when_the_job_is_saved() {
         0,
         "*.iso # large is taken literally",
     );
+    home.write("source/build/a", "a");
+    // The second pattern also matches the source itself, which is never excluded.
+    let preview = home.run(&["schedule", "source", "-e", "./build", "-e", "source", "--dry-run"]);
+    assert!(String::from_utf8_lossy(&preview.stdout).contains("(the pattern build)"));
+    failed(preview, 0, "./build matches at any depth");
 }

@@ -64,6 +64,7 @@ impl<'a> ExcludeCheck<'a> {
         let why = self
             .misses_its_spelling(&pattern, &text)
             .or_else(|| self.has_foreign_syntax(&text))
+            .or_else(|| self.matches_at_any_depth(&text))
             .or_else(|| self.cannot_match(&pattern, case))?;
         Some(format!("the exclude pattern {} {why}", text.display()))
     }
@@ -87,6 +88,14 @@ impl<'a> ExcludeCheck<'a> {
         let advice = foreign_syntax(text.as_os_str().as_encoded_bytes())?;
         let is_name = self.sources.iter().any(|(read, _)| self.exists(&read.join(text)));
         (!is_name).then(|| format!("is taken literally, and probably matches nothing: {advice}"))
+    }
+
+    /// `./build` seems to name one folder, but is the same as `build`.
+    fn matches_at_any_depth(&self, text: &Path) -> Option<String> {
+        self.typed.as_ref()?;
+        let rest = text.strip_prefix(".").ok()?;
+        let (_, recorded) = self.sources.iter().find(|(read, _)| self.exists(&read.join(rest)))?;
+        Some(format!("matches at any depth; for that one alone, write {}", join(recorded, rest)))
     }
 
     fn cannot_match(&self, pattern: &Pattern, case: Case) -> Option<String> {
@@ -171,6 +180,7 @@ fn foreign_syntax(line: &[u8]) -> Option<&'static str> {
             "write a pattern for each name in the braces",
         ),
         (starts(&["- ", "+ "]), "leave out rsync's `- `, and write ! for its `+ `"),
+        (starts(&["--exclude", "--iexclude"]), "leave out the name of the flag"),
         (starts(&["sh:", "fm:", "pp:", "pf:"]), "leave out borg's prefix"),
         (starts(&["re:"]) || is_regex, "there are no regular expressions; use * and **"),
         (starts(&["$HOME/", "${"]), "variables are not expanded here; write ~ for your home"),
@@ -211,6 +221,7 @@ fn lines_for_other_programs_are_told_from_ours() {
         "*.a, *.b",
         " *.a",
         "/a,/b",
+        "--exclude=Music",
     ];
     assert!(slips.iter().all(|line| foreign_syntax(line.as_bytes()).is_some()));
     assert!(foreign_syntax(b"caf\xe9").is_some());

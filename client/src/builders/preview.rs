@@ -201,7 +201,8 @@ fn describe(path: &[u8], rule: Option<Rule>, patterns: &[Pattern]) -> String {
         Some(_) => "another file system".into(),
         None => {
             let names = Vec::from_iter(names(path));
-            let last = patterns.iter().rfind(|pattern| pattern.covers(&names));
+            // A pattern that matches only a folder above the source has excluded nothing.
+            let last = patterns.iter().rfind(|pattern| pattern.matches(&names));
             last.map_or("a pattern".into(), |pattern| format!("the pattern {pattern}"))
         }
     }
