@@ -5,9 +5,9 @@ use super::cache::Cache;
 use super::chunk_index::ChunkIndex;
 use super::{OfflineError, StoredShards, load_whole};
 use crate::catalogue::View;
-use crate::catalogue_rebuild::FoundStripes;
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::inventory::Source;
+use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use farshore_core::catalogue::ChunkRecord;
 use farshore_core::health::NodeHealth;
 use farshore_core::id::{ChunkId, ClusterId, RepoId};
@@ -42,13 +42,18 @@ impl Outline {
         chunks.iter().all(is_readable).then_some(chunks)
     }
 
-    /// The whole catalogue, which the first call loads.
-    pub async fn whole(&self) -> Result<&View, OfflineError> {
+    /// The whole catalogue, which the first call loads. If that is older than the outline, `warn` is told why.
+    pub async fn whole(&self, warn: fn(&str)) -> Result<&View, OfflineError> {
         let load = async {
             let exports = &self.shards.known.exports;
             let found = Found { source: self.source(), exports, stripes: &self.stripes };
-            let loaded = load_whole(self.cache.as_ref(), found, None, &mut BTreeMap::new()).await?;
-            loaded.map(|loaded| loaded.view).ok_or(OfflineError::TooFew { cluster: self.cluster, more: 1 })
+            let mut unusable = BTreeMap::new();
+            let loaded = load_whole(self.cache.as_ref(), found, None, &mut unusable).await?;
+            let loaded = loaded.ok_or(OfflineError::TooFew { cluster: self.cluster, more: 1 })?;
+            if !unusable.is_empty() {
+                skipped_exports(exports, &loaded.chain, &unusable).0.iter().for_each(|why| warn(why));
+            }
+            Ok(loaded.view)
         };
         self.whole.get_or_try_init(|| Box::pin(load)).await
     }

@@ -43,7 +43,7 @@ impl ExportedCatalogue {
     /// Like [`Self::views`], with all chunks and the state of all packs.
     async fn whole_views(&self) -> Result<Vec<&View>> {
         let own = match &self.outline {
-            Some(outline) => activity::during(outline.whole()).await.map_err(corrupt)?,
+            Some(outline) => activity::during(outline.whole(crate::process::warn)).await.map_err(corrupt)?,
             None => &self.view,
         };
         Ok(std::iter::once(own).chain(&self.forks).collect())
