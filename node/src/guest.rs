@@ -11,8 +11,7 @@
 //! being removed. When a node on another machine joins, all guests do so, one after the other. A store
 //! that is only away keeps its vote.
 //!
-//! Copying a large catalogue takes minutes, and the cluster does not stop until that is done. After a
-//! recovery, commands wait for the copy too, because the stores take no shards until then.
+//! Copying a large catalogue takes minutes, and the cluster does not stop until that is done.
 
 use crate::catalogue::Catalogue;
 use crate::identity::Claim;

@@ -69,6 +69,7 @@ pub mod __private {
     pub use crate::offline::loader::Loader;
     pub use crate::offline::manifest::Manifest;
     pub use crate::offline::outline::Outline;
+    pub use crate::recovery::seed::seed_replicas;
     pub use crate::recovery::shards_only::start_recovery;
     pub use crate::store::reconcile::IndexProgress;
 }

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
 const VERSION_FILE: &str = "version";
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 /// The end of a journal while it is being copied.
 pub(super) const PART_FILE: &str = "journal-tail.part";
 const MAGIC: [u8; 4] = *b"FJL\x03";
@@ -135,7 +135,7 @@ fn failed(path: &Path, error: io::Error) -> KvError {
 }
 
 /// Takes the engine's own lock, so that a journal in use is never truncated.
-fn lock(dir: &Path) -> Result<File, KvError> {
+pub(super) fn lock(dir: &Path) -> Result<File, KvError> {
     let path = dir.join(LOCK_FILE);
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let file = file.map_err(|e| failed(&path, e))?;

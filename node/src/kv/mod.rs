@@ -6,6 +6,8 @@ pub mod conformance;
 
 pub mod record;
 
+pub(crate) mod copy;
+
 pub(crate) mod scratch;
 
 pub mod fjall;

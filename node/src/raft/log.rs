@@ -225,7 +225,7 @@ impl LogStore {
 
     /// Whether a store has no log, vote or purge point. Unlike [`LogStore::open`], this writes
     /// nothing.
-    pub(super) fn holds_nothing(kv: Arc<dyn Kv>) -> Result<bool, RaftStoreError> {
+    pub(crate) fn holds_nothing(kv: Arc<dyn Kv>) -> Result<bool, RaftStoreError> {
         let records = Records::new(kv);
         let vote: Option<Vote> = meta(&records, VOTE)?;
         let purged: Option<LogId> = meta(&records, PURGED)?;

@@ -11,6 +11,7 @@
 
 mod quorum;
 mod rejoin;
+pub(crate) mod seed;
 pub(crate) mod shards_only;
 mod takeover;
 

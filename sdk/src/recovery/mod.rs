@@ -7,7 +7,7 @@ mod rollback;
 mod settings;
 
 pub use node::serve_node;
-pub use plan::{Plan, is_taken_over, plan};
+pub use plan::{Plan, is_locked_out, is_taken_over, plan};
 
 use crate::activity;
 use crate::error::{Error, Result};
@@ -25,7 +25,7 @@ use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{WallClock, random, real};
 use farshore_core::topology::Region;
-use farshore_node::__private::{IndexProgress, Preloaded};
+use farshore_node::__private::{IndexProgress, Preloaded, seed_replicas};
 use farshore_node::cohort::STOP_WAIT;
 use farshore_proto::wire::RebuildResult;
 use futures_util::future::{Either, try_join_all, try_select};
@@ -85,6 +85,10 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     let progress = IndexProgress::default();
     let work = async { rebuild(&recovery, &wait_for_all(&recovery, &progress).await, order).await };
     let result = activity::during(with_nodes(dir, state, &progress, work)).await?;
+    let data_dirs = Vec::from_iter(state.nodes().map(|(_, node)| layout::data_dir(dir, &node.name)));
+    if let Err(error) = seed_replicas(&data_dirs).await {
+        tracing::warn!(%error, "cannot copy the rebuilt catalogue; the first start takes longer");
+    }
     result.passed_over.iter().for_each(|skipped| warn(skipped));
     let age = ago(real::SystemClock.now_ms().saturating_sub(result.catalogue_ms));
     (request.inform)(&format!(
