@@ -142,7 +142,7 @@ async fn test(dir: &Path, member: &Member, store: &Store) -> Result<(), Error> {
 }
 
 /// Whether `store` has the ownership markers of the member's nodes. `None` if they have never run.
-pub(super) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
+pub(crate) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
     let disk = store.open().await?;
     let mut found = Vec::new();
     for node in &member.nodes {
