@@ -41,6 +41,9 @@ pub(super) async fn complete(
         let store = &stores[at];
         let text = args.labelled_stores[at].trim();
         let label = match of_saved(store) {
+            None if is_lost && stores[..at].iter().any(|earlier| earlier.is_same(store)) => {
+                return Err(Exit::failure(format!("{} is given twice", store.address())));
+            }
             None if is_lost && recorded[at].is_none() => return Err(without_label(store)),
             None if is_lost => recorded[at].clone(),
             // A mistyped command must not become a store, and a mistyped path must not join a cluster.

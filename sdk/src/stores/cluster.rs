@@ -152,8 +152,17 @@ impl StoredCluster {
             needed => format!("{needed} more stores are needed, out of: {candidates}"),
         };
         let extent = if found.unreadable == found.packs { "the data" } else { "some data" };
-        let advice = format!("{extent} cannot be read from these stores; {remedy}");
-        Ok((found.unreadable > 0).then_some((found, advice)))
+        let mut advice = format!("{extent} cannot be read from these stores; {remedy}");
+        if found.unreadable == 0 {
+            return Ok(None);
+        }
+        let absent = self.offline.absent_nodes().map_err(Error::failure)?;
+        let absent = BTreeSet::from_iter(absent.iter().map(|node| self.store_of(node)));
+        let incomplete = Vec::from_iter(&found.candidates - &absent);
+        if !incomplete.is_empty() {
+            advice += &format!("; files are missing from the given copy of {}", incomplete.join(", "));
+        }
+        Ok(Some((found, advice)))
     }
 
     fn store_of(&self, node: &NodeRecord) -> String {
