@@ -27,10 +27,20 @@ def long_names(root: Path, part: float) -> None:
             (directory / "".join(dice.choices(alphabet, k=AGED_NAME_LENGTH))).touch()
 
 
+def single(root: Path, part: float) -> None:
+    """One incompressible file of 2 GiB."""
+    dice = random.Random(6)
+    root.mkdir(parents=True)
+    with (root / "file").open("wb") as file:
+        for _ in range(int(2048 * part)):
+            file.write(dice.randbytes(1 << 20))
+
+
 GENERATORS: dict[str, Callable[[Path, float], object]] = {
     "mixed": lambda root, part: mixed(root, 2 * part),
     "tiny": tiny,
     "dense": dense,
+    "single": single,
     "cold": lambda root, part: tiny(root, part / 100),
     "slow-source": lambda root, part: tiny(root, part / 50),
     "aged": long_names,

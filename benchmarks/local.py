@@ -16,7 +16,8 @@ from .markdown import Row, mib, print_table, ratio
 from .measure import Sample, median, verify_restore
 from .options import BASELINE, CURRENT, PEERS, Options, is_program
 
-TITLES = {"mixed": "mixed", "tiny": "small files", "dense": "incompressible"}
+TITLES = {"mixed": "mixed", "tiny": "small files", "dense": "incompressible", "single": "one large file"}
+TOUCHED_BYTES = 2 << 30
 STEPS = ["first backup", "unchanged backup", "restore", "check"]
 WALL_CAPTION = (
     "Seconds. Farshore writes through `up` to three directories, the peers to one. "
@@ -89,9 +90,15 @@ def measure_tool(name: str, kind: type[tools.Tool], binary: Path, source: Path, 
 
 def measure_step(tool: tools.Tool, step: str, source: Path, target: Path) -> Sample:
     os.sync()
+    touch_memory()
     if step == "check":
         return tool.check()
     return tool.restore(target) if step == "restore" else tool.backup(source)
+
+
+def touch_memory() -> None:
+    """A virtual machine may return free pages to its host. Their first use then costs more than a restore."""
+    run("dd", "if=/dev/zero", "of=/dev/null", f"bs={TOUCHED_BYTES}", "count=1", "iflag=fullblock", "status=none")
 
 
 def free_space(tree: Path) -> None:

@@ -11,7 +11,7 @@ SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need hours, up to 60 GB of disk or further packages, and run only when named.
 LARGE_SECTIONS = ["line", "line-aged", "growth", "neighbour", "catalogue", "disaster", "terabyte"]
 LARGE_SECTIONS += ["chunks", "year", "nights", "patches", "fleet", "vm", "slow-source"]
-SETS = ["mixed", "tiny", "dense"]
+SETS = ["mixed", "tiny", "dense", "single"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
 
