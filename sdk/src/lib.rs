@@ -175,7 +175,7 @@ pub mod __private {
 
     pub mod recovery {
         pub use crate::recovery::{
-            Plan, Request, finish, is_locked_out, is_taken_over, noted_label, plan, rebuild, serve_node,
+            Plan, Request, finish, is_taken_over, noted_label, plan, rebuild, serve_node,
         };
         pub use crate::up::pending_setup::PendingSetup;
     }

@@ -1,8 +1,8 @@
 //! What the commands say and refuse while a disk is unplugged. Stories of days are in `sim/src/story/`.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::noise;
 use crate::harness::runner::{failed, passed};
+use crate::harness::{noise, wait_for};
 use rustix::process::Signal;
 use std::fs;
 
@@ -109,6 +109,24 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
     plug_in(&home, "a");
     home.ok(&recover[..4]);
     assert_eq!(snapshots(&home).len(), 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
+    let old = Home::set_up(&STORES);
+    old.back_up();
+    old.wait_until_stopped();
+    let settings = old.cluster().join("on-demand.toml");
+    let lingering =
+        fs::read_to_string(&settings).unwrap().replace("linger_seconds = 0", "linger_seconds = 600");
+    fs::write(settings, lingering).unwrap();
+    old.ok(&["status"]);
+    let stores = ["a", "b", "c"].map(|store| old.path(store).display().to_string());
+    let new = Home::empty();
+    new.ok(&["setup", "--recover", &stores[0], &stores[1], &stores[2]]);
+    wait_for("the advice fits a takeover", || old.text(&["status"]).contains("do not replace the stores"));
+    assert!(!old.text(&["status"]).contains("--remove"));
 }
 
 #[test]

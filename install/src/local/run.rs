@@ -42,8 +42,6 @@ use tokio::time::Instant;
 const RESUME_WAIT: Duration = Duration::from_secs(60);
 /// Shorter than any recovery.
 const DIRECTORY_POLL: Duration = Duration::from_secs(1);
-/// How often a failing cluster reads the markers in its stores.
-const MARKER_POLL: Duration = Duration::from_secs(5);
 
 /// `setup` brings these back by itself.
 const AFTER_RECOVERY_BY_UP: &str = "These need the passphrase. Give again those that you had:
@@ -287,7 +285,6 @@ async fn supervise(
             never = exit_without(dir) => match never? {},
             () = host.answer(listener) => Ok(()),
             () = host.notify(), if mode == Mode::Serve => Ok(()),
-            () = locked_out(dir, state, &supervisor, &first_status), if mode == Mode::OnDemand => Ok(()),
             idle = host.idle(), if mode == Mode::OnDemand => idle,
         }
     };
@@ -318,13 +315,6 @@ async fn exit_without(dir: &Path) -> Result<Infallible, Exit> {
     }
     eprintln!("farshore: {} was moved or deleted, so its cluster stops", dir.display());
     std::process::exit(exit::FAILURE.into())
-}
-
-/// Resolves once a cluster that has `started` has lost all of its stores. The next start tells the user why.
-async fn locked_out<T>(dir: &Path, state: &State, supervisor: &Supervisor, started: &OnceCell<T>) {
-    while !(started.get().is_some() && supervisor.is_failing() && recovery::is_locked_out(dir, state).await) {
-        tokio::time::sleep(MARKER_POLL).await;
-    }
 }
 
 /// Resolves with the reason if waiting for the cluster is of no use.

@@ -7,7 +7,7 @@ mod rollback;
 mod settings;
 
 pub use node::serve_node;
-pub use plan::{Plan, is_locked_out, is_taken_over, plan};
+pub use plan::{Plan, is_taken_over, plan};
 
 use crate::activity;
 use crate::error::{Error, Result};

@@ -12,7 +12,6 @@ use crate::text::ago;
 use crate::up::description::{Description, store_options};
 use crate::up::pending_setup::PendingSetup;
 use crate::up::state::{self, Member, State};
-use crate::up::update::has_markers;
 use crate::up::{layout, probe};
 use farshore_client::Client;
 use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
@@ -254,17 +253,6 @@ async fn load(
 pub(super) async fn read_stores(state: &State) -> Option<Offline> {
     let found = join_all(state.stores.iter().map(|member| nodes_of(&member.store))).await;
     offline::open(found.into_iter().flatten().flatten().collect()).await.ok()
-}
-
-/// Whether every store answers, and none has the markers of the nodes in `dir`. It reads no catalogue, unlike
-/// [`is_taken_over`].
-pub async fn is_locked_out(dir: &Path, state: &State) -> bool {
-    for member in state.staying() {
-        if !matches!(has_markers(dir, member, &member.store).await, Ok(Some(false))) {
-            return false;
-        }
-    }
-    true
 }
 
 /// Whether a recovery has given the stores to nodes that `state` does not know.

@@ -66,13 +66,27 @@ pub async fn find_foreign<'a>(dir: &Path, state: &'a State) -> Option<&'a Member
     for member in
         state.staying().filter(|member| member.store.is_directory() && member.store.absence().is_none())
     {
-        if matches!(has_markers(dir, member, &member.store).await, Ok(Some(false)))
-            && nodes_of(&member.store).await.is_ok_and(|nodes| !nodes.is_empty())
-        {
+        if is_foreign(dir, member).await {
             return Some(member);
         }
     }
     None
+}
+
+/// Whether that holds for every store of the cluster in `dir`, as it does after a recovery elsewhere.
+pub(crate) async fn are_all_foreign(dir: &Path) -> bool {
+    let Ok(Some(state)) = State::load(dir) else { return false };
+    for member in state.staying() {
+        if !is_foreign(dir, member).await {
+            return false;
+        }
+    }
+    true
+}
+
+async fn is_foreign(dir: &Path, member: &Member) -> bool {
+    matches!(has_markers(dir, member, &member.store).await, Ok(Some(false)))
+        && nodes_of(&member.store).await.is_ok_and(|nodes| !nodes.is_empty())
 }
 
 /// Refuses an old or unfinished copy, if the original is still there to compare it with.
@@ -142,7 +156,7 @@ async fn test(dir: &Path, member: &Member, store: &Store) -> Result<(), Error> {
 }
 
 /// Whether `store` has the ownership markers of the member's nodes. `None` if they have never run.
-pub(crate) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
+pub(super) async fn has_markers(dir: &Path, member: &Member, store: &Store) -> Result<Option<bool>, Error> {
     let disk = store.open().await?;
     let mut found = Vec::new();
     for node in &member.nodes {
