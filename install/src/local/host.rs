@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use farshore_core::host::WallClock;
 use farshore_core::host::real::SystemClock;
 use farshore_node::__private::{resume_compactions, retry_stores};
-use farshore_node::cohort::{ShortRun, wait_until_idle};
+use farshore_node::cohort::{self, ShortRun, wait_until_idle};
 use farshore_sdk::control::{Connection, Maintenance, Reply, Request};
 use farshore_sdk::provision::directory::POLL;
 use farshore_sdk::up::state::State;
@@ -15,6 +15,7 @@ use farshore_sdk::up::supervisor::{Supervisor, ready, stalled, working_stores};
 use farshore_sdk::{on_demand, presence};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
@@ -40,6 +41,8 @@ pub(super) struct Host<'a> {
     targets: watch::Sender<Vec<Target>>,
     displaced: Notify,
     released: Notify,
+    /// The counters of maintenance when the latest command connected to an on-demand cluster.
+    baseline: Cell<Option<cohort::Maintenance>>,
 }
 
 impl<'a> Host<'a> {
@@ -61,6 +64,7 @@ impl<'a> Host<'a> {
             targets: watch::Sender::new(targets),
             displaced: Notify::new(),
             released: Notify::new(),
+            baseline: Cell::new(None),
         }
     }
 
@@ -115,12 +119,15 @@ impl<'a> Host<'a> {
     /// A failed reply needs no handling: the command has gone.
     async fn serve(&self, mut connection: Connection) {
         let reply = match connection.receive().await {
-            Some(Request::Hold) => tokio::select! {
-                biased;
-                () = ready(self.supervisor) => Reply::Done,
-                why = stalled(self.supervisor) => Reply::Refused(why),
-                () = connection.closed() => return,
-            },
+            Some(Request::Hold) => {
+                self.set_baseline();
+                tokio::select! {
+                    biased;
+                    () = ready(self.supervisor) => Reply::Done,
+                    why = stalled(self.supervisor) => Reply::Refused(why),
+                    () = connection.closed() => return,
+                }
+            }
             Some(Request::Maintain) => return self.maintain(connection).await,
             Some(Request::Yield) if self.is_on_demand => return self.displaced.notify_one(),
             Some(Request::Yield) => Reply::Refused("it was not started on demand".into()),
@@ -136,6 +143,16 @@ impl<'a> Host<'a> {
         connection.closed().await;
     }
 
+    /// The first command has started the cluster. Its workers may write new packs before that command asks for
+    /// maintenance, and delete the old ones after, so all their work counts for it.
+    fn set_baseline(&self) {
+        if self.is_on_demand {
+            let is_first = self.baseline.get().is_none();
+            let counters = if is_first { Default::default() } else { self.supervisor.cohort().maintenance() };
+            self.baseline.set(Some(counters));
+        }
+    }
+
     async fn release(&self) -> Reply {
         let mut clients = self.clients.subscribe();
         if !self.is_on_demand
@@ -148,7 +165,7 @@ impl<'a> Host<'a> {
     }
 
     async fn maintain(&self, mut connection: Connection) {
-        let before = self.supervisor.cohort().maintenance();
+        let before = self.baseline.get().unwrap_or_else(|| self.supervisor.cohort().maintenance());
         let so_far = |errors| {
             let now = self.supervisor.cohort().maintenance();
             Maintenance {
@@ -156,7 +173,7 @@ impl<'a> Host<'a> {
                 shards_bad: now.found_bad.saturating_sub(before.found_bad),
                 shards_rebuilt: now.rebuilt.saturating_sub(before.rebuilt),
                 packs_degraded: now.degraded,
-                bytes_freed: before.stored_bytes.saturating_sub(now.stored_bytes),
+                bytes_freed: u64::try_from(before.growth_bytes - now.growth_bytes).unwrap_or(0),
                 errors,
             }
         };

@@ -57,6 +57,8 @@ pub struct Maintenance {
     pub degraded: u64,
     /// Bytes of the shards that these nodes hold, and of the deleted ones that their buckets keep.
     pub stored_bytes: u64,
+    /// Bytes written minus bytes freed. A store that comes or goes does not change it.
+    pub growth_bytes: i64,
 }
 
 /// Has refusing stores tested without a pause, because the user may have removed the cause.
@@ -136,6 +138,7 @@ impl Cohort {
                 .and_then(|leader| leader.view().ok())
                 .map_or(0, |view| view.count_degraded().unwrap_or(view.counts().under_target)),
             stored_bytes: sum(|node| node.store.stats().used + node.store.old_versions().bytes),
+            growth_bytes: members.nodes().map(|node| node.store.growth()).sum(),
         }
     }
 

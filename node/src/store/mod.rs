@@ -345,6 +345,11 @@ impl ShardStore {
         self.account.stats()
     }
 
+    /// Bytes written minus bytes freed since it was opened. A version that its bucket keeps is not freed.
+    pub(crate) fn growth(&self) -> i64 {
+        self.account.growth()
+    }
+
     /// Median recent disk latency per MiB (per call for smaller calls), or `None` if there are too
     /// few recent samples.
     pub fn disk_latency(&self) -> Option<std::time::Duration> {

@@ -20,7 +20,10 @@ impl ShardStore {
     }
 
     pub(crate) fn set_old_versions(&self, old: OldVersions) -> Result<(), StoreError> {
-        Ok(self.index.save(NOTE, &old)?)
+        let earlier = self.old_versions();
+        self.index.save(NOTE, &old)?;
+        self.account.count_growth(earlier.bytes, old.bytes);
+        Ok(())
     }
 
     /// Counts the file of this length, if its deletion has only hidden it.

@@ -1,6 +1,7 @@
 //! Exact accounting of used and reserved space, so that a full node refuses a put before writing.
 
 use super::StoreError;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Shard count and space usage.
@@ -16,14 +17,18 @@ pub struct Stats {
 
 /// The counters, shared by the store and its reservations.
 #[derive(Clone, Default)]
-pub(super) struct Account(Arc<Mutex<Stats>>);
+pub(super) struct Account {
+    stats: Arc<Mutex<Stats>>,
+    /// Bytes written minus bytes freed since the store was opened.
+    growth: Arc<AtomicI64>,
+}
 
 impl Account {
     pub(super) fn new(shards: u64, used: u64) -> Self {
-        Account(Arc::new(Mutex::new(Stats { shards, used, reserved: 0 })))
+        Account { stats: Arc::new(Mutex::new(Stats { shards, used, reserved: 0 })), growth: Arc::default() }
     }
     fn lock(&self) -> MutexGuard<'_, Stats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
     /// Replaces the counts with those of a listing.
     pub(super) fn reset(&self, shards: u64, used: u64) {
@@ -48,6 +53,13 @@ impl Account {
         let mut stats = self.lock();
         stats.shards = (stats.shards + u64::from(new.is_some())).saturating_sub(u64::from(old.is_some()));
         stats.used = (stats.used + new.unwrap_or(0)).saturating_sub(old.unwrap_or(0));
+        self.count_growth(old.unwrap_or(0), new.unwrap_or(0));
+    }
+    pub(super) fn count_growth(&self, old_bytes: u64, new_bytes: u64) {
+        self.growth.fetch_add(new_bytes.wrapping_sub(old_bytes).cast_signed(), Ordering::Relaxed);
+    }
+    pub(super) fn growth(&self) -> i64 {
+        self.growth.load(Ordering::Relaxed)
     }
 }
 
@@ -62,4 +74,13 @@ impl Drop for Reservation {
         let mut stats = self.account.lock();
         stats.reserved = stats.reserved.saturating_sub(self.bytes);
     }
+}
+
+#[test]
+fn growth_counts_writes_and_deletions_but_not_what_a_late_listing_finds() {
+    let account = Account::new(1, 400);
+    account.reset(2, 900);
+    account.replace(None, Some(300));
+    account.replace(Some(400), None);
+    assert_eq!((account.growth(), account.stats().used), (-100, 800));
 }
