@@ -12,7 +12,7 @@ use farshore_core::__private::waits::Wait;
 use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
 use farshore_sdk::__private::describe_old_versions;
-use farshore_sdk::health::report::load_report;
+use farshore_sdk::health::report::{Report, load_report};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -40,11 +40,15 @@ pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Glob
     if report.unswept > 0 && facts.iter().any(|facts| facts.is_recently_recovered) {
         warn(global, "the stores free no space for a day after a recovery, so that it can be repeated");
     }
-    if let Some(why) = facts.iter().find_map(|facts| facts.held_compaction.as_ref()) {
-        warn(global, &format!("compaction waits, because {why}; see `farshore cluster budget`"));
-    }
+    all.as_ref().and_then(describe_held_compaction).inspect(|text| warn(global, text));
     describe_old_versions(facts).inspect(|text| print_info(global, text));
     Ok(())
+}
+
+/// Says so if compaction waits for a budget or for space.
+pub(crate) fn describe_held_compaction(report: &Report) -> Option<String> {
+    let why = report.members().find_map(|node| report.facts(node)?.held_compaction.as_ref())?;
+    Some(format!("compaction waits, because {why}; `farshore cluster status` has the next step"))
 }
 
 /// The output of `farshore prune --json`: one line.

@@ -378,7 +378,7 @@ pub struct NodeFacts {
     pub upload_bytes_s: Option<u64>,
     /// Bytes of deleted objects that its bucket still keeps, and bills.
     pub old_version_bytes: u64,
-    /// The budget that compaction waits for. Only the leader knows it.
+    /// The budget or the space that compaction waits for. Only the leader knows it.
     pub held_compaction: Option<String>,
     /// The bytes of its shards; `None` while its store does not work, or from an earlier release.
     pub used: Option<u64>,

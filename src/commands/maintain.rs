@@ -2,6 +2,7 @@
 
 use crate::args::Global;
 use crate::exit::{self, Exit};
+use crate::garbage::describe_held_compaction;
 use crate::input::profile;
 use crate::install::local::RETRY_FILE;
 use crate::output::json;
@@ -56,17 +57,21 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             "maintenance can do no more for now; `farshore status` has the next step",
         ));
     }
+    let held = describe_held_compaction(&report);
     for store in report.stores() {
         let received = before.as_ref().and_then(|before| growth(before, &store));
         if store.is_away() {
             print_info(global, &format!("Store {} is away, and was left out.", store.info.label));
         } else if let Some(bytes @ GROWTH_BYTES_MIN..) = received {
             print_info(global, &format!("Store {} has received {}.", store.info.label, Bytes(bytes)));
-        } else if store.info.away.is_some() && report.settled() {
+        } else if store.info.away.is_some() && report.settled() && held.is_none() {
             print_info(global, &format!("Store {} is up to date.", store.info.label));
         }
     }
-    print_info(global, "No more maintenance is due.");
+    match held {
+        Some(text) => warn(global, &text),
+        None => print_info(global, "No more maintenance is due."),
+    }
     Ok(exit::OK)
 }
 

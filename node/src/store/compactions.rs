@@ -31,7 +31,7 @@ pub(crate) struct Compactions {
     resumed_ms: AtomicU64,
     /// The errors of the tasks that their last round has left undone.
     unfinished: Mutex<BTreeMap<Task, String>>,
-    /// The budget that has held up each task in this pass over the repositories.
+    /// The budget or the lack of space that has held up each task in this pass over the repositories.
     held: Mutex<BTreeMap<Task, String>>,
 }
 

@@ -12,7 +12,7 @@ use crate::maintain::gc::hold::is_held;
 use crate::maintain::gc::merge::{RemoteStores, is_small, worth_merging};
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{GcRequests, work_time};
-use crate::maintain::gc::widen::{is_whole, narrow_packs};
+use crate::maintain::gc::widen::{describe_shortage, is_whole, narrow_packs};
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
 use std::collections::BTreeSet;
@@ -191,7 +191,13 @@ impl Collector {
         if self.ctx.timing.compact_below == 0 {
             return Ok(Vec::new());
         }
-        let mut narrow = narrow_packs(view, of, &self.health.free_space(&self.ctx, Instant::now())?).await?;
+        let free = self.health.free_space(&self.ctx, Instant::now())?;
+        let mut narrow = narrow_packs(view, of, &free).await?;
+        if !narrow.is_empty() && !is_whole(view, of.repo, &free, &narrow)? {
+            let why = describe_shortage(view, &free, &narrow)?;
+            self.ctx.store.compactions.held().insert((of.repo, true), why);
+            return Ok(Vec::new());
+        }
         let due = BTreeSet::from_iter(due.iter().map(|pack| pack.no));
         narrow.retain(|pack| !due.contains(&pack.no));
         totals.recode += narrow.len() as u64;

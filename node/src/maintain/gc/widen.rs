@@ -8,6 +8,7 @@ use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
 use farshore_core::policy::{Policy, can_place, compile_at};
 use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::BTreeSet;
 
 /// A node with less is full, however small the packs are.
 const FREE_BYTES_MIN: u64 = 1 << 20;
@@ -34,7 +35,22 @@ pub(super) async fn narrow_packs(
         tokio::task::yield_now().await;
     }
     found.retain(|pack| pack.live > 0 && pack.condemned.is_none());
-    Ok(if possible_scheme(view, &policy, free, &found)?.is_some() { found } else { Vec::new() })
+    Ok(found)
+}
+
+/// Why the copies of these packs would not get the full scheme, when only space is lacking.
+pub(super) fn describe_shortage(
+    view: &View,
+    free: &FreeSpace,
+    packs: &[PackUse],
+) -> Result<String, CatalogueError> {
+    let nodes = view.nodes()?;
+    let is_short = |node: &&NodeRecord| node.takes_shards() && !has_space(node, free, packs);
+    let regions = BTreeSet::from_iter(nodes.iter().filter(is_short).map(|node| node.region.as_str()));
+    Ok(format!(
+        "too little space is free in {} to spread older data over all stores",
+        Vec::from_iter(regions).join(", ")
+    ))
 }
 
 /// Whether the copies of these packs would get the policy's full scheme.
@@ -56,12 +72,17 @@ fn possible_scheme(
     free: &FreeSpace,
     packs: &[PackUse],
 ) -> Result<Option<Scheme>, CatalogueError> {
-    let needed = packs.iter().map(|pack| pack.len).sum::<u64>().clamp(FREE_BYTES_MIN, PACK_BYTES_MAX as u64);
     let mut nodes = view.nodes()?;
     let is_draining = nodes.iter().any(|node| node.state == NodeState::Draining);
     let scheme = compile_at(view.level(), policy, &nodes).ok();
-    nodes.retain(|node| node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= needed));
+    nodes.retain(|node| node.takes_shards() && has_space(node, free, packs));
     Ok(scheme.filter(|scheme| !is_draining && can_place(*scheme, &nodes)))
+}
+
+/// A node takes only a shard, but it may share its disk, and its report of free space is a heartbeat old.
+fn has_space(node: &NodeRecord, free: &FreeSpace, packs: &[PackUse]) -> bool {
+    let needed = packs.iter().map(|pack| pack.len).sum::<u64>().clamp(FREE_BYTES_MIN, PACK_BYTES_MAX as u64);
+    free.get(&node.id).is_some_and(|free| *free >= needed)
 }
 
 /// The scheme that the repository's packs are meant to have. Without this bound, a new region would have
