@@ -4,7 +4,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::health::report::{Report, with_listing};
 use crate::health::{Code, Finding, Health, Severity, Verdict};
 use crate::text::span;
-use crate::up::update::are_all_foreign;
 use crate::{home, local_cluster, on_demand};
 use farshore_client::__private::GoodBackups;
 use farshore_client::__private::fleet::Fleet;
@@ -16,16 +15,12 @@ use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// Short runs that have not finished the maintenance for this long do not keep up with it.
 const MAINTENANCE_LATE_MS: u64 = 7 * DAY_MS;
 /// After damage, the search for the last good backup probes one snapshot after another.
 const PROBES_TIMEOUT: Duration = Duration::from_secs(60);
-/// Stores that are down may not answer at all.
-const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
-const AFTER_TAKEOVER: &str = "do not replace the stores; go on with the machine that has recovered them, or put \
-     swapped disks back";
 
 pub struct Assessment {
     pub report: Report,
@@ -81,10 +76,7 @@ impl Assessment {
             true => Err(Error::unavailable("there is no quorum")),
             false => last_backup(client, repository, &report, &mut listed).await,
         };
-        if is_locked_out(&report, profile).await {
-            of_cluster.iter_mut().for_each(|found| found.next.clear());
-            of_cluster.iter_mut().take(1).for_each(|first| first.next = AFTER_TAKEOVER.into());
-        } else if let Ok(Some(saved)) = &last
+        if let Ok(Some(saved)) = &last
             && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
         {
             found.text += &format!("; the newest snapshot that can be read is {}", saved.snapshot.short());
@@ -113,15 +105,6 @@ impl Assessment {
             last_backup_ms: self.last_backup_ms.clone().ok().flatten(),
         }
     }
-}
-
-/// Whether this machine's cluster still runs, although its stores have been taken over.
-async fn is_locked_out(report: &Report, profile: Option<&Path>) -> bool {
-    let stores = report.stores();
-    let Some(dir) = local_cluster::dir(profile) else { return false };
-    !stores.is_empty()
-        && stores.iter().all(|store| store.is_down())
-        && timeout(MARKERS_TIMEOUT, Box::pin(are_all_foreign(&dir))).await.unwrap_or(false)
 }
 
 fn inspect(dir: &Path, profile: Option<&Path>, report: &Report) -> Vec<Finding> {

@@ -126,7 +126,38 @@ fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
     let new = Home::empty();
     new.ok(&["setup", "--recover", &stores[0], &stores[1], &stores[2]]);
     wait_for("the advice fits a takeover", || old.text(&["status"]).contains("do not replace the stores"));
-    assert!(!old.text(&["status"]).contains("--remove"));
+    for command in [&["status"][..], &["cluster", "status"], &["cluster", "status", "--json"]] {
+        let said = old.text(command);
+        assert!(said.contains("do not replace the stores") && !said.contains("--remove"), "{said}");
+    }
+}
+
+/// Three stores, of which the last has missed a backup of 18 MB and is back.
+fn with_returned_store(options: &str) -> Home {
+    let stores = STORES.map(|store| format!("{store}{options}"));
+    let home = Home::set_up(&stores.each_ref().map(String::as_str));
+    home.back_up();
+    unplug(&home, "c");
+    home.write("source/large", noise("large", 18_000_000));
+    home.run(&["backup", "source"]);
+    home.wait_until_stopped();
+    plug_in(&home, "c");
+    home
+}
+
+#[test]
+#[ignore = "slow"]
+fn maintain_counts_what_its_cluster_writes_against_what_it_deletes() {
+    // Two whole copies become one and a half.
+    let freed = with_returned_store("").json(&["maintain"])["bytes_freed"].as_u64().unwrap();
+    assert!((8_500_000..9_500_000).contains(&freed), "{freed}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn maintain_says_so_if_a_returned_store_cannot_be_filled_for_lack_of_space() {
+    let said = with_returned_store("?capacity=50M").text(&["maintain"]);
+    assert!(said.contains("too little space is free in a/x, b/x to") && !said.contains("No more"), "{said}");
 }
 
 #[test]

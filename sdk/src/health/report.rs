@@ -18,6 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[cfg(any(test, feature = "testing"))]
 pub use super::testing::sample;
 
+pub(super) const AFTER_TAKEOVER: &str = "do not replace the stores; go on with the machine that has recovered \
+     them, or put swapped disks back";
+
 /// An evaluated cluster status.
 pub struct Report {
     status: ClusterStatus,
@@ -101,6 +104,13 @@ impl Report {
         let findings =
             report.findings.iter().filter(|finding| !report.is_expected(finding)).cloned().collect();
         Report { findings, ..report }
+    }
+
+    /// The report of a cluster whose stores another machine has recovered. Any other advice would do harm.
+    pub(crate) fn after_takeover(mut self) -> Self {
+        self.machine.is_taken_over = true;
+        self.findings.iter_mut().for_each(|finding| finding.next = AFTER_TAKEOVER.into());
+        self
     }
 
     /// Whether the node is slow by its latency, or by its uploads.

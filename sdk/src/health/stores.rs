@@ -7,7 +7,7 @@ use super::finding::{Finding, Subject};
 use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
 use super::refusals::{describe_old_versions, describe_refusal, only_seems_full};
-use super::report::Report;
+use super::report::{AFTER_TAKEOVER, Report};
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
 use crate::files::shell_word;
 use crate::store::AWAY_OPTION;
@@ -128,7 +128,12 @@ impl Report {
         problems.dedup_by(|a, b| a.text == b.text);
         let mut advised = BTreeSet::new();
         for problem in &mut problems {
-            if self.is_plain && problem.subject == Subject::Cluster && !advised.insert(problem.next.clone()) {
+            let is_taken_over = self.machine().is_taken_over;
+            if is_taken_over {
+                problem.next = AFTER_TAKEOVER.into();
+            }
+            let is_said_once = is_taken_over || self.is_plain && problem.subject == Subject::Cluster;
+            if is_said_once && !advised.insert(problem.next.clone()) {
                 problem.next.clear();
             }
         }

@@ -13,6 +13,7 @@ use crate::provision::service::UNREADABLE_FILE;
 use crate::provision::setup::node_dir;
 use crate::store::Store;
 use crate::up::state::{self, Member, State};
+use crate::up::update::are_all_foreign;
 use crate::{on_demand, presence};
 use farshore_client::Client;
 use farshore_client::local::{self, read_text};
@@ -134,7 +135,19 @@ pub fn is_off(profile: Option<&Path>) -> bool {
 pub async fn report(client: &Client, profile: Option<&Path>) -> Result<Report, Error> {
     let report = load_report(client).await?;
     let machine = up(profile).and_then(|dir| describe(&dir)).unwrap_or_default();
-    Ok(report.on_machine(Machine { causes: causes(profile), ..machine }))
+    let report = report.on_machine(Machine { causes: causes(profile), ..machine });
+    Ok(if is_locked_out(&report, profile).await { report.after_takeover() } else { report })
+}
+
+/// Whether this machine's cluster still runs, although its stores have been taken over.
+async fn is_locked_out(report: &Report, profile: Option<&Path>) -> bool {
+    /// Stores that are down may not answer at all.
+    const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
+    let stores = report.stores();
+    let Some(dir) = dir(profile) else { return false };
+    !stores.is_empty()
+        && stores.iter().all(|store| store.is_down())
+        && tokio::time::timeout(MARKERS_TIMEOUT, Box::pin(are_all_foreign(&dir))).await.unwrap_or(false)
 }
 
 /// Whether a store that has missed a run of an on-demand cluster is there again. It does not start the cluster.
@@ -227,6 +240,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         is_on_demand: on_demand::maintained_ms(dir).is_some(),
         dir: dir.display().to_string(),
         dir_flag: dir_flag(dir),
+        is_taken_over: false,
         causes: Vec::new(),
     })
 }
