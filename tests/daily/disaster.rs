@@ -123,6 +123,20 @@ fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
 
 #[test]
 #[ignore = "slow"]
+fn a_store_that_is_given_twice_or_lacks_files_is_named() {
+    let (home, _disks, [a, b, _]) = set_up();
+    home.write("source/file", noise("file", 2_000_000));
+    home.back_up();
+    destroy(&home);
+    failed(home.run(&["setup", "--recover", &a, &b, &a, "--yes"]), 1, &format!("{a} is given twice"));
+
+    succeed(Command::new("find").args([&b, "-type", "f", "-size", "+400k", "-delete"]));
+    let said = home.text(&["restore", "latest", "--target", "back", "--store", &a, "--store", &b]);
+    assert!(said.contains("files are missing from the given copy of"), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     let (home, _disks, stores) = set_up();
     home.ok(&["-r", "other", "setup"]);

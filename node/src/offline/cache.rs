@@ -34,14 +34,14 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// A directory with a subdirectory for each cluster.
 #[derive(Clone)]
-pub(super) struct Cache {
+pub(crate) struct Cache {
     pub dir: PathBuf,
     pub max_bytes: u64,
 }
 
 impl Cache {
     /// The catalogue that was loaded from a stripe that `is_listed`. It may be of any age or history.
-    pub fn find(&self, is_listed: impl Fn(&StripeId) -> bool) -> Option<(Cached, Manifest)> {
+    pub(super) fn find(&self, is_listed: impl Fn(&StripeId) -> bool) -> Option<(Cached, Manifest)> {
         std::fs::read_dir(&self.dir).ok()?.flatten().find_map(|entry| {
             let mut bytes = Vec::new();
             File::open(entry.path().join(MANIFEST_FILE))
@@ -56,7 +56,7 @@ impl Cache {
     }
 
     /// Loads the newest chain. `None` if the caller must do that without the cache.
-    pub async fn load(&self, found: Found<'_>, opened: Option<Cached>) -> Option<Loaded> {
+    pub(super) async fn load(&self, found: Found<'_>, opened: Option<Cached>) -> Option<Loaded> {
         let chain = choose(found.exports, &BTreeMap::new())?;
         let bytes = Some(found.bytes_of(&chain))
             .filter(|bytes| (CACHED_BYTES_MIN..=self.max_bytes).contains(bytes))?;

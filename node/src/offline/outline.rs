@@ -4,7 +4,7 @@
 use super::cache::Cache;
 use super::chunk_index::ChunkIndex;
 use super::{OfflineError, StoredShards, load_whole};
-use crate::catalogue::View;
+use crate::catalogue::{CatalogueError, View};
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::inventory::Source;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
@@ -47,13 +47,8 @@ impl Outline {
         let load = async {
             let exports = &self.shards.known.exports;
             let found = Found { source: self.source(), exports, stripes: &self.stripes };
-            let mut unusable = BTreeMap::new();
-            let loaded = load_whole(self.cache.as_ref(), found, None, &mut unusable).await?;
-            let loaded = loaded.ok_or(OfflineError::TooFew { cluster: self.cluster, more: 1 })?;
-            if !unusable.is_empty() {
-                skipped_exports(exports, &loaded.chain, &unusable).0.iter().for_each(|why| warn(why));
-            }
-            Ok(loaded.view)
+            let view = complete(self.cache.as_ref(), found, warn).await?;
+            view.ok_or(OfflineError::TooFew { cluster: self.cluster, more: 1 })
         };
         self.whole.get_or_try_init(|| Box::pin(load)).await
     }
@@ -67,4 +62,18 @@ impl Outline {
             preloaded: None,
         }
     }
+}
+
+/// Loads the whole catalogue. A part that the outline has skipped may be damaged, and an older export is then used.
+pub(crate) async fn complete(
+    cache: Option<&Cache>,
+    found: Found<'_>,
+    mut warn: impl FnMut(&str),
+) -> Result<Option<View>, CatalogueError> {
+    let mut unusable = BTreeMap::new();
+    let Some(loaded) = load_whole(cache, found, None, &mut unusable).await? else { return Ok(None) };
+    if !unusable.is_empty() {
+        skipped_exports(found.exports, &loaded.chain, &unusable).0.iter().for_each(|why| warn(why));
+    }
+    Ok(Some(loaded.view))
 }

@@ -7,6 +7,7 @@ use crate::catalogue_rebuild::chain::choose;
 use crate::catalogue_rebuild::inventory::{Source, assemble_from};
 use crate::catalogue_rebuild::testkit::{CLUSTER, DistantStore};
 use crate::offline::chunk_index::{ChunkIndex, load_outline};
+use crate::offline::outline::complete;
 use crate::raft::types::{Entry, EntryPayload, LogId, Payload, seal_entry};
 use farshore_core::catalogue::*;
 use farshore_core::health::NodeHealth;
@@ -58,17 +59,26 @@ impl Exported {
                 Reply::PacksCommitted { .. }
             ));
         }
+        all.export_base(false);
+        all
+    }
+
+    fn export_base(&mut self, is_damaged: bool) {
         let mut parts = vec![PartBuilder::default()];
-        for row in image_of(&all.catalogue).0.concat() {
+        for row in image_of(&self.catalogue).0.concat() {
             parts.extend((parts[parts.len() - 1].len() > PART_BYTES).then(PartBuilder::default));
             parts.last_mut().unwrap().push_row(&row);
         }
         let count = parts.len() as u32;
         for (part, number) in parts.into_iter().zip(0..) {
-            all.base_bytes += part.len();
-            all.store.add(part.close(&PartHeader { number, last: number + 1 == count, ..all.header(0) }));
+            self.base_bytes += part.len();
+            let header = PartHeader { number, last: number + 1 == count, ..self.header(0) };
+            let mut bytes = part.close(&header).to_vec();
+            if is_damaged && number == count / 2 {
+                bytes[PART_BYTES / 2] ^= 1;
+            }
+            self.store.add(bytes.into());
         }
-        all
     }
 
     fn apply(&self, command: Command) -> (Entry, Reply) {
@@ -172,4 +182,19 @@ async fn an_outline_never_shows_a_snapshot_that_the_cluster_has_refused() {
     let session = all.compact_first_pack();
     assert!(matches!(all.export(commit_snapshot(2, session, &[1])), Reply::Refused(Refusal::ChunksGone(_))));
     assert!(all.outline().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn completing_an_outline_from_an_older_export_gives_a_warning() {
+    for is_damaged in [false, true] {
+        let mut all = Exported::new();
+        all.apply(commit_snapshot(1, SESSION, &[0]));
+        all.export_base(is_damaged);
+        let exports = assemble_from(all.source(), &all.store.stripes, 0).await.exports;
+        let found = Found { source: all.source(), exports: &exports, stripes: &all.store.stripes };
+        let mut warnings = Vec::new();
+        let whole = complete(None, found, |why| warnings.push(why.to_owned())).await.unwrap().unwrap();
+        let is_older = whole.applied() < all.catalogue.applied();
+        assert_eq!((is_older, warnings.len()), (is_damaged, usize::from(is_damaged)), "{warnings:?}");
+    }
 }
