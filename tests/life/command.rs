@@ -260,7 +260,7 @@ impl Product for Machine {
             let first =
                 status["problems"].as_array().unwrap().iter().find(|problem| problem["next"] != "").unwrap();
             let next = first["next"].as_str().unwrap();
-            if next.contains("run it") {
+            if next.contains("run it") || next.contains("run the job again") {
                 let is_meant = |job: &&Task| {
                     [name(job), job.id().unwrap()]
                         .iter()
