@@ -312,7 +312,7 @@ impl Sections<'_> {
             None if is_draining => "wait for the drain; farshore cluster repair shows its queue",
             None if self.status().packs == 0 => "farshore backup PATH",
             None if self.cluster_facts().is_some_and(|facts| facts.held_compaction.is_some()) => {
-                "to let compaction go on, add the space or raise the limit with farshore cluster budget"
+                "if compaction waits for space, add it; if for a budget, raise that with farshore cluster budget"
             }
             None if self.only_awaits_stores() => "no action needed while a store is away as expected",
             None => "no action needed",

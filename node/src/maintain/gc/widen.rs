@@ -8,12 +8,13 @@ use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
 use farshore_core::policy::{Policy, can_place, compile_at};
 use farshore_core::topology::{NodeRecord, NodeState};
-use std::collections::BTreeSet;
+use farshore_core::units::Bytes;
+use std::collections::BTreeMap;
 
 /// A node with less is full, however small the packs are.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 
-/// The live packs that take more space than they would now.
+/// The live packs that take more space than they would now. The nodes may still lack the space for copies.
 pub(super) async fn narrow_packs(
     view: &View,
     of: &RepoUse,
@@ -22,7 +23,7 @@ pub(super) async fn narrow_packs(
     let mut found = Vec::new();
     let mut next = Some(PackNo(0));
     let Some(policy) = view.repo(of.repo)?.map(|repo| repo.policy) else { return Ok(found) };
-    let Some(possible) = possible_scheme(view, &policy, free, &[])? else { return Ok(found) };
+    let Some(possible) = possible_scheme(view, &policy, free, 0)? else { return Ok(found) };
     let Some(usual) = usual_scheme(view, of.repo, &policy, view.nodes()?)? else { return Ok(found) };
     while let Some(from) = next {
         let page = view.packs(of.repo, from, PAGE_ROWS_MAX)?;
@@ -44,12 +45,20 @@ pub(super) fn describe_shortage(
     free: &FreeSpace,
     packs: &[PackUse],
 ) -> Result<String, CatalogueError> {
-    let nodes = view.nodes()?;
-    let is_short = |node: &&NodeRecord| node.takes_shards() && !has_space(node, free, packs);
-    let regions = BTreeSet::from_iter(nodes.iter().filter(is_short).map(|node| node.region.as_str()));
+    let needed = bytes_needed(packs);
+    let mut lacking = BTreeMap::<_, Vec<u64>>::new();
+    for node in view.nodes()?.into_iter().filter(NodeRecord::takes_shards) {
+        let bytes = free.get(&node.id).map(|free| needed.saturating_sub(*free));
+        lacking.entry(node.region).or_default().extend(bytes);
+    }
+    // The nodes of one store share added space evenly.
+    let amounts = lacking.iter().filter_map(|(region, bytes)| {
+        let most = bytes.iter().max().filter(|most| **most > 0)?;
+        Some(format!("{} in {region}", Bytes(most * bytes.len() as u64)))
+    });
     Ok(format!(
-        "too little space is free in {} to spread older data over all stores",
-        Vec::from_iter(regions).join(", ")
+        "spreading older data over all stores needs more free space: {}",
+        Vec::from_iter(amounts).join(", ")
     ))
 }
 
@@ -61,28 +70,28 @@ pub(super) fn is_whole(
     packs: &[PackUse],
 ) -> Result<bool, CatalogueError> {
     let Some(repo) = view.repo(repo)? else { return Ok(false) };
-    Ok(possible_scheme(view, &repo.policy, free, packs)?.is_some())
+    Ok(possible_scheme(view, &repo.policy, free, bytes_needed(packs))?.is_some())
 }
 
-/// The scheme for the copies of `packs`, unless a node that it needs is away or lacks space for the largest
-/// copy, or a drain is under way.
+/// The scheme for new packs, unless a node that it needs is away or has less than `needed` bytes free, or a
+/// drain is under way.
 fn possible_scheme(
     view: &View,
     policy: &Policy,
     free: &FreeSpace,
-    packs: &[PackUse],
+    needed: u64,
 ) -> Result<Option<Scheme>, CatalogueError> {
     let mut nodes = view.nodes()?;
     let is_draining = nodes.iter().any(|node| node.state == NodeState::Draining);
     let scheme = compile_at(view.level(), policy, &nodes).ok();
-    nodes.retain(|node| node.takes_shards() && has_space(node, free, packs));
+    nodes.retain(|node| node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= needed));
     Ok(scheme.filter(|scheme| !is_draining && can_place(*scheme, &nodes)))
 }
 
-/// A node takes only a shard, but it may share its disk, and its report of free space is a heartbeat old.
-fn has_space(node: &NodeRecord, free: &FreeSpace, packs: &[PackUse]) -> bool {
-    let needed = packs.iter().map(|pack| pack.len).sum::<u64>().clamp(FREE_BYTES_MIN, PACK_BYTES_MAX as u64);
-    free.get(&node.id).is_some_and(|free| *free >= needed)
+/// Each node needs space for the largest copy. It takes only a shard of that, but it may share its disk, and
+/// its report of free space is a heartbeat old.
+fn bytes_needed(packs: &[PackUse]) -> u64 {
+    packs.iter().map(|pack| pack.len).sum::<u64>().clamp(FREE_BYTES_MIN, PACK_BYTES_MAX as u64)
 }
 
 /// The scheme that the repository's packs are meant to have. Without this bound, a new region would have
