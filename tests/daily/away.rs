@@ -114,6 +114,11 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
 #[test]
 #[ignore = "slow"]
 fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
+    check_advice_after_takeover(&["a", "b", "c"]);
+    check_advice_after_takeover(&["a", "b"]);
+}
+
+fn check_advice_after_takeover(taken: &[&str]) {
     let old = Home::set_up(&STORES);
     old.back_up();
     old.wait_until_stopped();
@@ -122,9 +127,11 @@ fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
         fs::read_to_string(&settings).unwrap().replace("linger_seconds = 0", "linger_seconds = 600");
     fs::write(settings, lingering).unwrap();
     old.ok(&["status"]);
-    let stores = ["a", "b", "c"].map(|store| old.path(store).display().to_string());
+    let stores = Vec::from_iter(taken.iter().map(|store| old.path(store).display().to_string()));
     let new = Home::empty();
-    new.ok(&["setup", "--recover", &stores[0], &stores[1], &stores[2]]);
+    new.ok(&Vec::from_iter(
+        ["setup", "--recover", "--yes"].into_iter().chain(stores.iter().map(String::as_str)),
+    ));
     wait_for("the advice fits a takeover", || old.text(&["status"]).contains("do not replace the stores"));
     for command in [&["status"][..], &["cluster", "status"], &["cluster", "status", "--json"]] {
         let said = old.text(command);
@@ -156,8 +163,12 @@ fn maintain_counts_what_its_cluster_writes_against_what_it_deletes() {
 #[test]
 #[ignore = "slow"]
 fn maintain_says_so_if_a_returned_store_cannot_be_filled_for_lack_of_space() {
-    let said = with_returned_store("?capacity=50M").text(&["maintain"]);
-    assert!(said.contains("too little space is free in a/x, b/x to") && !said.contains("No more"), "{said}");
+    // The smaller stores are full.
+    for options in ["?capacity=50M", "?capacity=18M"] {
+        let said = with_returned_store(options).text(&["maintain"]);
+        let is_named = |label| said.contains(&format!(" MiB in {label}"));
+        assert!(is_named("a/x") && is_named("b/x") && !said.contains("No more"), "{said}");
+    }
 }
 
 #[test]

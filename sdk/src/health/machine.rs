@@ -18,7 +18,7 @@ pub struct Machine {
     pub dir_flag: String,
     /// Whether a store that a recovery has gone without is yet to be replaced.
     pub(crate) lacks_store: bool,
-    /// Whether another machine has recovered all its stores.
+    /// Whether another machine has recovered its stores.
     pub(crate) is_taken_over: bool,
     pub(crate) causes: Vec<JobCause>,
     pub(crate) expiring_keys: Vec<super::finding::Finding>,

@@ -13,7 +13,7 @@ use crate::provision::service::UNREADABLE_FILE;
 use crate::provision::setup::node_dir;
 use crate::store::Store;
 use crate::up::state::{self, Member, State};
-use crate::up::update::are_all_foreign;
+use crate::up::update::is_foreign;
 use crate::{on_demand, presence};
 use farshore_client::Client;
 use farshore_client::local::{self, read_text};
@@ -22,6 +22,7 @@ use farshore_core::host::real::SystemClock;
 use farshore_core::topology::Name;
 use farshore_node::offline::find_nodes;
 use farshore_proto::profile::up_dir;
+use futures_util::future::join_all;
 use serde::Deserialize;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -139,15 +140,20 @@ pub async fn report(client: &Client, profile: Option<&Path>) -> Result<Report, E
     Ok(if is_locked_out(&report, profile).await { report.after_takeover() } else { report })
 }
 
-/// Whether this machine's cluster still runs, although its stores have been taken over.
+/// Whether this machine's cluster still runs, although a recovery elsewhere has taken over at least half of
+/// its stores. Fewer are more likely to be wrong disks.
 async fn is_locked_out(report: &Report, profile: Option<&Path>) -> bool {
     /// Stores that are down may not answer at all.
     const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
-    let stores = report.stores();
-    let Some(dir) = dir(profile) else { return false };
-    !stores.is_empty()
-        && stores.iter().all(|store| store.is_down())
-        && tokio::time::timeout(MARKERS_TIMEOUT, Box::pin(are_all_foreign(&dir))).await.unwrap_or(false)
+    let mut stores = report.stores();
+    let half = stores.len().div_ceil(2).max(1);
+    stores.retain(|store| store.is_down());
+    let Some(dir) = dir(profile).filter(|_| stores.len() >= half) else { return false };
+    let Ok(Some(state)) = State::load(&dir) else { return false };
+    let down =
+        state.staying().filter(|member| stores.iter().any(|store| store.info.label == member.label.as_str()));
+    let found = join_all(down.map(|member| tokio::time::timeout(MARKERS_TIMEOUT, is_foreign(&dir, member))));
+    found.await.into_iter().filter(|is_foreign| *is_foreign == Ok(true)).count() >= half
 }
 
 /// Whether a store that has missed a run of an on-demand cluster is there again. It does not start the cluster.

@@ -73,18 +73,7 @@ pub async fn find_foreign<'a>(dir: &Path, state: &'a State) -> Option<&'a Member
     None
 }
 
-/// Whether that holds for every store of the cluster in `dir`, as it does after a recovery elsewhere.
-pub(crate) async fn are_all_foreign(dir: &Path) -> bool {
-    let Ok(Some(state)) = State::load(dir) else { return false };
-    for member in state.staying() {
-        if !is_foreign(dir, member).await {
-            return false;
-        }
-    }
-    true
-}
-
-async fn is_foreign(dir: &Path, member: &Member) -> bool {
+pub(crate) async fn is_foreign(dir: &Path, member: &Member) -> bool {
     matches!(has_markers(dir, member, &member.store).await, Ok(Some(false)))
         && nodes_of(&member.store).await.is_ok_and(|nodes| !nodes.is_empty())
 }
