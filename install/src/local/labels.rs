@@ -84,8 +84,9 @@ async fn check_has_shards(store: &Store) -> Result<(), Exit> {
 fn without_label(store: &Store) -> Exit {
     let address = store.address();
     let message = format!(
-        "the catalogue does not tell the label of {address}, which may have been added recently. Nothing was \
-         changed; give it with the label from the recovery sheet, as PROVIDER/REGION={address}"
+        "the catalogue does not tell the label of {address}, so nothing was changed. If it is an old copy of \
+         another given store, leave it out; if it was added recently, give it with the label from the recovery \
+         sheet, as PROVIDER/REGION={address}"
     );
     Exit::code(exit::UNAVAILABLE, message)
 }
