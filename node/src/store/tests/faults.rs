@@ -264,6 +264,23 @@ async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
     assert_eq!((report.missing.len(), report.adopted), (1, 1));
 }
 
+#[tokio::test]
+async fn a_disk_that_was_swapped_a_moment_ago_is_not_changed() {
+    let bench = Bench::directory().await;
+    let other = Bench::directory().await;
+    drop(other.open().await);
+    let (store, _) = bench.open().await;
+    let (first, payload) = shard(1, 1000, 1);
+    put(&store, &first, &payload).await.unwrap();
+    let shards = bench.dir.path().join(SHARDS_DIR);
+    std::fs::rename(&shards, bench.dir.path().join("away")).unwrap();
+    std::fs::rename(other.dir.path().join(SHARDS_DIR), &shards).unwrap();
+    let (second, payload) = shard(2, 1000, 1);
+    assert!(matches!(put(&store, &second, &payload).await, Err(StoreError::Strange)));
+    let removed = store.remove(store.hold([first.id]).await).await;
+    assert!(matches!(removed.failed, Err(StoreError::Strange)));
+}
+
 /// No shard is reported lost, and ownership markers are written.
 #[tokio::test]
 async fn a_directory_of_an_earlier_release_is_taken_as_it_is() {
