@@ -137,6 +137,18 @@ fn a_store_that_is_given_twice_or_lacks_files_is_named() {
 
 #[test]
 #[ignore = "slow"]
+fn a_copy_that_is_given_beside_its_original_is_named() {
+    let (home, _disks, [a, b, _]) = set_up();
+    home.back_up();
+    destroy(&home);
+    let copy = home.path("copy").display().to_string();
+    succeed(Command::new("cp").args(["-a", &a, &copy]));
+    let said = home.text(&["setup", "--recover", &a, &format!("home/usb={copy}"), &b, "--yes"]);
+    assert!(said.contains(&format!("{a} and {copy} seem to be copies")), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
     let (home, _disks, stores) = set_up();
     home.ok(&["-r", "other", "setup"]);

@@ -295,6 +295,30 @@ fn name_absent_stores(
     Ok(())
 }
 
+/// Warns of stores that share a label, and together hold more nodes than the catalogue has there.
+fn name_copies(
+    stored: &StoredCluster,
+    given: &[(Region, Store)],
+    found: &[Vec<NodeDir>],
+) -> Result<(), Error> {
+    let mut known = stored.offline.view.nodes().map_err(Error::failure)?;
+    known.retain(|node| node.state != NodeState::Retired);
+    for label in BTreeSet::from_iter(known.iter().map(|node| &node.region)) {
+        let labelled =
+            || given.iter().zip(found).filter(|((other, _), nodes)| other == label && !nodes.is_empty());
+        let stores = Vec::from_iter(labelled().map(|((_, store), _)| store.to_string()));
+        let nodes: usize = labelled().map(|(_, nodes)| nodes.len()).sum();
+        if stores.len() > 1 && nodes > known.iter().filter(|node| node.region == *label).count() {
+            warn(&format!(
+                "{} seem to be copies of the store {label}. The recovered cluster writes to each, and then needs \
+                 them all; give only the newest, unless it lacks files",
+                stores.join(" and ")
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Checks that the stores hold enough to recover from, and only one history. It only reads.
 fn assess(
     stored: &StoredCluster,
@@ -309,6 +333,7 @@ fn assess(
     let empty = given.iter().filter(|(label, _)| !has_shards(label));
     let unusable = Vec::from_iter(unusable.iter().chain(empty).filter(|_| !accept_less).cloned());
     name_absent_stores(stored, given, found, &unusable)?;
+    name_copies(stored, given, found)?;
     if !stored.forks.described.is_empty() {
         stored.forks.described.iter().for_each(|line| warn(line));
         return Err(Error::failure(
