@@ -297,10 +297,12 @@ impl ShardStore {
         Ok((Arc::new(store), audit))
     }
 
-    /// Fails if the shard directory is absent. An unmounted disk makes every shard look missing
-    /// although none is lost.
+    /// Fails if the shard directory is absent, or another disk is in its place. Either makes every shard
+    /// look missing although none is lost.
     pub async fn check_present(&self) -> Result<(), StoreError> {
-        self.host.disk.len(HERE_FILE).await?.map(drop).ok_or(StoreError::Vanished)
+        self.host.disk.len(HERE_FILE).await?.ok_or(StoreError::Vanished)?;
+        // A bucket's marker is left to its lease, because each request costs money.
+        if self.is_in_bucket() { Ok(()) } else { ownership::check(self.host.disk.as_ref()).await }
     }
 
     /// Whether the shards are in a bucket.
@@ -327,10 +329,9 @@ impl ShardStore {
     /// failed. A foreign or failed disk is no evidence that individual shards are lost.
     pub async fn check_disk(&self) -> Result<(), StoreError> {
         self.check_present().await?;
-        ownership::check(self.host.disk.as_ref()).await?;
         // A bucket that refuses writes still serves its shards.
         if self.is_in_bucket() {
-            return Ok(());
+            return ownership::check(self.host.disk.as_ref()).await;
         }
         // Write one byte only. The full prefix would turn an operator's empty marker into the
         // marker of an earlier release.

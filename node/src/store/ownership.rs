@@ -234,8 +234,7 @@ pub(crate) async fn fence(store: &dyn Disk, prefix: &str, entropy: &dyn Entropy)
     Ok(())
 }
 
-/// The right to add and delete shards. In a bucket, it lasts [`OWNERSHIP_LEASE_MS`] from the last check of the
-/// markers. Those of a directory are read each time, which is free: disks can be swapped at any moment.
+/// The right to add and delete shards. It lasts [`OWNERSHIP_LEASE_MS`] from the last check of the markers.
 #[derive(Default)]
 pub(super) struct Lease {
     /// Wall-clock time, because the monotonic clock stops while the machine sleeps.
@@ -284,8 +283,7 @@ impl Lease {
     /// Fails if another node has taken over the shards.
     pub(super) async fn check(&self, host: &Host) -> Result<(), StoreError> {
         let now_ms = host.clock.now_ms();
-        let has_expired = now_ms.abs_diff(self.checked_ms.load(Ordering::Relaxed)) >= OWNERSHIP_LEASE_MS;
-        if has_expired || host.disk.can_be_unmounted(HERE_FILE) {
+        if now_ms.abs_diff(self.checked_ms.load(Ordering::Relaxed)) >= OWNERSHIP_LEASE_MS {
             check(host.disk.as_ref()).await?;
             self.checked_ms.store(now_ms, Ordering::Relaxed);
         }

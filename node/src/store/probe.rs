@@ -14,7 +14,7 @@ impl ShardStore {
         if let standing @ (Standing::Comparing | Standing::Outdated(_)) = self.standing() {
             return Err(standing.refusal());
         }
-        let checked = if self.needs_probe() { self.probe().await } else { self.check_ours().await };
+        let checked = if self.needs_probe() { self.probe().await } else { self.check_present().await };
         if matches!(checked, Err(StoreError::Strange)) && ownership::is_ahead(self.host.disk.as_ref()).await?
         {
             // The machine was resumed from a snapshot, or has a clone. The next start compares.
@@ -34,12 +34,6 @@ impl ShardStore {
             self.write_failed.store(true, Ordering::Relaxed);
         }
         result
-    }
-
-    /// A bucket's marker is left to its renewal, because each request costs money.
-    async fn check_ours(&self) -> Result<(), StoreError> {
-        self.check_present().await?;
-        if self.is_in_bucket() { Ok(()) } else { self.lease.check(&self.host).await }
     }
 
     async fn probe(&self) -> Result<(), StoreError> {

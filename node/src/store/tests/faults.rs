@@ -265,7 +265,7 @@ async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
 }
 
 #[tokio::test]
-async fn a_disk_that_was_swapped_a_moment_ago_is_not_changed() {
+async fn a_disk_that_was_swapped_a_moment_ago_is_not_changed_and_loses_no_shard() {
     let bench = Bench::directory().await;
     let other = Bench::directory().await;
     drop(other.open().await);
@@ -279,6 +279,8 @@ async fn a_disk_that_was_swapped_a_moment_ago_is_not_changed() {
     assert!(matches!(put(&store, &second, &payload).await, Err(StoreError::Strange)));
     let removed = store.remove(store.hold([first.id]).await).await;
     assert!(matches!(removed.failed, Err(StoreError::Strange)));
+    assert!(matches!(store.verify(first.id, first.hash).await, Err(StoreError::Strange)));
+    assert_eq!(store.stats().shards, 1);
 }
 
 /// No shard is reported lost, and ownership markers are written.
