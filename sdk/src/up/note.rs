@@ -132,7 +132,7 @@ async fn is_altered(dir: &Path, member: &Member) -> Result<bool, Error> {
 async fn write_again(dir: &Path, state: &State, member: &Member) -> Result<(), Error> {
     let Some(node) = member.nodes.first() else { return Ok(()) };
     let written = node_dir(dir, &node.name).join(WRITTEN_FILE);
-    files::write(&written, "", false)?;
+    record_written(&written, "")?;
     write(dir, state, member).await?;
     if is_altered(dir, member).await? { Err(Error::failure("it differs again")) } else { Ok(()) }
 }
@@ -164,7 +164,14 @@ async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> 
         disk.sync_dir("").await
     };
     put.await.map_err(Error::failure)?;
-    files::write(&written, &current, false)
+    record_written(&written, &current)
+}
+
+/// A command and its cluster may do this at once, and would share the temp file of an atomic write. A torn
+/// checksum only has the files written again.
+fn record_written(path: &Path, checksum: &str) -> Result<(), Error> {
+    std::fs::write(path, checksum)
+        .map_err(|why| Error::failure(format!("cannot write {}: {why}", path.display())))
 }
 
 /// Renews the note, the reader and the specification in the data directory of a node that `setup` has installed.
