@@ -7,7 +7,7 @@
 #   docker build -f deploy/Dockerfile -t farshore --build-arg FILES=prebuilt .
 ARG FILES=source
 
-FROM docker.io/library/rust:1.95-bookworm AS source
+FROM docker.io/library/rust:1.100-bookworm AS source
 WORKDIR /farshore
 COPY . .
 RUN cargo build --release --locked && deploy/image-root target/release/farshore /image

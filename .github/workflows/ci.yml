@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 120
     # The scripts install Debian's packages, and some tests need mounts and loop devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: deploy/package && deploy/try-package
       - uses: actions/upload-artifact@v4
         with:
@@ -39,7 +39,7 @@ jobs:
     steps:
       - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo build --locked --release --features windows --test windows
       # Again, without the features that tests enable.
       - run: cargo build --locked --release --features windows

@@ -153,7 +153,7 @@ pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn s
     loop {
         match reader.read_event()? {
             Event::Start(start) => {
-                let name = std::str::from_utf8(start.local_name().into_inner())?;
+                let name = start.local_name().into_inner();
                 if depth == 0
                     && ![
                         "ListBucketResult",
@@ -172,19 +172,19 @@ pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn s
                 }
                 // Azure marks each name that XML cannot hold.
                 if let (Some(entry), Some(flag)) = (&mut entry, start.try_get_attribute("Encoded")?) {
-                    entry.insert("Encoded".into(), String::from_utf8_lossy(&flag.value).into());
+                    entry.insert("Encoded".into(), flag.value.into());
                 }
                 depth += 1;
                 text.clear();
             }
-            Event::Text(part) => text += &part.decode()?,
-            Event::CData(part) => text += &part.decode()?,
+            Event::Text(part) => text += &part,
+            Event::CData(part) => text += &part,
             Event::GeneralRef(reference) => match reference.resolve_char_ref()? {
                 Some(character) => text.push(character),
-                None => text += resolve_predefined_entity(&reference.decode()?).ok_or("an unknown entity")?,
+                None => text += resolve_predefined_entity(&reference).ok_or("an unknown entity")?,
             },
             Event::End(end) => {
-                let name = std::str::from_utf8(end.local_name().into_inner())?;
+                let name = end.local_name().into_inner();
                 if ENTRIES.contains(&name) {
                     entries.extend(entry.take());
                 } else {
@@ -195,7 +195,7 @@ pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn s
                     return Ok((page, entries));
                 }
             }
-            Event::Empty(root) if depth == 0 && root.local_name().into_inner() == b"ListBucketResult" => {
+            Event::Empty(root) if depth == 0 && root.local_name().into_inner() == "ListBucketResult" => {
                 return Ok((page, entries));
             }
             Event::Eof => return Err("it ends early".into()),

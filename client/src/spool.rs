@@ -36,7 +36,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Spool<T> {
     pub fn push(&mut self, record: T) -> io::Result<()> {
         self.open.push(record);
         if self.open.len() == BLOCK_RECORDS {
-            self.tail.extend(postcard::to_stdvec(&std::mem::take(&mut self.open)).map_err(io::Error::other)?);
+            self.tail.extend(postcard::to_vec(&std::mem::take(&mut self.open)).map_err(io::Error::other)?);
             self.ends.push(self.written + self.tail.len() as u64);
         }
         if self.tail.len() > MEMORY_BYTES_MAX {

@@ -96,38 +96,71 @@ macro_rules! byte_id {
 
 byte_id!(
     /// A chunk: keyed BLAKE3 of its plaintext, made by the client; nodes cannot recompute it.
-    ChunkId, 32, "chunk id");
+    ChunkId,
+    32,
+    "chunk id"
+);
 byte_id!(
     /// A pack: BLAKE3 of its bytes.
-    PackId, 32, "pack id");
+    PackId,
+    32,
+    "pack id"
+);
 byte_id!(
     /// A stripe: one coding of one pack, see [`StripeId::of`].
-    StripeId, 16, "stripe id");
+    StripeId,
+    16,
+    "stripe id"
+);
 byte_id!(
     /// Root hash over the payload of one shard, see `shard.rs`.
-    ShardHash, 32, "shard hash");
+    ShardHash,
+    32,
+    "shard hash"
+);
 byte_id!(
     /// A repository.
-    RepoId, 16, "repository id");
+    RepoId,
+    16,
+    "repository id"
+);
 byte_id!(
     /// A client's fenced write lease.
-    SessionId, 16, "session id");
+    SessionId,
+    16,
+    "session id"
+);
 byte_id!(
     /// A snapshot.
-    SnapshotId, 32, "snapshot id");
+    SnapshotId,
+    32,
+    "snapshot id"
+);
 byte_id!(
     /// A cluster, generated at random during bootstrap.
-    ClusterId, 16, "cluster id");
+    ClusterId,
+    16,
+    "cluster id"
+);
 
 byte_id!(
     /// A record of the audit chain, see `catalogue/audit.rs`.
-    AuditHash, 32, "audit hash");
+    AuditHash,
+    32,
+    "audit hash"
+);
 byte_id!(
     /// An export of the catalogue.
-    ExportId, 16, "export id");
+    ExportId,
+    16,
+    "export id"
+);
 byte_id!(
     /// A part of a live set: the hash of its bytes.
-    LivePartId, 32, "live part id");
+    LivePartId,
+    32,
+    "live part id"
+);
 
 /// A node: the first eight bytes of the BLAKE3 hash of its public key, so that a new key is a new
 /// node.

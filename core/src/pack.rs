@@ -229,14 +229,14 @@ fn parse_table(tail: &[u8], pack_len: u64) -> Option<PackTable> {
     if checksum(&[table, &trailer[..SUM_AT]]) != trailer[SUM_AT..] {
         return None;
     }
-    let chunks = table.chunks_exact(ROW_BYTES).map(parse_row).collect::<Option<Vec<_>>>()?;
+    let chunks = table.as_chunks().0.iter().map(parse_row).collect::<Option<Vec<_>>>()?;
     let data_len = chunks
         .iter()
         .try_fold(0u64, |at, span| (u64::from(span.offset) == at).then_some(at + u64::from(span.len)))?;
     (data_len + (table_len + TRAILER_BYTES) as u64 == pack_len).then_some(PackTable { kind, chunks })
 }
 
-fn parse_row(row: &[u8]) -> Option<ChunkSpan> {
+fn parse_row(row: &[u8; ROW_BYTES]) -> Option<ChunkSpan> {
     let (id, rest) = row.split_first_chunk::<32>()?;
     let (offset, rest) = rest.split_first_chunk::<4>()?;
     let (len, _) = rest.split_first_chunk::<4>()?;

@@ -306,7 +306,7 @@ impl ShardSums {
                 need,
             });
         }
-        let sums = bytes.chunks_exact(SUM_BYTES).map(|sum| field(sum, 0)).collect();
+        let sums = bytes.as_chunks::<SUM_BYTES>().0.to_vec();
         Ok(ShardSums { sums, payload_len })
     }
     /// Whether `bytes` are exactly block `block_no`.

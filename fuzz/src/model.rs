@@ -56,7 +56,7 @@ fn pack_table(bytes: &[u8]) {
     let pack_len = |tail: &[u8]| {
         // The pack length that the table implies, computed without decoding it.
         let rows = tail.len().saturating_sub(TRAILER_BYTES) / ROW_BYTES * ROW_BYTES;
-        let lens = tail[tail.len().saturating_sub(rows + TRAILER_BYTES)..].chunks_exact(ROW_BYTES);
+        let lens = tail[tail.len().saturating_sub(rows + TRAILER_BYTES)..].as_chunks::<ROW_BYTES>().0.iter();
         let lens = lens.take(rows / ROW_BYTES).filter_map(|row| row.last_chunk().copied());
         lens.map(|len| u64::from(u32::from_le_bytes(len))).sum::<u64>() + (rows + TRAILER_BYTES) as u64
     };
@@ -88,11 +88,11 @@ fn audit(bytes: &[u8]) {
         |bytes| {
             if let Some(record) = EventRecord::open(bytes) {
                 assert!(AuditRecord::open(1, bytes).is_err(), "a record is of one kind");
-                return postcard::to_extend(&record, vec![catalogue::audit::AUDIT_VERSION]).ok();
+                return postcard::to_vec(&(catalogue::audit::AUDIT_VERSION, &record)).ok();
             }
             let record = AuditRecord::open(1, bytes).ok()?;
             assert_eq!(record.head().seq, record.entry.seq);
-            Some([&[catalogue::audit::AUDIT_VERSION], postcard::to_stdvec(&record).ok()?.as_slice()].concat())
+            Some([&[catalogue::audit::AUDIT_VERSION], postcard::to_vec(&record).ok()?.as_slice()].concat())
         },
         bytes,
     );

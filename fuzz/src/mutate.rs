@@ -139,7 +139,7 @@ fn renumbered(bytes: &[u8], at: usize, number: u64) -> Vec<u8> {
     let (old, new) = match rest.iter().take_while(|byte| byte.is_ascii_digit()).count() {
         0 => {
             let last = rest.iter().position(|byte| *byte < 0x80);
-            (last.map_or(0, |last| last + 1), postcard::to_stdvec(&number).expect("a number"))
+            (last.map_or(0, |last| last + 1), postcard::to_vec(&number).expect("a number"))
         }
         digits => (digits, number.to_string().into()),
     };

@@ -123,8 +123,8 @@ const FILES: &[Recode] = &[
         let (version, payload) = open_record(1, b"key", bytes).ok()?;
         Some(seal_record(1, b"key", version, &payload))
     },
-    |bytes| postcard::to_stdvec(&postcard::from_bytes::<IndexEntry>(bytes).ok()?).ok(),
-    |bytes| postcard::to_stdvec(&postcard::from_bytes::<Manifest>(bytes).ok()?).ok(),
+    |bytes| postcard::to_vec(&postcard::from_bytes::<IndexEntry>(bytes).ok()?).ok(),
+    |bytes| postcard::to_vec(&postcard::from_bytes::<Manifest>(bytes).ok()?).ok(),
 ];
 
 /// Decodes the state files of a data directory and the records of its stores.
@@ -291,7 +291,7 @@ fn commands(bytes: &[u8]) {
 }
 
 fn command_seeds() -> Vec<Vec<u8>> {
-    let encode = |command: &Command| postcard::to_stdvec(command).expect("commands can be encoded");
+    let encode = |command: &Command| postcard::to_vec(command).expect("commands can be encoded");
     let life: Vec<Vec<u8>> = life().iter().map(encode).collect();
     let kept =
         fixtures(include_str!("../fixtures/node/commands-v1.txt")).map(|(_, bytes)| bytes[1..].to_vec());

@@ -175,8 +175,8 @@ fn ranges(bytes: &[u8]) {
     let all = pieces(bytes);
     let Some((asked, frames)) = all.split_first() else { return };
     let number = |bytes: &[u8]| bytes.iter().rev().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
-    let range = |six: &[u8]| ShardRange { offset: number(&six[..3]), len: number(&six[3..]) };
-    let asked: Vec<ShardRange> = asked.chunks_exact(6).take(16).map(range).collect();
+    let range = |six: &[u8; 6]| ShardRange { offset: number(&six[..3]), len: number(&six[3..]) };
+    let asked: Vec<ShardRange> = asked.as_chunks::<6>().0.iter().take(16).map(range).collect();
     let Some(mut open) = Ranges::new(sums.clone(), &asked) else { return };
     for frame in frames {
         let Some(([said, from, blocks, flip], said_high)) = frame.split_first_chunk::<4>() else { continue };

@@ -145,10 +145,7 @@ impl Claim {
         };
         let (cluster, numbers) = fields.ok_or(IdentityError::Damaged)?.split_at(ClusterId::LEN);
         let cluster = ClusterId::from_slice(cluster).map_err(|_| IdentityError::Damaged)?;
-        let mut numbers = numbers.chunks_exact(8).map(|part| {
-            let part = part.try_into().expect("every chunk has exactly 8 bytes");
-            u64::from_be_bytes(part)
-        });
+        let mut numbers = numbers.as_chunks().0.iter().copied().map(u64::from_be_bytes);
         let node = NodeId(numbers.next().unwrap_or(0));
         let incarnation = numbers.next().unwrap_or(0);
         let formation = numbers.next().unwrap_or(0);

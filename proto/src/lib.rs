@@ -54,6 +54,11 @@ pub mod __private {
         tls.public_credentials()
     }
 
+    /// The cryptography of every TLS connection.
+    pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+        crate::tls::crypto_provider()
+    }
+
     pub mod version {
         pub use crate::version::{of_caller, of_program, set, with_commit};
     }

@@ -20,8 +20,8 @@ pub struct ProxyNet {
 impl ProxyNet {
     /// Returns `None` unless the URL is `http://[USER:PASSWORD@]HOST[:PORT]`.
     pub fn new(net: Arc<dyn Net>, url: &str) -> Option<Self> {
-        let proxy =
-            Matcher::builder().all(url.trim()).build().intercept(&Uri::from_static("https://node"))?;
+        let matcher = Matcher::builder().all(url.trim()).build_strict().ok()?;
+        let proxy = matcher.intercept(&Uri::from_static("https://node"))?;
         let uri = Some(proxy.uri()).filter(|uri| uri.scheme_str() == Some("http"))?;
         let addr = format!("{}:{}", uri.host()?, uri.port_u16().unwrap_or(80));
         Some(ProxyNet { net, addr, authorization: proxy.basic_auth().cloned() })

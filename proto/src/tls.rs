@@ -121,10 +121,17 @@ pub fn identity_uri(cluster: ClusterId, who: &Caller) -> String {
     }
 }
 
+/// The cryptography of every TLS connection. It has no post-quantum key exchange, which would take a
+/// second crypto library. Backup data does not rely on TLS: the client has encrypted it already.
+#[expect(deprecated, reason = "rustls deprecates ring for its lack of post-quantum algorithms")]
+pub(crate) fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Installs ring as the process's default rustls provider, for other TLS clients such as the bucket
 /// client. Idempotent.
 pub fn share_cryptography() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crypto_provider().install_default();
 }
 
 /// The client and server TLS configuration of one process.
@@ -200,7 +207,7 @@ impl Tls {
         let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.as_bytes())
             .map_err(|e| bad("private key", &e))?;
 
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = crypto_provider();
         // It is the quickest suite, and as strong as the certificates' keys.
         provider
             .cipher_suites
@@ -316,7 +323,7 @@ pub async fn accept_guest(
     let bad = |e: &dyn fmt::Display| TlsError::Credentials(e.to_string());
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|e| bad(&e))?;
     let chain = certificates(cert_pem, "certificate")?;
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
         .map_err(|e| bad(&e))?;
@@ -330,7 +337,7 @@ pub async fn connect_guest(
     name: &'static str,
     stream: Box<dyn ByteStream>,
 ) -> Result<Box<dyn ByteStream>, TlsError> {
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| TlsError::Credentials(e.to_string()))?
         .with_root_certificates(roots(ca_pem)?)

@@ -122,7 +122,7 @@ impl Machine {
         let config = self.config.clone();
         let credentials = self.credentials.clone();
         async move {
-            for attempt in 0.. {
+            for attempt in 0..=u64::MAX {
                 let seed = splitmix(seed, attempt);
                 let host = Host {
                     disk: Arc::new(disk.clone()),

@@ -295,7 +295,7 @@ fn anonymous_config(credentials: &Credentials) -> Result<rustls::ClientConfig, V
         let certificate = certificate.map_err(|e| e.to_string())?;
         roots.add(certificate).map_err(|e| e.to_string())?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(farshore_proto::__private::crypto_provider());
     let config = rustls::ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| e.to_string())?;

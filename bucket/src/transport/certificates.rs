@@ -3,9 +3,9 @@
 //! `openssl req -x509` marks a certificate as a CA's, and gives it no host name unless asked. Either would
 //! otherwise have it refused.
 
+use farshore_proto::__private::crypto_provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -28,7 +28,7 @@ pub(super) fn config(pem: &[u8], uses_system: bool) -> Result<Option<ClientConfi
     if named.is_empty() {
         return Ok(None);
     }
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let usual: Arc<dyn ServerCertVerifier> = if uses_system {
         Arc::new(rustls_platform_verifier::Verifier::new_with_extra_roots(roots, provider.clone())?)
     } else {
@@ -114,7 +114,7 @@ mod tests {
     fn trusts(named: &CertificateDer<'static>, presented: &CertificateDer<'_>) -> bool {
         let mut store = RootCertStore::empty();
         store.add(named.clone()).unwrap();
-        let usual = WebPkiServerVerifier::builder_with_provider(store.into(), default_provider().into());
+        let usual = WebPkiServerVerifier::builder_with_provider(store.into(), crypto_provider().into());
         let verifier = Verifier { usual: usual.build().unwrap(), named: vec![named.clone()] };
         let in_2027 = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
         verifier.verify_server_cert(presented, &[], &"nas".try_into().unwrap(), &[], in_2027).is_ok()

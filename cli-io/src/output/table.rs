@@ -47,7 +47,7 @@ impl Table {
     pub fn new<'a>(columns: impl IntoIterator<Item = Column<'a>>) -> Self {
         let columns: Vec<Column<'_>> = columns.into_iter().collect();
         let mut table = comfy_table::Table::new();
-        table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
         table.set_width(WIDTH).set_header(columns.iter().map(|column| column.heading));
         for (index, (target, column)) in table.column_iter_mut().zip(&columns).enumerate() {
             target.set_padding((0, if index + 1 == columns.len() { 0 } else { GAP }));

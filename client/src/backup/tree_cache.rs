@@ -241,7 +241,7 @@ fn parse_tail(head: &[u8], bytes: &[u8], trailer: &[u8], rows: usize, chunks_end
     }
     let (table, rest) = bytes.split_at_checked(rows * ROW_BYTES)?;
     let mut places = BTreeMap::new();
-    for row in table.chunks_exact(ROW_BYTES) {
+    for row in table.as_chunks::<ROW_BYTES>().0 {
         let (id, row) = row.split_first_chunk()?;
         let (offset, len) = row.split_first_chunk()?;
         let offset = u64::from_le_bytes(*offset);

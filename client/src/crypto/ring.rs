@@ -73,9 +73,9 @@ fn open_entry(repo: RepoId, root: &MasterKey, bytes: &[u8]) -> Option<Epochs> {
     let message = message_key(&ring_key(root), &[sealed.get(..SALT_BYTES)?]);
     let plain = open(&message, &ring_aad(repo), &mut sealed).ok()?;
     let (&RING_VERSION, secrets) = plain.split_first()? else { return None };
-    let whole = !secrets.is_empty() && secrets.len().is_multiple_of(32) && secrets.len() <= 32 * EPOCHS_MAX;
-    let epochs = secrets.chunks_exact(32).filter_map(|secret| Some(MasterKey(secret.try_into().ok()?)));
-    let epochs = Epochs(epochs.collect());
+    let (secrets, rest) = secrets.as_chunks();
+    let whole = rest.is_empty() && (1..=EPOCHS_MAX).contains(&secrets.len());
+    let epochs = Epochs(secrets.iter().copied().map(MasterKey).collect());
     sealed.zeroize();
     whole.then_some(epochs)
 }

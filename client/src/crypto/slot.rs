@@ -242,7 +242,7 @@ fn seal_note(
     let mut sealed = vec![0; SALT_BYTES];
     sealed.push(NOTE_VERSION);
     sealed.extend_from_slice(vouch);
-    sealed.extend(postcard::to_stdvec(note).expect("plain data always encodes"));
+    sealed.extend(postcard::to_vec(note).expect("plain data always encodes"));
     let salt: [u8; SALT_BYTES] = random(entropy);
     seal(&message_key(&note_key(root), &[&salt]), &note_aad(repo, &slot), salt, &mut sealed);
     slot.extend_from_slice(&sealed);

@@ -39,7 +39,7 @@ impl Shared {
     /// Counts a new file. Returns whether it and those after it may not fit with their zeros written out.
     pub(super) fn lacks_space(&self, size: u64, free_bytes: impl FnOnce() -> Option<u64>) -> bool {
         let left =
-            self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(size));
+            self.bytes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(size));
         let needed = left.unwrap_or(size);
         size >= SPARSE_BYTES_MIN
             && free_bytes().is_some_and(|free| free < needed.saturating_add(needed / OVERHEAD_SHARE))

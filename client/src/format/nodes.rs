@@ -204,7 +204,7 @@ impl Level {
 
 /// Encodes one item.
 pub fn encode<T: Serialize>(item: &T) -> Vec<u8> {
-    postcard::to_stdvec(item).expect("plain data always encodes")
+    postcard::to_vec(item).expect("plain data always encodes")
 }
 
 /// A decoded node.

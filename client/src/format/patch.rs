@@ -52,7 +52,7 @@ fn encode_table(extents: &[Extent]) -> Vec<u8> {
 
 /// `None` unless the extents lie within sources of these lengths, and add up to `len`.
 fn decode_table(bytes: &[u8], source_lens: &[u32], len: u32) -> Option<Vec<Extent>> {
-    let (Table { sources, lens, skips }, []) = postcard::take_from_bytes(bytes).ok()? else { return None };
+    let Table { sources, lens, skips } = postcard::from_bytes_exact(bytes).ok()?;
     if sources.len() != lens.len() || sources.len() != skips.len() || len as usize > CHUNK_BYTES_MAX {
         return None;
     }

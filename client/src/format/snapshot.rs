@@ -292,7 +292,7 @@ impl SnapshotInfo {
         let mut plain = vec![SNAPSHOT_VERSION];
         let mut sealed = self.clone();
         sealed.tags.retain(|tag| tag != UNCONFIRMED_TAG);
-        plain.extend(postcard::to_stdvec(&sealed).expect("plain data always encodes"));
+        plain.extend(postcard::to_vec(&sealed).expect("plain data always encodes"));
         plain.extend_from_slice(later);
         let sealed = seal_blob(keys, entropy, &purpose(id), &plain);
         if sealed.len() > SNAPSHOT_SEALED_BYTES_MAX {
@@ -337,7 +337,7 @@ fn is_client_tag(tag: &str) -> bool {
 fn encode_field(bytes: &[u8]) -> Result<Vec<u8>> {
     let frame = (bytes.len() <= ATTACHMENT_BYTES_MAX).then(|| zstd::bulk::compress(bytes, 0).ok()).flatten();
     let frame = frame.ok_or_else(|| Error::Invalid("an attachment can have at most 256 KiB".into()))?;
-    Ok(postcard::to_stdvec(&frame).expect("plain data always encodes"))
+    Ok(postcard::to_vec(&frame).expect("plain data always encodes"))
 }
 
 /// The zstd frame of an appended field, and the fields after it.

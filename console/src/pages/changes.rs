@@ -50,7 +50,9 @@ async fn differences(
     let mut rows = Vec::new();
     let mut total = 0;
     let mut each = |difference: Difference| {
-        rows.extend(Some(difference).filter(|_| total >= pager.skip() && rows.len() < PAGE_ROWS));
+        if total >= pager.skip() && rows.len() < PAGE_ROWS {
+            rows.push(difference);
+        }
         total += 1;
     };
     let side = |snapshot| Side { snapshot, path: None };

@@ -263,7 +263,7 @@ pub(super) fn hash_of(previous: AuditHash, entry: &[u8]) -> AuditHash {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("our own types always encode into memory")
+    postcard::to_vec(value).expect("our own types always encode into memory")
 }
 
 /// The end of a chain, shown as `SEQ:HASH`. A saved head reveals later tampering with any record up
@@ -437,7 +437,7 @@ mod tests {
     }
 
     fn stored(record: &AuditRecord) -> Vec<u8> {
-        postcard::to_extend(record, vec![AUDIT_VERSION]).unwrap()
+        postcard::to_vec(&(AUDIT_VERSION, record)).unwrap()
     }
 
     fn head_of(rows: &[(u64, Vec<u8>)]) -> AuditHead {

@@ -499,9 +499,9 @@ fn policies_have_one_text() {
     assert_eq!(policy("  tag=- yearly=unlimited\n last=3 ").to_string(), "last=3 yearly=unlimited tag=-");
     assert!(policy("").is_empty() && policy("last=0 within=0d").is_empty());
     assert!(!policy("tag=-").is_empty());
-    let encoded = postcard::to_stdvec(&policy(text)).unwrap();
+    let encoded = postcard::to_vec(&policy(text)).unwrap();
     assert_eq!(postcard::from_bytes::<Policy>(&encoded).unwrap(), policy(text));
-    assert!(postcard::from_bytes::<Policy>(&postcard::to_stdvec("last=x").unwrap()).is_err());
+    assert!(postcard::from_bytes::<Policy>(&postcard::to_vec("last=x").unwrap()).is_err());
     let long = format!("last=1{}", " ".repeat(RETENTION_BYTES_MAX));
     for bad in [
         "last",

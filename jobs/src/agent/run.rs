@@ -24,7 +24,6 @@ use farshore_sdk::__private::fleet::Cause;
 use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
 use farshore_sdk::local_cluster;
 use serde::Deserialize;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
@@ -106,9 +105,9 @@ pub(super) async fn back_up<'a>(
 }
 
 /// Tells the log of a step that waits for the cluster. A backup and a hook write their own lines.
-async fn note_waiting(step: Step, note: impl Fn(&str)) -> Infallible {
+async fn note_waiting(step: Step, note: impl Fn(&str)) -> ! {
     if matches!(step, Step::Before | Step::Save | Step::After | Step::OnFailure | Step::Finally) {
-        return pending().await;
+        pending::<()>().await;
     }
     let mut waited = Duration::ZERO;
     loop {

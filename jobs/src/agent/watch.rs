@@ -83,33 +83,16 @@ fn is_left_out(path: &Path, sources: &[PathBuf]) -> bool {
 /// the next rescan on.
 fn watch_around(path: &Path, unread: &[PathBuf], watcher: &mut RecommendedWatcher) -> notify::Result<()> {
     if !unread.iter().any(|point| point.starts_with(path)) {
-        return watch_below(path, &mut |path| watcher.watch(path, RecursiveMode::Recursive));
+        // This skips the subdirectories that cannot be read.
+        return watcher.watch(path, RecursiveMode::Recursive);
     }
     watcher.watch(path, RecursiveMode::NonRecursive)?;
-    watch_inside(std::fs::read_dir(path)?, &mut |dir| match unread.iter().any(|point| point == dir) {
-        true => Ok(()),
-        false => watch_around(dir, unread, watcher),
-    })
-}
-
-/// Watches a directory recursively. An unreadable or vanished subdirectory aborts the walk of
-/// `watch`, so the subdirectories are then watched one by one.
-fn watch_below(path: &Path, watch: &mut dyn FnMut(&Path) -> notify::Result<()>) -> notify::Result<()> {
-    let Err(error) = watch(path) else { return Ok(()) };
-    match std::fs::read_dir(path) {
-        Ok(inside) if !is_full(&error) => watch_inside(inside, &mut |dir| watch_below(dir, watch)),
-        _ => Err(error),
-    }
-}
-
-fn watch_inside(
-    inside: std::fs::ReadDir,
-    watch: &mut dyn FnMut(&Path) -> notify::Result<()>,
-) -> notify::Result<()> {
-    for dir in inside.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
-        match watch(&dir.path()) {
+    let dirs =
+        std::fs::read_dir(path)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    for dir in dirs.map(|entry| entry.path()).filter(|dir| !unread.contains(dir)) {
+        match watch_around(&dir, unread, watcher) {
             Err(error) if is_full(&error) => return Err(error),
-            Err(error) => tracing::info!(%error, dir = %dir.path().display(), "cannot watch this directory"),
+            Err(error) => tracing::info!(%error, dir = %dir.display(), "cannot watch this directory"),
             Ok(()) => {}
         }
     }
@@ -209,6 +192,8 @@ impl Changes {
 mod tests {
     use super::*;
     use farshore_core::__private::testing::HANG_LIMIT;
+    use futures_util::FutureExt;
+    use std::os::unix::fs::DirBuilderExt;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -260,25 +245,24 @@ mod tests {
         tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
     }
 
-    #[test]
-    fn a_directory_that_may_not_be_read_ends_no_watch() {
+    #[tokio::test]
+    async fn a_directory_that_may_not_be_read_ends_no_watch() {
         let dir = tempfile::tempdir().unwrap();
-        for name in ["a/lost+found", "a/b/c", "d"] {
-            std::fs::create_dir_all(dir.path().join(name)).unwrap();
+        let readable = ["a/b/c", "a/z", "d"].map(|name| dir.path().join(name));
+        for path in &readable {
+            std::fs::create_dir_all(path).unwrap();
         }
-        let mut watched = Vec::new();
-        let mut watch = |path: &Path| {
-            if dir.path().join("a/lost+found").starts_with(path) {
-                return Err(notify::Error::io(std::io::ErrorKind::PermissionDenied.into()));
-            }
-            watched.push(path.strip_prefix(dir.path()).unwrap().to_owned());
-            Ok(())
-        };
-        watch_below(dir.path(), &mut watch).unwrap();
-        watched.sort();
-        assert_eq!(watched, [Path::new("a/b"), Path::new("d")]);
-        let mut full = |_: &Path| Err(notify::Error::new(ErrorKind::MaxFilesWatch));
-        assert!(watch_below(dir.path(), &mut full).is_err(), "the watch limit ends the walk");
+        let closed = dir.path().join("a/lost+found");
+        std::fs::DirBuilder::new().mode(0o000).create(&closed).unwrap();
+        let watch = Watch { quiet: Duration::ZERO, at_most: HOUR };
+        for path in readable {
+            let mut changes = Changes::new(&[dir.path().to_path_buf()], vec![], &watch, HOUR);
+            changes.start_backup().await;
+            assert!(changes.next().now_or_never().is_none(), "an unreadable directory is no change");
+            std::fs::write(path.join("file"), "1").unwrap();
+            tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
+        }
+        std::fs::remove_dir(closed).unwrap();
     }
 
     /// A watch stays with the old directory, so it must be registered again.

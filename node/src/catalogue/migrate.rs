@@ -25,7 +25,7 @@ pub(crate) fn decode_key<R: Rows>(bytes: &[u8]) -> Result<R::Key, CatalogueError
 }
 
 fn to_bytes<T: Serialize>(table: Table, value: &T) -> Result<Vec<u8>, CatalogueError> {
-    postcard::to_stdvec(value).map_err(|_| CatalogueError::BadRow { table, what: "value cannot be encoded" })
+    postcard::to_vec(value).map_err(|_| CatalogueError::BadRow { table, what: "value cannot be encoded" })
 }
 
 fn from_bytes<T: DeserializeOwned>(table: Table, payload: &[u8]) -> Result<T, CatalogueError> {

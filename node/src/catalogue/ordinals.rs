@@ -260,7 +260,7 @@ mod tests {
             prop_assert_eq!(&changed, &ordinals(&expect));
             prop_assert_eq!(changed.iter().map(|o| o.0).collect::<BTreeSet<_>>(), expect.clone());
             prop_assert_eq!(changed.len(), expect.len() as u64);
-            let bytes = postcard::to_stdvec(&changed).unwrap();
+            let bytes = postcard::to_vec(&changed).unwrap();
             prop_assert_eq!(postcard::from_bytes::<Ordinals>(&bytes).unwrap(), changed);
         }
 
@@ -276,7 +276,7 @@ mod tests {
                 places.iter().for_each(|at| bits.clear(*at));
             }
             let segment = Segment { absent: bits.clone(), condemned: Bits::default() };
-            let bytes = postcard::to_stdvec(&segment).unwrap();
+            let bytes = postcard::to_vec(&segment).unwrap();
             prop_assert!(bytes.len() <= 2 * WORDS * 10 + 64);
             prop_assert_eq!(postcard::from_bytes::<Segment>(&bytes).unwrap(), segment);
             let set = bits.iter().collect::<BTreeSet<_>>();
@@ -287,16 +287,16 @@ mod tests {
     #[test]
     fn runs_that_touch_or_overlap_are_refused() {
         for steps in [vec![(0u64, 0u64)], vec![(3, 1), (0, 1)], vec![(u64::MAX, 1)]] {
-            let bytes = postcard::to_stdvec(&steps).unwrap();
+            let bytes = postcard::to_vec(&steps).unwrap();
             assert!(postcard::from_bytes::<Ordinals>(&bytes).is_err(), "{steps:?}");
         }
         // The last case takes minutes if bits are set before validation.
         let all = (0, u16::MAX);
         for runs in [vec![(1u16, 0u16)], vec![(0, 1), (2, 3)], vec![(5, 6), (1, 2)], vec![all; 2_000_000]] {
-            let bytes = postcard::to_stdvec(&Form::Runs(runs.clone())).unwrap();
+            let bytes = postcard::to_vec(&Form::Runs(runs.clone())).unwrap();
             assert!(postcard::from_bytes::<Bits>(&bytes).is_err(), "{:?}", runs[0]);
         }
-        let sparse = postcard::to_stdvec(&Form::Words(vec![0; WORDS])).unwrap();
+        let sparse = postcard::to_vec(&Form::Words(vec![0; WORDS])).unwrap();
         assert!(postcard::from_bytes::<Bits>(&sparse).is_err());
     }
 }

@@ -148,7 +148,7 @@ impl ChunkIndex {
             }
         }
         let cost: u64 = wanted.iter().map(|(_, _, range, _)| range.end - range.start).sum();
-        self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(cost)).ok()?;
+        self.budget.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(cost)).ok()?;
         let reads = Vec::from_iter(wanted.into_iter().map(|(chunk, part, range, key)| async move {
             *chunk = read_range(source, part, range).await.ok().and_then(|bytes| find_chunk(&bytes, &key));
         }));

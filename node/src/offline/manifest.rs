@@ -42,7 +42,7 @@ impl Manifest {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        seal_record(0, KEY, VERSION, &postcard::to_stdvec(self).expect("our own types encode into memory"))
+        seal_record(0, KEY, VERSION, &postcard::to_vec(self).expect("our own types encode into memory"))
     }
 
     /// `None` if it is damaged, or of another version.

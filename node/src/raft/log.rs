@@ -480,7 +480,7 @@ fn key(index: u64) -> [u8; 8] {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("our own types always encode into memory")
+    postcard::to_vec(value).expect("our own types always encode into memory")
 }
 
 fn decode<T: for<'a> Deserialize<'a>>(

@@ -170,8 +170,8 @@ pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
     let (sequence, rest) = body.split_first_chunk::<8>()?;
     let (flags, rest) = rest.split_first()?;
     let mut numbers = [0u64; 5];
-    for (number, bytes) in numbers.iter_mut().zip(rest.chunks_exact(8)) {
-        *number = u64::from_le_bytes(bytes.try_into().ok()?);
+    for (number, bytes) in numbers.iter_mut().zip(rest.as_chunks().0) {
+        *number = u64::from_le_bytes(*bytes);
     }
     let [term, node, index, vote_term, vote_node] = numbers;
     let log = LogId::new(CommittedLeaderId::new(term, node), index);

@@ -188,6 +188,7 @@ impl Link {
         Some(RunningAppend { vote: append.vote, prev: append.prev_log_id, last, answer, _task: task })
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft chooses the error type")]
     async fn send_snapshot(
         &self,
         vote: Vote,

@@ -75,17 +75,15 @@ pub const MESSAGE_VERSION: u8 = 1;
 
 /// Encodes a value behind a version byte.
 pub fn seal_message<T: Serialize>(version: u8, value: &T) -> Bytes {
-    let bytes = postcard::to_extend(value, vec![version]).expect("our own types always encode into memory");
-    Bytes::from(bytes)
+    Bytes::from(postcard::to_vec(&(version, value)).expect("our own types always encode into memory"))
 }
 
 /// Decodes the output of [`seal_message`]. Trailing bytes are an error.
 pub fn open_message<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Result<T, PayloadError> {
     match bytes.split_first() {
-        Some((v, body)) if *v == version => match postcard::take_from_bytes(body) {
-            Ok((value, [])) => Ok(value),
-            _ => Err(PayloadError::Garbage),
-        },
+        Some((v, body)) if *v == version => {
+            postcard::from_bytes_exact(body).map_err(|_| PayloadError::Garbage)
+        }
         Some((v, _)) if *v > version => Err(PayloadError::Newer(*v)),
         _ => Err(PayloadError::Garbage),
     }

@@ -159,7 +159,7 @@ impl Index {
     }
 
     pub(super) fn save(&self, key: &[u8], note: &impl Serialize) -> Result<(), KvError> {
-        let payload = postcard::to_stdvec(note).expect("a note always serializes");
+        let payload = postcard::to_vec(note).expect("a note always serializes");
         self.records.write(vec![put(MARKS, key, VERSION, &payload)])
     }
 
@@ -205,7 +205,7 @@ impl Index {
 
 /// The operation that writes an entry.
 pub(super) fn set(id: ShardId, entry: &Entry) -> KvOp {
-    let payload = postcard::to_stdvec(entry).expect("an entry always serializes");
+    let payload = postcard::to_vec(entry).expect("an entry always serializes");
     put(SHARDS, key(id), VERSION, &payload)
 }
 

@@ -81,7 +81,7 @@ impl ObjectLocks {
     }
 
     fn write(&self, key: Vec<u8>, value: &impl Serialize) -> Result<(), StoreError> {
-        let payload = postcard::to_stdvec(value).expect("a note always serializes");
+        let payload = postcard::to_vec(value).expect("a note always serializes");
         Ok(self.records.write(vec![put(TABLE, key, VERSION, &payload)])?)
     }
 

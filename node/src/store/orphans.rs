@@ -125,5 +125,5 @@ fn key(shard: ShardId) -> Vec<u8> {
 }
 
 fn encode(note: &OrphanNote) -> Vec<u8> {
-    postcard::to_stdvec(note).expect("a note always serializes")
+    postcard::to_vec(note).expect("a note always serializes")
 }

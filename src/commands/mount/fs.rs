@@ -165,7 +165,7 @@ impl Filesystem for Fs {
         }
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let handle = self.0.handle();
         self.0.read_to().insert(handle, 0);
         // Contents never change, so the kernel's page cache stays valid.
@@ -244,7 +244,7 @@ impl Filesystem for Fs {
                     DirEntry::Dot(ino) => (dot(ino), MUTABLE_TTL),
                     DirEntry::Entry(attr) => (file_attr(attr), cache_ttl(attr)),
                 };
-                let full = reply.add(attr.ino, next, name, &ttl, &attr, Generation(0));
+                let full = reply.add(next, name, &ttl, &attr, Generation(0));
                 if !full && matches!(given, DirEntry::Entry(_)) {
                     named.push(attr.ino.0);
                 }

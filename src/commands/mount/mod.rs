@@ -9,7 +9,6 @@ use crate::input::{profile, signals};
 use farshore_client::view::Options;
 use fs::Fs;
 use fuser::{Config, MountOption, Session, SessionACL, SessionUnmounter};
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -77,17 +76,6 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
 
 /// Unmounts. A busy mount is detached lazily, and processes that still use it get errors.
 fn unmount(mut unmounter: SessionUnmounter, at: &Path) -> Result<(), Exit> {
-    let Err(busy) = unmounter.unmount() else { return Ok(()) };
-    let detached = rustix::mount::unmount(at, rustix::mount::UnmountFlags::DETACH).map_err(io::Error::from);
-    match detached {
-        Ok(()) => {
-            eprintln!("farshore: {} was in use and has been detached", at.display());
-            Ok(())
-        }
-        Err(_) => Err(Exit::failure(format!(
-            "cannot unmount {}: {busy}; when it is no longer in use, run: umount {}",
-            at.display(),
-            at.display()
-        ))),
-    }
+    let at = at.display();
+    unmounter.unmount().map_err(|e| Exit::failure(format!("cannot unmount {at}: {e}; run: umount {at}")))
 }

@@ -245,7 +245,7 @@ fn a_slot_that_can_only_add_gives_what_it_holds_and_no_root_key() {
         assert!(reopen(REPO, &renewed, &opened).unwrap().root == put(&next));
         assert_eq!(describe(REPO, &next, &renewed), describe(REPO, &root, &slots));
 
-        let note_len = SEAL_BYTES + 1 + 32 + postcard::to_stdvec(&note()).unwrap().len();
+        let note_len = SEAL_BYTES + 1 + 32 + postcard::to_vec(&note()).unwrap().len();
         for (slot, root) in [(&good, &root), (&renewed[0], &next)] {
             for at in (0..slot.len()).filter(|at| !(2..14).contains(at)) {
                 let mut bad = slot.clone();

@@ -596,7 +596,7 @@ fn operations() -> Vec<Operation> {
 
 /// Whether an enum that cannot be matched exhaustively has no more than `count` variants.
 fn has_only<T: DeserializeOwned>(count: usize) -> bool {
-    matches!(postcard::from_bytes::<T>(&[count as u8]), Err(postcard::Error::SerdeDeCustom))
+    matches!(postcard::from_bytes::<T>(&[count as u8]), Err(postcard::DeserializerError::Custom(_)))
 }
 
 #[test]
@@ -743,7 +743,7 @@ fn command_limits_are_stable() {
 fn variant_indices_are_stable() {
     fn stay<T: Serialize + Debug>(all: impl IntoIterator<Item = T>) {
         for (value, place) in all.into_iter().zip(0u8..) {
-            assert_eq!(postcard::to_stdvec(&value).unwrap()[0], place, "{value:?}");
+            assert_eq!(postcard::to_vec(&value).unwrap()[0], place, "{value:?}");
         }
     }
     use NodeState::{Down, Draining, Lost, Retired, Suspect, Up};

@@ -462,7 +462,7 @@ async fn a_snapshot_with_wrong_metadata_is_not_installed() {
 
 #[test]
 fn stored_bytes_never_change() {
-    let bytes = |entry: &Entry| postcard::to_stdvec(entry).unwrap();
+    let bytes = |entry: &Entry| postcard::to_vec(entry).unwrap();
     let long = LogId::new(CommittedLeaderId::new(300, 0x0102), 1 << 40);
     assert_eq!(bytes(&blank(1, 4)), [1, 1, 4, 0]);
     assert_eq!(
@@ -476,7 +476,7 @@ fn stored_bytes_never_change() {
         bytes(&Entry { log_id: id(1, 0), payload: EntryPayload::Membership(membership) }),
         [1, 1, 0, 2, 1, 1, 1, 2, 1, 3, b'a', b':', b'1', 2, 1, b'b']
     );
-    assert_eq!(postcard::to_stdvec(&Vote::new_committed(300, 2)).unwrap(), [172, 2, 2, 1]);
+    assert_eq!(postcard::to_vec(&Vote::new_committed(300, 2)).unwrap(), [172, 2, 2, 1]);
     assert_eq!(form(9).0[..5], [1, 9, 0, 1, 0], "version, time, a node, its id, first command");
 }
 
