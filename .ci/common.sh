@@ -22,3 +22,14 @@ apt_install() {
 }
 
 need_python() { python3 -c 'import ensurepip' 2>/dev/null || apt_install python3 python3-venv; }
+
+# use_cross_rust TARGET: puts a Rust on the PATH that builds for this target and needs no rustup.
+# It is conda-forge's, which is older than ours, so cargo needs --ignore-rust-version.
+# conda-forge lacks the standard library of these targets, so cargo builds that from its source.
+use_cross_rust() {
+  local prefix=$PWD/target/tools/cross
+  [ -x "$prefix/bin/cargo" ] || micromamba create --quiet --yes --no-deps --prefix "$prefix" --channel conda-forge \
+    rust{,-src,-std-x86_64-unknown-linux-gnu}=1.96
+  mkdir -p "$prefix/lib/rustlib/$1/lib"
+  export PATH=$prefix/bin:$PATH RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std,panic_unwind
+}
