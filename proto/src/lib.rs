@@ -37,6 +37,8 @@ pub mod pki;
 
 pub mod tls;
 
+mod tls_provider;
+
 pub mod trace;
 
 mod exec;
@@ -48,15 +50,11 @@ pub mod __private {
     pub use crate::compaction::{compaction_client, compaction_server};
     pub use crate::members::{members_client, members_server};
     pub use crate::pki::order::{generation, key_id, newest_authority, next_authority};
+    pub use crate::tls_provider::crypto_provider;
 
     /// The certificates that new connections use, without the key.
     pub fn credentials_in_use(tls: &crate::tls::Tls) -> std::sync::Arc<crate::tls::Credentials> {
         tls.public_credentials()
-    }
-
-    /// The cryptography of every TLS connection.
-    pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
-        crate::tls::crypto_provider()
     }
 
     pub mod version {

@@ -7,6 +7,7 @@
 
 mod expiry;
 
+use crate::tls_provider::crypto_provider;
 use expiry::ExpiringClients;
 use farshore_core::host::{ByteStream, WallClock};
 use farshore_core::id::{ClusterId, NodeId};
@@ -119,13 +120,6 @@ pub fn identity_uri(cluster: ClusterId, who: &Caller) -> String {
         Caller::Node(id) => format!("farshore://{cluster}/node/{id}"),
         Caller::Client(name) => format!("farshore://{cluster}/client/{name}"),
     }
-}
-
-/// The cryptography of every TLS connection. It has no post-quantum key exchange, which would take a
-/// second crypto library. Backup data does not rely on TLS: the client has encrypted it already.
-#[expect(deprecated, reason = "rustls deprecates ring for its lack of post-quantum algorithms")]
-pub(crate) fn crypto_provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 /// Installs ring as the process's default rustls provider, for other TLS clients such as the bucket
