@@ -188,7 +188,7 @@ impl Bucket {
         let mut headers: HeaderMap = object
             .headers
             .iter()
-            .map(|(k, v)| (k.parse::<HeaderName>().unwrap(), v.parse().unwrap()))
+            .map(|(k, v)| (k.parse::<HeaderName>().unwrap(), v.as_bytes().try_into().unwrap()))
             .collect();
         headers.insert("etag", object.etag().parse().unwrap());
         let range = request

@@ -27,8 +27,9 @@ fn build(options: &ClientOptions, roots: &[u8]) -> reqwest::Result<Client> {
     };
     let time = |key: Key| Duration::try_from(get(key)?.parse::<jiff::SignedDuration>().ok()?).ok();
     let mut pem = roots.to_vec();
+    let agent = get(Key::UserAgent).unwrap_or(concat!("farshore/", env!("CARGO_PKG_VERSION")).into());
     let mut to = Client::builder()
-        .user_agent(get(Key::UserAgent).unwrap_or(concat!("farshore/", env!("CARGO_PKG_VERSION")).into()))
+        .user_agent(agent.as_bytes())
         .connect_timeout(time(Key::ConnectTimeout).unwrap_or(Duration::from_millis(BUCKET_CONNECT_MS)))
         .pool_max_idle_per_host(
             get(Key::PoolMaxIdlePerHost).and_then(|max| max.parse().ok()).unwrap_or(usize::MAX),

@@ -145,7 +145,7 @@ fn canonical_query(request: &HttpRequest) -> String {
 }
 
 fn set(request: &mut HttpRequest, name: &'static str, value: &str) -> Result<(), HttpError> {
-    request.headers_mut().insert(name, value.parse().map_err(permanent)?);
+    request.headers_mut().insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(permanent)?);
     Ok(())
 }
 

@@ -177,7 +177,10 @@ fn headers(url: &Url) -> Result<HeaderMap, &'static str> {
     let header = |option: &str| {
         let line = percent_decode_str(option.strip_prefix("header=")?).decode_utf8().ok()?;
         let (name, value) = line.split_once(':')?;
-        Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse::<HeaderValue>().ok()?))
+        Some((
+            name.trim().parse::<HeaderName>().ok()?,
+            HeaderValue::from_bytes(value.trim().as_bytes()).ok()?,
+        ))
     };
     let options = url
         .fragment()
@@ -240,6 +243,13 @@ mod tests {
             assert_eq!(serde_json::to_value(&target).unwrap(), text);
             assert_eq!(format!("{target} {target:?}"), format!("{shown} {shown}"));
         }
+    }
+
+    #[test]
+    fn a_header_need_not_be_ascii() {
+        let target: Target =
+            serde_json::from_value("https://example.org/#header=X-Site:Büro".into()).unwrap();
+        assert_eq!(target.headers["x-site"].as_bytes(), "Büro".as_bytes());
     }
 
     #[test]
