@@ -286,9 +286,9 @@ fn google_builder(options: &BucketOptions, env: &Environment) -> GoogleCloudStor
     let to = GoogleCloudStorageBuilder::new();
     let to = env.get("SERVICE_ACCOUNT").into_iter().fold(to, |to, path| to.with_service_account_path(path));
     let settings = env.settings(Provider::Google.variable_prefix());
-    let mut to = settings
-        .fold(to, |to, (key, value)| to.with_config(key, value))
-        .with_bucket_name(&options.url.bucket);
+    let to = settings.fold(to, |to, (key, value)| to.with_config(key, value));
+    // A bulk delete has its keys in the body, where the transport cannot keep them exact.
+    let mut to = to.with_bucket_name(&options.url.bucket).with_disable_bulk_delete(true);
     for (key, value) in client_config(options) {
         to = to.with_config(GoogleConfigKey::Client(key), value);
     }
