@@ -113,6 +113,24 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
 
 #[test]
 #[ignore = "slow"]
+fn maintain_finishes_right_after_two_disks_are_swapped_back() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    let swap = || {
+        for (from, to) in [("a", "held"), ("b", "a"), ("held", "b")] {
+            fs::rename(home.path(from), home.path(to)).unwrap();
+        }
+    };
+    swap();
+    home.write("source/file", "second");
+    assert!(!home.run(&["backup", "source"]).status.success());
+    swap();
+    home.ok(&["maintain"]);
+    home.ok(&["check", "--read-data"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
     check_advice_after_takeover(&["a", "b", "c"]);
     check_advice_after_takeover(&["a", "b"]);

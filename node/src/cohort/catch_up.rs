@@ -116,9 +116,11 @@ impl Cohort {
         }
     }
 
-    /// A node whose disk has just returned is otherwise avoided for a while, and compaction waits for it.
+    /// A node whose disk has just returned is otherwise avoided for a while, and compaction and exports
+    /// wait for it.
     fn end_backoffs(&self) {
         let Some(Member { node: leader, .. }) = self.leader() else { return };
+        leader.exports.end_backoff();
         for node in self.members().nodes().filter(|node| leader.health.is_fresh(node.own.id, Instant::now()))
         {
             leader.peer_health().record_reply(node.own.id);

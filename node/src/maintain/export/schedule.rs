@@ -46,6 +46,7 @@ struct State {
     base: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
     /// The claims of the running full export, one for each part that it has begun.
     running_base: Weak<Claims>,
+    forced: Option<ForcedBase>,
     status: ExportStatus,
 }
 
@@ -94,6 +95,11 @@ impl Exports {
     /// Returns the export status. Meaningful only on the leader.
     pub fn status(&self) -> ExportStatus {
         self.state().status.clone()
+    }
+
+    /// Lets a weak chain be replaced at once, because the stores that refused it may be back.
+    pub(crate) fn end_backoff(&self) {
+        self.state().forced = None;
     }
 
     /// Whether a full export is worth waiting for. After repeated failures, it must have stored a part.
@@ -199,7 +205,6 @@ pub struct Exporter {
     searched_to: u64,
     /// The last entry that a client waits for, or has waited for.
     awaited: u64,
-    forced: Option<ForcedBase>,
     /// Until then, no export runs just because of its schedule.
     scheduled_from: Instant,
 }
@@ -226,7 +231,6 @@ impl Exporter {
             base_failed: None,
             searched_to: 0,
             awaited: 0,
-            forced: None,
             scheduled_from: Instant::now(),
         }
     }
@@ -269,12 +273,13 @@ impl Exporter {
             return Ok(false);
         }
         let occasion = (self.awaited, writable);
-        let pause = match self.forced.as_ref().filter(|last| last.occasion == occasion) {
+        let mut state = self.exports.state();
+        let pause = match state.forced.as_ref().filter(|last| last.occasion == occasion) {
             Some(last) if last.at.elapsed() < last.pause => return Ok(false),
             Some(last) => (last.pause * 2).min(Duration::from_millis(EXPORT_WEAK_AGE_MS)),
             None => FORCED_PAUSE_MIN,
         };
-        self.forced = Some(ForcedBase { occasion, at: Instant::now(), pause });
+        state.forced = Some(ForcedBase { occasion, at: Instant::now(), pause });
         Ok(true)
     }
 
@@ -504,7 +509,7 @@ impl Worker for Exporter {
             // Pending requests are for the next leader to handle.
             (self.base, self.base_failed) = (None, None);
             self.interim = None;
-            (self.searched_to, self.awaited, self.forced) = (0, 0, None);
+            (self.searched_to, self.awaited) = (0, 0);
             *self.exports.state() = State::default();
             return Ok(Pace::Idle);
         }
