@@ -5,6 +5,8 @@ use farshore_client::__private::{Sources, unread_mounts};
 use farshore_client::files::own;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -34,6 +36,8 @@ pub struct Changes {
 /// A file system watcher with its notification channel.
 struct Notifications {
     changes: mpsc::Receiver<()>,
+    /// Set when a directory could not be watched. It may be readable by the next backup.
+    has_gaps: Arc<AtomicBool>,
     _watcher: RecommendedWatcher,
 }
 
@@ -42,7 +46,10 @@ impl Notifications {
     fn of(paths: &[PathBuf], ignored: Vec<PathBuf>, unread: &[PathBuf]) -> Option<Self> {
         let (sender, changes) = mpsc::channel(1);
         let sources = paths.to_vec();
+        let has_gaps = Arc::new(AtomicBool::new(false));
+        let has_failed = has_gaps.clone();
         let notice = move |event: notify::Result<notify::Event>| {
+            has_failed.fetch_or(event.is_err(), Ordering::Relaxed);
             let is_ignored = |path: &PathBuf| {
                 ignored.iter().any(|dir| path.starts_with(dir)) || is_left_out(path, &sources)
             };
@@ -67,7 +74,7 @@ impl Notifications {
             let advice = if is_full(error) { "; raise fs.inotify.max_user_watches" } else { "" };
             tracing::warn!(%error, "cannot watch for changes, polling instead{advice}");
         });
-        Some(Notifications { changes, _watcher: watcher.ok()? })
+        Some(Notifications { changes, has_gaps, _watcher: watcher.ok()? })
     }
 }
 
@@ -155,7 +162,11 @@ impl Changes {
 
     /// Clears the pending changes, because a backup is starting.
     pub async fn start_backup(&mut self) {
-        if self.registered_at.is_none_or(|registered_at| registered_at.elapsed() >= self.rescan_interval) {
+        let has_gaps =
+            self.notifications.as_ref().is_some_and(|watched| watched.has_gaps.load(Ordering::Relaxed));
+        let is_old =
+            self.registered_at.is_none_or(|registered_at| registered_at.elapsed() >= self.rescan_interval);
+        if has_gaps || is_old {
             let paths = self.paths.clone();
             let ignored = self.ignored.clone();
             let sources = self.sources.clone();
@@ -193,7 +204,7 @@ mod tests {
     use super::*;
     use farshore_core::__private::testing::HANG_LIMIT;
     use futures_util::FutureExt;
-    use std::os::unix::fs::DirBuilderExt;
+    use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -262,7 +273,13 @@ mod tests {
             std::fs::write(path.join("file"), "1").unwrap();
             tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
         }
-        std::fs::remove_dir(closed).unwrap();
+        let mut changes = Changes::new(&[dir.path().to_path_buf()], vec![], &watch, HOUR);
+        changes.start_backup().await;
+        std::fs::set_permissions(&closed, PermissionsExt::from_mode(0o700)).unwrap();
+        tokio::time::timeout(HANG_LIMIT, changes.next()).await.unwrap();
+        changes.start_backup().await;
+        std::fs::write(closed.join("file"), "1").unwrap();
+        tokio::time::timeout(HANG_LIMIT, changes.next()).await.expect("it is watched once it is readable");
     }
 
     /// A watch stays with the old directory, so it must be registered again.
