@@ -257,7 +257,7 @@ def main():
         root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         windows = (Wsl if args.wsl else Wine)(stack, root)
         windows.install(args.built)
-        windows.tests = max(args.built.resolve().glob("deps/windows-*.exe"), key=os.path.getmtime)
+        windows.tests = max(args.built.resolve().rglob("windows-*.exe"), key=os.path.getmtime)
         print(windows.execute(windows.tests, *windows.test_filter).stdout)
         assert windows.run("mount", codes=(1,)) == "farshore: `farshore mount` is not available on Windows; run it on Linux\n"
         with contextlib.ExitStack() as cluster:
