@@ -313,7 +313,9 @@ impl BucketDisk {
             .await
         {
             // An absent directory lists as empty, so this error is about the bucket itself.
-            Err(Error::NotFound { .. }) => return Err(self.fail(ErrorKind::Other, "is gone")),
+            Err(Error::NotFound { .. }) => {
+                return Err(io::Error::other(format!("{}: it does not exist", self.place.name)));
+            }
             found => found.map_err(|e| self.to_io_error(e))?,
         };
         // "Create folder" in a provider's console writes an object with the directory's own name.

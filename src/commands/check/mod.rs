@@ -125,8 +125,8 @@ async fn check(repository: &Repository, args: &CheckArgs, global: &Global) -> Re
 
 fn with_next_step(mut exit: Exit, report: &check::Report, global: &Global) -> Exit {
     if global.stores.is_empty() && (report.unreadable > 0 || !report.broken.is_empty()) {
-        exit.message += "; bring back any missing store and back up again, then save what is left with \
-                         `farshore repair snapshots --forget`";
+        exit.message += "; bring back any store that `farshore status` shows as down and back up \
+                         again, then save what is left with `farshore repair snapshots --forget`";
     }
     exit
 }
@@ -197,7 +197,11 @@ fn check_text(report: &check::Report, damage: &[String], read: Subset, is_plain:
         out.push('\n');
     };
     for snapshot in &report.broken {
-        line(format!("snapshot {}: {} paths cannot be restored", snapshot.id.short(), snapshot.count));
+        line(format!(
+            "snapshot {}: {} cannot be restored",
+            snapshot.id.short(),
+            count(snapshot.count, "path")
+        ));
         snapshot.problems.iter().for_each(|(path, why)| line(format!("  {}: {why}", display_path(path))));
     }
     damage.iter().cloned().for_each(&mut line);

@@ -186,7 +186,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     if lacks_store && !is_for_console() {
         print_info(
             global,
-            "A store is missing. To survive another loss, add one: farshore setup PROVIDER/REGION=NEW-STORE",
+            "A store is missing. Add one at another provider: farshore setup PROVIDER/REGION=NEW-STORE",
         );
     }
     shortfall.map_or(Ok(exit::OK), Err)
