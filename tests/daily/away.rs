@@ -115,15 +115,18 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
 #[ignore = "slow"]
 fn maintain_finishes_right_after_two_disks_are_swapped_back() {
     let home = Home::set_up(&STORES);
+    home.write("source/old", noise("first", 2_000_000));
     home.back_up();
+    home.keep_running();
     let swap = || {
         for (from, to) in [("a", "held"), ("b", "a"), ("held", "b")] {
             fs::rename(home.path(from), home.path(to)).unwrap();
         }
     };
     swap();
-    home.write("source/file", "second");
-    assert!(!home.run(&["backup", "source"]).status.success());
+    home.write("source/file", noise("second", 2_000_000));
+    // A cluster that had stopped would refuse to start, with another exit code.
+    failed(home.run(&["backup", "source"]), 1, "is saved, but cannot be restored now");
     swap();
     home.ok(&["maintain"]);
     home.ok(&["check", "--read-data"]);
@@ -139,12 +142,7 @@ fn a_running_cluster_is_not_told_to_replace_stores_that_were_taken_over() {
 fn check_advice_after_takeover(taken: &[&str]) {
     let old = Home::set_up(&STORES);
     old.back_up();
-    old.wait_until_stopped();
-    let settings = old.cluster().join("on-demand.toml");
-    let lingering =
-        fs::read_to_string(&settings).unwrap().replace("linger_seconds = 0", "linger_seconds = 600");
-    fs::write(settings, lingering).unwrap();
-    old.ok(&["status"]);
+    old.keep_running();
     let stores = Vec::from_iter(taken.iter().map(|store| old.path(store).display().to_string()));
     let new = Home::empty();
     new.ok(&Vec::from_iter(

@@ -66,6 +66,16 @@ impl Home {
         fs::write(path, settings).unwrap();
     }
 
+    /// Starts the cluster, and has it run on between commands.
+    pub fn keep_running(&self) {
+        self.wait_until_stopped();
+        let path = self.cluster().join("on-demand.toml");
+        let settings =
+            fs::read_to_string(&path).unwrap().replace("linger_seconds = 0", "linger_seconds = 600");
+        fs::write(path, settings).unwrap();
+        self.ok(&["status"]);
+    }
+
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name).components().collect()
     }
