@@ -22,9 +22,11 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// Counting the degraded packs of a large repository may take a tenth of the time.
+const PROGRESS_PAUSE_FACTOR: u32 = 10;
 /// How long a release waits for other commands to end.
 const RELEASE_WAIT: Duration = Duration::from_secs(30);
 const PRESENCE_EVERY: Duration = Duration::from_secs(1_800);
@@ -182,8 +184,14 @@ impl<'a> Host<'a> {
         }
         resume_compactions(self.supervisor.cohort());
         let mut work = pin!(self.catch_up());
-        while connection.send(&Reply::Progress(so_far(Vec::new()))).await.is_ok() {
-            if let Ok(errors) = tokio::time::timeout(PROGRESS_EVERY, &mut work).await {
+        loop {
+            let began = Instant::now();
+            let progress = so_far(Vec::new());
+            let pause = PROGRESS_EVERY.max(began.elapsed() * PROGRESS_PAUSE_FACTOR);
+            if connection.send(&Reply::Progress(progress)).await.is_err() {
+                return;
+            }
+            if let Ok(errors) = tokio::time::timeout(pause, &mut work).await {
                 return drop(connection.send(&Reply::Maintained(so_far(errors))).await);
             }
         }

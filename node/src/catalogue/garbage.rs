@@ -153,11 +153,14 @@ impl View {
         })
     }
 
-    /// The number of degraded packs. Garbage is left out, up to a page of it.
+    /// The number of degraded packs. Garbage is left out, which takes a look at every condemned pack.
     pub(crate) fn count_degraded(&self) -> Result<u64, CatalogueError> {
         let mut filter = GarbageFilter::default();
         let mut degraded = self.counts().under_target;
-        for ((_, no), _) in self.scan::<CondemnedPacks>(&Span::all(), PAGE_ROWS_MAX)? {
+        if degraded == 0 {
+            return Ok(0);
+        }
+        for ((_, no), _) in self.scan_all::<CondemnedPacks>(Span::all())? {
             if self.is_under_target(no)?
                 && let Some(pack) = self.pack(no)?
             {

@@ -313,6 +313,34 @@ fn safety_names_what_must_not_be_lost() {
     assert_eq!((look().endangered, look().unreadable), (0, 1));
 }
 
+/// A re-encoding leaves that much garbage behind while deletions are held.
+#[test]
+fn more_than_a_page_of_degraded_garbage_is_not_counted() {
+    const PACKS: u64 = farshore_core::limits::PAGE_ROWS_MAX as u64 + 1;
+    let catalogue = populated();
+    let apply = |command| {
+        let index = catalogue.applied() + 1;
+        let mut tx = catalogue.begin();
+        let reply = tx.apply(index, &Proposal { time_ms: 99, actor: ACTOR, command }).unwrap();
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        tx.commit().unwrap();
+    };
+    let session = SessionId([0; 16]);
+    let numbers = (4..4 + PACKS).map(PackNo);
+    for no in numbers.clone() {
+        let mut id = PackId([0xff; 32]);
+        id.0[..8].copy_from_slice(&no.0.to_le_bytes());
+        let chunks = vec![ChunkSpan { id: ChunkId(id.0), offset: 0, len: 300 }];
+        let packs = vec![PackCommit { id, chunks, ..pack(0, &[1, 2, 3, 4, 5, 6].map(Some)) }];
+        apply(Command::CommitPacks { session, packs });
+        apply(Command::ShardBad { pack: no, index: 0, node: NodeId(1) });
+    }
+    assert_eq!(catalogue.view().unwrap().count_degraded().unwrap(), PACKS);
+    apply(Command::EndSessions { sessions: vec![session] });
+    numbers.for_each(|no| apply(Command::CondemnPacks { packs: vec![no] }));
+    assert_eq!(catalogue.view().unwrap().count_degraded().unwrap(), 0);
+}
+
 #[test]
 fn lost_garbage_raises_no_alarm_unless_a_snapshot_or_the_newest_export_needs_it() {
     let catalogue = populated();
