@@ -1,12 +1,13 @@
 //! The machine is lost, and the stores and the passphrase bring back its jobs and files.
 
 use crate::harness::home::{Home, JOBS, STORES};
-use crate::harness::runner::{failed, passed};
+use crate::harness::runner::{assert_restores, failed, passed};
 use crate::harness::smtp::Mailbox;
 use crate::harness::terminal::Terminal;
 use crate::harness::{noise, succeed, temp_dir, tree_differences};
 use farshore_client::testing::skip;
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -119,6 +120,35 @@ fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
         !status.contains("cannot be read") && !check.contains("lacks full redundancy"),
         "{status}{check}"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_provider_is_replaced_by_a_second_store_at_another_on_the_day_of_the_recovery() {
+    let home = Home::set_up(&STORES);
+    home.write("source/file", noise("file", 2_000_000));
+    home.back_up();
+    home.stop_cluster(Signal::TERM);
+    for lost in [".local", ".config", "c"] {
+        fs::remove_dir_all(home.path(lost)).unwrap();
+    }
+    let large_stripes = || {
+        let found =
+            succeed(Command::new("find").arg(home.path("b")).args(["-size", "+400k", "-printf", "%f\n"]));
+        BTreeSet::from_iter(found.lines().map(|shard| shard.split('-').next().unwrap().to_owned()))
+    };
+    let before = large_stripes();
+    assert!(home.run_setup(&["--recover", STORES[0], STORES[1]]).contains("A store is missing"));
+    failed(home.run(&["maintain"]), 14, "until a store is added");
+    assert_eq!(large_stripes(), before, "nothing is re-encoded while a replacement may still come");
+
+    let said = home.text(&["setup", "a/y=./d"]);
+    assert!(!said.contains("A store is missing") && !said.contains("could not be repaired"), "{said}");
+    home.ok(&["maintain"]);
+    assert!(!before.is_empty() && large_stripes().is_superset(&before), "nothing is deleted on that day");
+    for stores in [&["--store=./b"][..], &["--store=./a", "--store=./d"]] {
+        assert_restores(home.command().args(stores), &home.path("source"));
+    }
 }
 
 #[test]

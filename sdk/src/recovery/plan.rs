@@ -149,7 +149,8 @@ pub async fn plan(
     })
 }
 
-/// The most regions and providers that the code of a pack, or a policy, needs.
+/// The most regions and providers that a policy needs, or regions that the code of a pack needs. A pack that
+/// lacks only providers is re-encoded.
 fn needed_domains(stored: &StoredCluster) -> Result<(usize, usize), Error> {
     let view = &stored.offline.view;
     let mut needs = BTreeSet::new();
@@ -161,11 +162,7 @@ fn needed_domains(stored: &StoredCluster) -> Result<(usize, usize), Error> {
     while let Some(from) = next {
         let page = view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
         let schemes = page.rows.iter().map(|pack| pack.stripe.scheme);
-        needs.extend(
-            schemes.map(|code| {
-                (code.n().div_ceil(code.spread().into()), code.n().div_ceil(code.per_provider()))
-            }),
-        );
+        needs.extend(schemes.map(|code| (code.n().div_ceil(code.spread().into()), 1)));
         next = page.next;
     }
     Ok(needs.into_iter().fold((1, 1), |most, one| (most.0.max(one.0), most.1.max(one.1))))

@@ -99,7 +99,8 @@ impl Collector {
         let was_copying = pending.compactions.has_any_of(repo);
         let view = ctx.view()?;
         forget_stale(ctx, &view, repo).await?;
-        let purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?;
+        let may_delete = is_requested || !ctx.is_deletion_paused();
+        let purged = may_delete && (purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?);
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
@@ -109,7 +110,11 @@ impl Collector {
         let looking = began.elapsed();
         narrow.extend(self.plan_merging(&view, repo, small, &[&due, &narrow], pending).await?);
         drop(view);
-        if !plan.drop.is_empty() && is_held(ctx).await? {
+        if let Some(condemned) = plan.drop.iter().filter_map(|pack| pack.condemned).max()
+            && (!may_delete || is_held(ctx).await?)
+        {
+            // The status counts these packs as data until an export records their replacements.
+            self.exports.request(ctx, condemned)?;
             plan.drop.clear();
         }
         let until = Instant::now() + work_time(looking).max(Duration::from_millis(COLLECT_CALL_MS));

@@ -3,6 +3,7 @@
 
 use crate::catalogue::View;
 use crate::maintain::gc::collect::{Collector, Pending};
+use crate::maintain::gc::hold::is_collection_paused;
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{Progress, RoundRobin};
 use crate::maintain::gc::retention::RetentionEnforcer;
@@ -220,7 +221,7 @@ impl Worker for GcWorker {
         drop(view);
         self.after = Some(repo.id);
         self.retention.enforce(&ctx, repo.id).await?;
-        if !ctx.is_deletion_paused() {
+        if !is_collection_paused(&ctx)? {
             let allowance = |totals: &Totals| self.last.allowance(totals);
             let done = self
                 .collector
