@@ -98,17 +98,24 @@ impl Collector {
         let ctx = self.ctx.as_ref();
         let was_copying = pending.compactions.has_any_of(repo);
         let view = ctx.view()?;
-        forget_stale(ctx, &view, repo).await?;
+        // While deletion is paused, a round only re-encodes.
         let may_delete = is_requested || !ctx.is_deletion_paused();
-        let purged = may_delete && (purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?);
+        let mut purged = false;
+        if may_delete {
+            forget_stale(ctx, &view, repo).await?;
+            purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?;
+        }
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
         let (mut plan, mut totals, small) = plan(&view, &of, sparse_percent).await?;
-        let due = [plan.sparse, plan.recode_weak].concat();
+        let mut due = [plan.sparse, plan.recode_weak].concat();
+        due.retain(|pack| may_delete || pack.other_code);
         let mut narrow = self.plan_widening(&view, &of, &due, &mut totals).await?;
         let looking = began.elapsed();
-        narrow.extend(self.plan_merging(&view, repo, small, &[&due, &narrow], pending).await?);
+        if may_delete {
+            narrow.extend(self.plan_merging(&view, repo, small, &[&due, &narrow], pending).await?);
+        }
         drop(view);
         if let Some(condemned) = plan.drop.iter().filter_map(|pack| pack.condemned).max()
             && (!may_delete || is_held(ctx).await?)

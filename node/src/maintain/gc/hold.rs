@@ -8,11 +8,10 @@ use crate::worker::WorkFailed;
 use farshore_core::id::PackNo;
 use farshore_core::limits::{PAGE_ROWS_MAX, STATUS_CONFIRM_MS, UNEXPLAINED_KEEP_MS};
 use farshore_core::policy::member_regions;
-use farshore_core::topology::{NodeRecord, Region};
+use farshore_core::topology::NodeRecord;
 use farshore_proto::channel;
 use farshore_proto::wire::{GetHistoryReply, GetHistoryRequest};
 use futures_util::future::join_all;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Whether packs and unexplained shards must stay. Any store may be the one that holds another
@@ -24,29 +23,21 @@ pub(crate) async fn is_held(ctx: &NodeContext) -> Result<bool, WorkFailed> {
     Ok(ask_peers(ctx).await?.iter().any(|reply| !reply.current))
 }
 
-/// Whether the background pass must wait. It waits out the day after a recovery, unless that would leave
-/// packs unprotected whose lost region has been replaced.
+/// Whether the background pass must wait. For a day after a recovery it waits for a lost region, whose
+/// replacement would make re-encoding unnecessary.
 pub(super) fn is_collection_paused(ctx: &NodeContext) -> Result<bool, CatalogueError> {
     if ctx.store.standing() != Standing::Current {
         return Ok(true);
     }
-    Ok(ctx.is_recently_recovered() && !lacks_only_providers(&ctx.view()?)?)
+    Ok(ctx.is_recently_recovered() && lacks_region(&ctx.view()?)?)
 }
 
-/// Whether a degraded pack has enough regions, but too few providers. Only re-encoding protects it then.
-/// While a region is missing too, its replacement may still make that unnecessary.
-fn lacks_only_providers(view: &View) -> Result<bool, CatalogueError> {
-    let regions = member_regions(&view.nodes()?, &view.intent()?.leaving);
-    let providers = BTreeSet::from_iter(regions.iter().map(Region::provider));
-    for no in view.under_target(PackNo(0), PAGE_ROWS_MAX)?.rows {
-        let Some(scheme) = view.pack(no)?.map(|pack| pack.stripe.scheme) else { continue };
-        if scheme.n() <= regions.len() * usize::from(scheme.spread())
-            && scheme.n() > providers.len() * scheme.per_provider()
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Whether one of the oldest packs is coded for more regions than there are.
+fn lacks_region(view: &View) -> Result<bool, CatalogueError> {
+    let regions = member_regions(&view.nodes()?, &view.intent()?.leaving).len();
+    let oldest = view.all_packs(PackNo(0), PAGE_ROWS_MAX)?.rows;
+    let mut schemes = oldest.iter().map(|pack| pack.stripe.scheme);
+    Ok(schemes.any(|scheme| scheme.n() > regions * usize::from(scheme.spread())))
 }
 
 /// Until when packs stay because the last recovery may have missed snapshots that need them.
