@@ -62,6 +62,7 @@ pub use aliases::consensus::root::*;
 pub mod __private {
     pub use crate::catalogue::outline::find_chunk;
     pub use crate::catalogue_rebuild::preloaded::Preloaded;
+    pub use crate::catalogue_rebuild::takeover::LOCAL_WITNESS_REGION;
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
     pub use crate::cohort::resync::is_receiving_snapshot;
     pub use crate::cohort::sharing::start_in_cohort;

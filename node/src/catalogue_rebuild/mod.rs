@@ -5,7 +5,7 @@
 //! The result is the newest fully readable base export plus the incremental exports after it. Their
 //! log entries are replayed, and the state hash is verified after each export.
 
-mod takeover;
+pub(crate) mod takeover;
 
 pub mod adopt;
 

@@ -84,6 +84,9 @@ fn retire(node: &NodeRecord) -> Vec<Command> {
         .collect()
 }
 
+/// The region of the witness of a cluster on one machine.
+pub const LOCAL_WITNESS_REGION: &str = "local/witness";
+
 /// A provisional record. The node's first heartbeat corrects its capacity and zone.
 fn record_of(
     node: &StandingReply,
@@ -102,7 +105,8 @@ fn record_of(
         region: node.region.parse().map_err(|why| format!("{why}"))?,
         zone: None,
         addr: addr.clone(),
-        capacity: own.capacity.max(1),
+        // The first export has this record, and a later recovery would look for the witness's store.
+        capacity: if node.region == LOCAL_WITNESS_REGION { 0 } else { own.capacity.max(1) },
         state: NodeState::Up,
     })
 }

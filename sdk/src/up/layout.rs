@@ -9,6 +9,7 @@ use crate::provision::setup::{self, Layout, NewNode, Storage, node_dir};
 use farshore_core::__private::os;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
+use farshore_node::__private::LOCAL_WITNESS_REGION;
 use farshore_node::cohort::default_settings;
 use farshore_node::config::Config;
 use farshore_node::disk::SHARDS_DIR;
@@ -20,7 +21,6 @@ use toml::Value;
 const CAPACITY_BYTES: u64 = 100 << 40;
 /// What a cluster keeps in its directory beside `up.toml`.
 pub const CLUSTER_FILES: [&str; 3] = ["pki", "nodes", "profile.toml"];
-const WITNESS_REGION: &str = "local/witness";
 
 /// Checks that the state gives valid node configurations.
 pub fn check(dir: &Path, state: &State) -> Result<(), Error> {
@@ -189,7 +189,7 @@ pub fn new_nodes(state: &State) -> Result<Vec<NewNode>, Error> {
         Ok(NewNode {
             name: node.name.clone(),
             region: member
-                .map_or_else(|| WITNESS_REGION.parse(), |member| Ok(member.label.clone()))
+                .map_or_else(|| LOCAL_WITNESS_REGION.parse(), |member| Ok(member.label.clone()))
                 .map_err(Error::failure)?,
             listen: format!("{listen}:{}", node.port),
             advertise: format!("{host}:{}", node.port),
