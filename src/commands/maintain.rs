@@ -4,7 +4,7 @@ use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::garbage::describe_held_compaction;
 use crate::input::profile;
-use crate::install::local::RETRY_FILE;
+use crate::install::local::{RETRY_FILE, sheet};
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
@@ -56,6 +56,9 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
             exit::UNDER_TARGET,
             "maintenance can do no more for now; `farshore status` has the next step",
         ));
+    }
+    if report.settled() {
+        sheet::update(global).await;
     }
     let held = describe_held_compaction(&report);
     for store in report.stores() {

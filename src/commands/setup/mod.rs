@@ -129,6 +129,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let lacks_store = state.as_ref().is_some_and(State::lacks_store);
     if !lacks_store && before.as_ref().is_some_and(State::lacks_store) {
         recover::fill_new_store(&dir, global).await?;
+        sheet::update(&own).await;
     }
     if let Some(state) = state.as_ref()
         && !args.recover
