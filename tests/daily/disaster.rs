@@ -122,16 +122,52 @@ fn data_that_was_pruned_before_a_recovery_raises_no_alarm() {
     );
 }
 
-#[test]
-#[ignore = "slow"]
-fn a_lost_provider_is_replaced_by_a_second_store_at_another_on_the_day_of_the_recovery() {
+fn lose_machine(home: &Home) {
+    home.stop_cluster(Signal::KILL);
+    for lost in [".local", ".config"] {
+        fs::remove_dir_all(home.path(lost)).unwrap();
+    }
+}
+
+fn without_machine_and_store_c() -> Home {
     let home = Home::set_up(&STORES);
     home.write("source/file", noise("file", 2_000_000));
     home.back_up();
-    home.stop_cluster(Signal::TERM);
-    for lost in [".local", ".config", "c"] {
-        fs::remove_dir_all(home.path(lost)).unwrap();
-    }
+    home.wait_until_stopped();
+    lose_machine(&home);
+    fs::remove_dir_all(home.path("c")).unwrap();
+    home
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_backup_between_a_recovery_and_the_new_store_is_spread_over_it_on_the_same_day() {
+    let home = without_machine_and_store_c();
+    home.run_setup(&["--recover", STORES[0], STORES[1]]);
+    home.write("source/later", noise("later", 2_000_000));
+    failed(home.run(&["backup", "source"]), 14, "less redundancy");
+    home.ok(&["setup", "d/x=./d"]);
+    let sheet = fs::read_to_string(home.cluster().join("recovery-sheet.txt")).unwrap();
+    assert!(sheet.contains("any 2 of the 3 stores"), "{sheet}");
+    home.ok(&["maintain"]);
+    assert_eq!(home.json(&["policy"])["recode"], 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_recovery_with_a_new_store_says_what_is_left_and_later_names_only_real_stores() {
+    let home = without_machine_and_store_c();
+    let said = home.text(&["setup", "--recover", STORES[0], STORES[1], "a/y=./d"]);
+    assert!(said.contains("protects nothing until then"), "{said}");
+    lose_machine(&home);
+    let said = home.text(&["restore", "latest", "--target=back", "--store=./b"]);
+    assert!(!said.contains("witness") && !said.contains("given copy of c/x"), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_provider_is_replaced_by_a_second_store_at_another_on_the_day_of_the_recovery() {
+    let home = without_machine_and_store_c();
     let large_stripes = || {
         let found =
             succeed(Command::new("find").arg(home.path("b")).args(["-size", "+400k", "-printf", "%f\n"]));

@@ -25,6 +25,8 @@ use std::path::Path;
 
 const NO_SETTINGS: &str =
     "These stores record no settings. Give again any --set, --advertise, limits and options of stores.";
+const NOT_YET_REBUILT: &str = "A new store is filled after the recovery, and protects nothing until then. \
+                               `farshore maintain` waits for that.";
 
 /// What a recovery would do. Nothing has been written yet.
 #[non_exhaustive]
@@ -125,6 +127,7 @@ pub async fn plan(
     state.needed_domains = Some(needed_domains(&stored)?);
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
     state.preloaded = Some((&stored.offline).into());
+    let has_new_store = found.iter().any(Vec::is_empty);
     let added = state.merge(given, &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
@@ -137,6 +140,9 @@ pub async fn plan(
     layout::check(dir, &state)?;
     if !state.lacks_store() {
         state.needed_domains = None;
+        if has_new_store {
+            (request.inform)(NOT_YET_REBUILT);
+        }
     }
     describe_settings(&state, description.as_ref()).iter().for_each(|line| (request.inform)(line));
     Ok(Plan {

@@ -156,9 +156,8 @@ impl StoredCluster {
         if found.unreadable == 0 {
             return Ok(None);
         }
-        let absent = self.offline.absent_nodes().map_err(Error::failure)?;
-        let absent = BTreeSet::from_iter(absent.iter().map(|node| self.store_of(node)));
-        let incomplete = Vec::from_iter(&found.candidates - &absent);
+        let [given, absent] = self.given_and_absent()?;
+        let incomplete = Vec::from_iter(&(&found.candidates & &given) - &absent);
         if !incomplete.is_empty() {
             advice += &format!("; files are missing from the given copy of {}", incomplete.join(", "));
         }
@@ -173,13 +172,17 @@ impl StoredCluster {
         }
     }
 
-    /// Half of the stores may have taken backups while the given ones were away.
-    fn warn_of_absent_stores(&self) -> Result<(), Error> {
+    /// The stores with a node that was given, and those with one that was not. Retired ones are in neither.
+    fn given_and_absent(&self) -> Result<[BTreeSet<String>; 2], Error> {
         let absent = self.offline.absent_nodes().map_err(Error::failure)?;
         let mut given = self.offline.view.nodes().map_err(Error::failure)?;
         given.retain(|node| node.state != NodeState::Retired && !node.is_witness() && !absent.contains(node));
-        let [given, absent] =
-            [given, absent].map(|nodes| BTreeSet::from_iter(nodes.iter().map(|node| self.store_of(node))));
+        Ok([given, absent].map(|nodes| BTreeSet::from_iter(nodes.iter().map(|node| self.store_of(node)))))
+    }
+
+    /// Half of the stores may have taken backups while the given ones were away.
+    fn warn_of_absent_stores(&self) -> Result<(), Error> {
+        let [given, absent] = self.given_and_absent()?;
         let absent = Vec::from_iter(&absent - &given);
         if !given.is_empty() && absent.len() >= given.len() {
             let age = ago(SystemClock.now_ms().saturating_sub(self.offline.view.time_ms()));

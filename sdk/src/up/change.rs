@@ -96,7 +96,11 @@ impl State {
     fn mark_leaving(&mut self, remove: &[Region], given: &[(Region, Store)]) -> Result<(), Error> {
         for label in remove {
             let mut labelled = self.stores.iter_mut().filter(|member| member.label == *label).peekable();
-            labelled.peek().ok_or_else(|| Error::failure(format!("--remove: there is no store {label}")))?;
+            if labelled.peek().is_none() {
+                let is_new = given.iter().any(|(other, _)| other == label);
+                let advice = if is_new { "; to add it, leave out --remove" } else { "" };
+                return Err(Error::failure(format!("--remove: there is no store {label}{advice}")));
+            }
             // A command that replaces a store can be repeated, and then names its successor too.
             let is_given = |member: &Member| given.iter().any(|(_, store)| store.is_same(&member.store));
             labelled.for_each(|member| member.leaving = !is_given(member));
@@ -250,5 +254,6 @@ mod tests {
         assert!(refusal(&["b/x=/b", "c/x=/b"], &[]).contains("overlaps the store of b/x"));
         assert!(refusal(&[], &["a/x"]).contains("last store"));
         assert!(refusal(&[], &["z/x"]).contains("no store z/x"));
+        assert!(refusal(&["z/x=/z"], &["z/x"]).contains("leave out --remove"));
     }
 }
