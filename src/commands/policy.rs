@@ -123,8 +123,18 @@ async fn show(
                 Bytes(report.recode_bytes)
             ),
         }
+        if report.recode > 0 && is_recently_recovered(client).await {
+            println!(
+                "for a day after a recovery, that waits until every lost store is replaced; `farshore prune` starts it now"
+            );
+        }
     }
     Ok(())
+}
+
+async fn is_recently_recovered(client: &Client) -> bool {
+    let status = client.detailed_status().await;
+    status.is_ok_and(|(_, details)| details.facts.values().any(|facts| facts.is_recently_recovered))
 }
 
 /// The repository's durability policy.
