@@ -161,7 +161,19 @@ fn a_recovery_with_a_new_store_says_what_is_left_and_later_names_only_real_store
     assert!(said.contains("protects nothing until then"), "{said}");
     lose_machine(&home);
     let said = home.text(&["restore", "latest", "--target=back", "--store=./b"]);
-    assert!(!said.contains("witness") && !said.contains("given copy of c/x"), "{said}");
+    assert!(!said.contains("given copy of c/x"), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_recovery_right_after_another_does_not_ask_for_the_witness() {
+    let home = Home::set_up(&["a/x=./a", "b/x=./b", "a/y=./c"]);
+    home.back_up();
+    lose_machine(&home);
+    home.ok(&["setup", "--recover", "./a", "./b", "./c", "--yes"]);
+    lose_machine(&home);
+    let said = home.text(&["setup", "--recover", "./a", "./b", "--dry-run"]);
+    assert!(said.contains("a/y was not given") && !said.contains("witness"), "{said}");
 }
 
 #[test]
@@ -176,6 +188,7 @@ fn a_lost_provider_is_replaced_by_a_second_store_at_another_on_the_day_of_the_re
     let before = large_stripes();
     assert!(home.run_setup(&["--recover", STORES[0], STORES[1]]).contains("A store is missing"));
     failed(home.run(&["maintain"]), 14, "until a store is added");
+    assert!(home.text(&["policy"]).contains("until every lost store is replaced"));
     assert_eq!(large_stripes(), before, "nothing is re-encoded while a replacement may still come");
 
     let said = home.text(&["setup", "a/y=./d"]);
@@ -185,6 +198,8 @@ fn a_lost_provider_is_replaced_by_a_second_store_at_another_on_the_day_of_the_re
     for stores in [&["--store=./b"][..], &["--store=./a", "--store=./d"]] {
         assert_restores(home.command().args(stores), &home.path("source"));
     }
+    let said = home.text(&["restore", "latest", "--target=back", "--store=./a"]);
+    assert!(said.contains("more store is needed") && !said.contains("given copy"), "{said}");
 }
 
 #[test]

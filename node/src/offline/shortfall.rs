@@ -29,22 +29,24 @@ impl Offline {
     /// The storage nodes of the catalogue whose store was not given. A node counts as given if a
     /// shard that it holds of the exports was found, or else one of its first packs.
     pub fn absent_nodes(&self) -> Result<Vec<NodeRecord>, CatalogueError> {
-        let held = |stripe, shards: &[ShardRecord]| -> Vec<NodeId> {
-            let found = shards
-                .iter()
-                .zip(0..)
-                .filter(|(_, index)| self.shards.has(ShardId { stripe, index: *index }));
-            found.filter_map(|(shard, _)| shard.node).collect()
+        let mut nodes = self.view.nodes()?;
+        nodes.retain(|node| node.state != NodeState::Retired && !node.is_witness());
+        // The directory in which each shard was found, and the node that should hold it.
+        let held = |stripe, shards: &[ShardRecord]| -> Vec<(usize, NodeId)> {
+            let found = shards.iter().zip(0..).filter_map(|(shard, index)| {
+                Some((self.shards.source_of(ShardId { stripe, index })?, shard.node?))
+            });
+            found.filter(|(_, id)| nodes.iter().any(|node| node.id == *id)).collect()
         };
         let exports = self.view.exports()?;
         let parts = exports.iter().flat_map(|export| &export.parts);
-        let mut given: BTreeSet<NodeId> = parts.flat_map(|part| held(part.stripe(), &part.shards)).collect();
+        let (known_dirs, mut given): (BTreeSet<usize>, BTreeSet<NodeId>) =
+            parts.flat_map(|part| held(part.stripe(), &part.shards)).unzip();
         let packs = self.view.all_packs(PackNo(0), PAGE_ROWS_MAX)?.rows;
-        given.extend(packs.iter().flat_map(|pack| held(pack.stripe.id, &pack.stripe.shards)));
-        let mut nodes = self.view.nodes()?;
-        nodes.retain(|node| {
-            node.state != NodeState::Retired && !node.is_witness() && !given.contains(&node.id)
-        });
+        let of_packs = packs.iter().flat_map(|pack| held(pack.stripe.id, &pack.stripe.shards));
+        // A directory may still have copies of shards that have moved to another node.
+        given.extend(of_packs.filter(|(dir, _)| !known_dirs.contains(dir)).map(|(_, id)| id));
+        nodes.retain(|node| !given.contains(&node.id));
         Ok(nodes)
     }
 
