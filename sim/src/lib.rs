@@ -17,8 +17,8 @@
 //! themselves from the kernel, so `farshore-sim` exports its own `getrandom`, `getentropy`,
 //! `clock_gettime` and `syscall`, which works only on x86-64 and ARM64 Linux. It disables address
 //! randomisation, and runs each seed in its own process, because libraries keep global state. It is a
-//! separate program, so that no test code stands between a real backup and the kernel's entropy. Library
-//! tests lack all this, and are not repeatable event by event. Mutual TLS stays on in a simulation.
+//! separate program, so that no test code stands between a real backup and the kernel's entropy. The
+//! library's tests get only the seeded randomness. Mutual TLS stays on in a simulation.
 
 pub mod fleet;
 
@@ -87,6 +87,10 @@ pub mod calls;
 pub mod entropy;
 
 mod aliases;
+
+#[cfg(test)]
+#[path = "bin/farshore-sim/random.rs"]
+mod random;
 
 #[doc(hidden)]
 pub use crate::aliases::root::*;

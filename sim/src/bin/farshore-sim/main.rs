@@ -28,6 +28,8 @@ mod timeline;
 
 mod shim;
 
+mod random;
+
 #[cfg(test)]
 mod released_test;
 

@@ -42,7 +42,7 @@ pub fn run(script: Script, run_options: &RunOptions, outputs: &Outputs) -> Resul
         let end_us = (outcome.virtual_seconds * 1e6) as u64;
         timeline::write(&mut file, &kept, &title, end_us).context("write the timeline")?;
     }
-    let mut report = Report::of(profile, outcome, wall, leaks.0);
+    let mut report = Report::of(profile, outcome, wall, leaks);
     if let Some(panic) = panics.lock().expect("lock poisoned").first()
         && report.ok
     {
