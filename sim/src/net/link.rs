@@ -27,7 +27,7 @@ pub(super) struct Links {
 #[derive(Default)]
 struct Interface {
     bytes_per_ms: Option<u64>,
-    /// The number of connections with data in flight, outgoing and incoming.
+    /// The number of busy connections, outgoing and incoming.
     busy: [u64; 2],
 }
 
@@ -50,7 +50,7 @@ struct Overrides {
 #[derive(Default)]
 struct Traffic {
     bytes: u64,
-    /// The number of connections with data in flight. They share the bandwidth evenly.
+    /// The number of busy connections. They share the bandwidth evenly.
     busy: u64,
 }
 
@@ -103,7 +103,7 @@ impl Links {
         let traffic = self.traffic.entry(direction).or_default();
         traffic.bytes += len as u64;
         self.bytes += len as u64;
-        let shared_us = |busy: u64, bytes_per_ms: u64| len as u64 * 1_000 * busy.max(1) / bytes_per_ms.max(1);
+        let shared_us = |busy: u64, bytes_per_ms: u64| len as u64 * 1_000 * busy / bytes_per_ms.max(1);
         let interface_us = |(side, label): (usize, Label)| {
             let interface = self.interfaces.get(&label)?;
             Some(shared_us(interface.busy[side], interface.bytes_per_ms?))
@@ -113,7 +113,7 @@ impl Links {
         let sent = now.max(free_us) + transmit_us;
         (sent.max(stalled_until) + self.latency(rng, direction), sent)
     }
-    /// Records that a connection now has, or no longer has, data in flight.
+    /// Records that a connection now takes, or no longer takes, a share of the bandwidth.
     pub(super) fn set_busy(&mut self, direction: Direction, busy: bool) {
         let count = |count: &mut u64| *count = count.saturating_add_signed(if busy { 1 } else { -1 });
         count(&mut self.traffic.entry(direction).or_default().busy);

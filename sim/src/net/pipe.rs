@@ -1,5 +1,6 @@
 //! Connection ends, and the one-way pipes that they read from and write to.
 
+use super::link::Links;
 use super::{Hub, Label, State};
 use crate::calls::Call;
 use bytes::{Buf, Bytes};
@@ -16,6 +17,9 @@ use tokio::time::Sleep;
 pub(super) const WINDOW_BYTES: usize = 1 << 20;
 /// The maximum number of bytes that one write sends.
 const SEGMENT_BYTES: usize = 64 << 10;
+/// A connection takes a share of its link once it has more in flight than this, one TLS record. A segment's
+/// speed is fixed when it is written, so a short message would otherwise slow a whole window of another.
+const BUSY_ABOVE_BYTES: usize = 16 << 10;
 /// A connection times out once its writes go unacknowledged for this long.
 ///
 /// A real kernel waits twice as long, but soon stops sending without acknowledgements. The
@@ -29,6 +33,8 @@ pub(super) struct Pipe {
     pub(super) to: Label,
     queue: VecDeque<(u64, Bytes)>,
     in_flight: usize,
+    /// Whether its link counts it among the connections that share the bandwidth.
+    is_busy: bool,
     /// The earliest time at which the next data may arrive, which keeps bytes in order.
     pub(super) last_us: u64,
     /// When the link finishes transmitting the data written so far.
@@ -79,6 +85,7 @@ impl Pipe {
             to,
             queue: VecDeque::new(),
             in_flight: 0,
+            is_busy: false,
             last_us: now,
             free_us: now,
             closed: false,
@@ -96,6 +103,12 @@ impl Pipe {
         self.last_us = now;
         wake(&mut self.reader);
         wake(&mut self.writer);
+    }
+    fn set_busy(&mut self, links: &mut Links, is_busy: bool) {
+        if self.is_busy != is_busy {
+            self.is_busy = is_busy;
+            links.set_busy((self.from, self.to), is_busy);
+        }
     }
     fn read(&mut self, now: u64, cut: bool, buffer: &mut ReadBuf<'_>) -> Found {
         if cut {
@@ -156,7 +169,7 @@ impl AsyncRead for End {
             match pipe.read(now, cut, buffer) {
                 Found::Bytes => {
                     if pipe.in_flight == 0 {
-                        state.links.set_busy((pipe.from, pipe.to), false);
+                        pipe.set_busy(&mut state.links, false);
                     }
                     wake(&mut pipe.writer);
                     return Poll::Ready(Ok(()));
@@ -212,10 +225,10 @@ impl AsyncWrite for End {
         let len = bytes.len().min(WINDOW_BYTES - pipe.in_flight).min(SEGMENT_BYTES);
         let way = (pipe.from, pipe.to);
         let State { links, rng, .. } = &mut *state;
-        if pipe.in_flight == 0 && len > 0 && !pipe.orphaned {
-            links.set_busy(way, true);
-        }
+        let stays_busy = !pipe.orphaned && (pipe.is_busy || pipe.in_flight + len > BUSY_ABOVE_BYTES);
+        pipe.set_busy(links, true);
         let (at, sent) = links.send(rng, way, len, now, pipe.free_us);
+        pipe.set_busy(links, stays_busy);
         pipe.free_us = sent;
         pipe.last_us = at.max(pipe.last_us);
         pipe.in_flight += len;
@@ -260,9 +273,7 @@ impl Drop for End {
         let mut pipe = self.reads.lock().expect("lock poisoned");
         pipe.queue.clear();
         pipe.orphaned = true;
-        if pipe.in_flight > 0 {
-            state.links.set_busy((pipe.from, pipe.to), false);
-        }
+        pipe.set_busy(&mut state.links, false);
         // A machine without power sends no reset.
         pipe.unread = !state.powered_off.contains(&pipe.to) && !self.hub.world.calls().is_closed(pipe.to);
         wake(&mut pipe.writer);

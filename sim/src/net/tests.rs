@@ -214,15 +214,20 @@ async fn connections_of_a_link_share_its_bandwidth() {
     let mut from_one = listener.accept().await.unwrap().0;
     let mut from_two = listener.accept().await.unwrap().0;
     let start = Instant::now();
-    one.write_all(&[1; 10_000]).await.unwrap();
+    one.write_all(&[1; 20_000]).await.unwrap();
     two.write_all(&[2; 1_000]).await.unwrap();
     from_two.read_exact(&mut [0; 1_000]).await.unwrap();
     assert_eq!(start.elapsed().as_millis(), 200, "half the speed, and not behind the other's bytes");
-    from_one.read_exact(&mut [0; 10_000]).await.unwrap();
+    from_one.read_exact(&mut [0; 20_000]).await.unwrap();
     one.write_all(&[1; 1_000]).await.unwrap();
     let start = Instant::now();
     from_one.read_exact(&mut [0; 1_000]).await.unwrap();
     assert_eq!(start.elapsed().as_millis(), 100, "alone again");
+    let start = Instant::now();
+    two.write_all(&[2; 10]).await.unwrap();
+    one.write_all(&[1; 20_000]).await.unwrap();
+    from_one.read_exact(&mut [0; 20_000]).await.unwrap();
+    assert_eq!(start.elapsed().as_millis(), 2_000, "a short message does not halve a whole window");
 }
 
 #[tokio::test(start_paused = true)]
