@@ -52,14 +52,25 @@ async fn a_store_that_cannot_delete_can_be_replaced() {
     home.restore_from(&[0, new], &saved).await.unwrap();
 }
 
+/// A restore reads nothing from a store that holds only parity.
+async fn store_with_first_shard(home: &Home) -> usize {
+    for node in 0..6 {
+        if home.data_shards(node).await.iter().any(|(name, _)| name.ends_with("-0.shard")) {
+            return node / NODES_PER_STORE;
+        }
+    }
+    panic!("no store has the first shard");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_server_error_is_noticed_although_its_retries_outlast_the_command() {
     for refusal in [Refusal::Reads, Refusal::Deletes] {
         let home = Home::with_buckets(3, &office_line()).await;
         home.write("large", 1_000_000);
         let saved = home.back_up().await;
-        home.set_refusal(2, Some(refusal));
-        for node in nodes_of(2) {
+        let store = store_with_first_shard(&home).await;
+        home.set_refusal(store, Some(refusal));
+        for node in nodes_of(store) {
             home.bucket(node).unwrap().is_retried.store(true, std::sync::atomic::Ordering::Relaxed);
         }
         home.restore(&saved).await;
