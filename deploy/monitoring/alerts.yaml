@@ -177,7 +177,7 @@ groups:
           severity: critical
         annotations:
           summary: "HISTORY_FORKED in the Farshore cluster"
-          description: "A store holds snapshots that the catalogue lacks, for example because the cluster was recovered without that store. Their data is kept until you choose. List those snapshots with `farshore cluster history`, and follow docs/one-machine/trouble.md. Run: farshore cluster history"
+          description: "A store holds snapshots or other changes that the catalogue lacks, for example because the cluster was recovered without that store. Their data is kept until you choose. List them with `farshore cluster history`, and follow docs/one-machine/trouble.md. Run: farshore cluster history"
       - alert: FarshoreShardsMissing
         expr: "max by (job) (farshore_health{code=\"SHARDS_MISSING\"}) > 0"
         for: 15m

@@ -55,7 +55,7 @@ pub enum Code {
     QuorumAtRisk,
     /// A backup failed.
     JobFailed,
-    /// The stores hold unknown snapshots.
+    /// The stores hold another history of the catalogue.
     HistoryForked,
     /// Data is missing from a store.
     ShardsMissing,

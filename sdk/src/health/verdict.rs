@@ -28,7 +28,7 @@ pub enum Verdict {
     Unreadable,
     /// The cluster has no quorum, or a certificate has expired.
     Unavailable,
-    /// The stores hold snapshots that the cluster does not know.
+    /// The stores hold snapshots or other changes that the cluster does not know.
     Forked,
 }
 
@@ -71,7 +71,7 @@ impl Report {
                 .into(),
             )
         } else if self.has(Code::HistoryForked) {
-            (Verdict::Forked, "The stores hold snapshots that this cluster does not know.".into())
+            (Verdict::Forked, "The stores hold another history, with changes that this cluster lacks.".into())
         } else if self.has(Code::CertificateExpired) {
             (Verdict::Unavailable, "A certificate has expired, so backups and restores may fail.".into())
         } else if self.has(Code::ShardsMissing) {

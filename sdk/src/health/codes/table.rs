@@ -330,16 +330,16 @@ pub(super) const TABLE: [Entry; 48] = [
     },
     Entry {
         code: Code::HistoryForked,
-        headline: "the stores hold unknown snapshots",
+        headline: "the stores hold another history",
         about: About {
             name: "HISTORY_FORKED",
             severity: Severity::Error,
-            meaning: "A store holds snapshots that the catalogue lacks, for example because the \
-                cluster was recovered without that store. Their data is kept until you choose.",
+            meaning: "A store holds snapshots or other changes that the catalogue lacks, for example \
+                because the cluster was recovered without that store. Their data is kept until you choose.",
             metrics: &["nodes[].fork"],
             command: "farshore cluster history",
         },
-        advice: "List those snapshots with `farshore cluster history`, and follow \
+        advice: "List them with `farshore cluster history`, and follow \
             docs/one-machine/trouble.md. Delete nothing from the stores.",
     },
     Entry {
