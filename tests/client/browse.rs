@@ -229,8 +229,10 @@ fn mounts(repo: &Repo, source: &Path, work: &Path, id: &str) {
     let year = &times[0][..4];
     assert_eq!(names(&at.join("snapshots")), [year, "latest"], "one of them has the tag");
     assert_eq!(fs::read(at.join("snapshots").join(year).join(below).join("set")).unwrap(), b"mode");
+    let in_use = fs::File::open(at.join("snapshots").join(year).join(below).join("a/big")).unwrap();
     interrupt(&mounted.process);
     mounted.ends_well();
+    assert!(names(&at).is_empty() && in_use.read_at(&mut tail, 0).is_err(), "a mount in use ends too");
     repo.fails(&["mount", work.join("no such").to_str().unwrap()], 1, "cannot mount");
     repo.fails(&["mount", at.to_str().unwrap(), "--time-template", "a/b"], 1, "slash");
 }
