@@ -92,6 +92,17 @@ fn a_recovery_uses_a_store_that_refuses_writes_and_locks_the_old_machine_out_lat
 
 #[test]
 #[ignore = "slow"]
+fn a_recovery_with_a_wrong_secret_asks_about_the_keys() {
+    let (home, server) = refusing(&[]);
+    [".local", ".config"].iter().for_each(|lost| fs::remove_dir_all(home.path(lost)).unwrap());
+    server.contents().fails_with = Some(axum::http::StatusCode::FORBIDDEN);
+    let labelled = bucket(&home, &server);
+    let output = home.run(&["setup", "--recover", "./a", labelled.strip_prefix("c/x=").unwrap()]);
+    failed(output, 13, "are its address and its keys right");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_store_can_be_replaced_on_the_day_of_a_recovery() {
     let (home, server) = refusing(&[]);
     [".local", ".config"].iter().for_each(|lost| fs::remove_dir_all(home.path(lost)).unwrap());

@@ -76,8 +76,13 @@ async fn check_has_shards(store: &Store) -> Result<(), Exit> {
         Ok(_) => format!("{} does not exist or is not the top folder of a store", store.address()),
         Err(error) => error.message,
     };
+    let question = if store.is_directory() {
+        "is it mounted and reachable?"
+    } else {
+        "are its address and its keys right, and is it reachable?"
+    };
     let advice = "Nothing was changed. If it is lost, leave it out; if it is new, give it a label";
-    Err(Exit::code(exit::UNAVAILABLE, format!("{cause}: is it mounted and reachable? {advice}")))
+    Err(Exit::code(exit::UNAVAILABLE, format!("{}: {question} {advice}", cause.trim_end_matches([':', '.']))))
 }
 
 /// A store that was just added holds only the newest export, whose places no catalogue records.
