@@ -73,6 +73,7 @@ pub mod __private {
     pub use crate::catalogue::job_snapshots::{
         confirm, is_of_job, is_unconfirmed, settle, unconfirmed_since,
     };
+    pub use crate::policy::compile::regions_needed;
     pub use crate::retention::lineage::{Lineage, Succession, has_collapsed, has_failed, owners};
     pub use crate::retention::result::UNCONFIRMED_TAG;
     pub use crate::retention_planner::{Hold, Member, Plan, Planner};

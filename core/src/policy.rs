@@ -1,7 +1,7 @@
 //! Durability policies: the failures that data must survive. `policy/compile.rs` turns a policy
 //! into a scheme, and `placement.rs` assigns shards to nodes.
 
-mod compile;
+pub(crate) mod compile;
 mod defaults;
 mod domains;
 

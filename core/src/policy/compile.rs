@@ -74,6 +74,11 @@ pub fn can_place(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
     storage_nodes(nodes).slots(scheme.per_provider(), scheme.spread().into()) >= scheme.n()
 }
 
+/// The fewest regions that can hold the scheme, however many nodes they have.
+pub fn regions_needed(scheme: Scheme) -> usize {
+    scheme.n().div_ceil(scheme.spread().into())
+}
+
 /// Describes in one sentence what the scheme costs and what it survives on these nodes.
 pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String {
     let nodes = storage_nodes(nodes);

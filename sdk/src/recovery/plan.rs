@@ -14,6 +14,7 @@ use crate::up::pending_setup::PendingSetup;
 use crate::up::state::{self, Member, State};
 use crate::up::{layout, probe};
 use farshore_client::Client;
+use farshore_core::__private::regions_needed;
 use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -167,8 +168,7 @@ fn needed_domains(stored: &StoredCluster) -> Result<(usize, usize), Error> {
     let mut next = Some(PackNo(0));
     while let Some(from) = next {
         let page = view.all_packs(from, PAGE_ROWS_MAX).map_err(Error::failure)?;
-        let schemes = page.rows.iter().map(|pack| pack.stripe.scheme);
-        needs.extend(schemes.map(|code| (code.n().div_ceil(code.spread().into()), 1)));
+        needs.extend(page.rows.iter().map(|pack| (regions_needed(pack.stripe.scheme), 1)));
         next = page.next;
     }
     Ok(needs.into_iter().fold((1, 1), |most, one| (most.0.max(one.0), most.1.max(one.1))))

@@ -98,7 +98,7 @@ impl Collector {
         let ctx = self.ctx.as_ref();
         let was_copying = pending.compactions.has_any_of(repo);
         let view = ctx.view()?;
-        // While deletion is paused, a round only re-encodes.
+        // While deletion is paused, a round re-encodes and condemns packs, but drops none.
         let may_delete = is_requested || !ctx.is_deletion_paused();
         let mut purged = false;
         if may_delete {

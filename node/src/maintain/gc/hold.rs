@@ -5,6 +5,7 @@ use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::store::standing::Standing;
 use crate::worker::WorkFailed;
+use farshore_core::__private::regions_needed;
 use farshore_core::id::PackNo;
 use farshore_core::limits::{PAGE_ROWS_MAX, STATUS_CONFIRM_MS, UNEXPLAINED_KEEP_MS};
 use farshore_core::policy::member_regions;
@@ -36,8 +37,7 @@ pub(super) fn is_collection_paused(ctx: &NodeContext) -> Result<bool, CatalogueE
 fn lacks_region(view: &View) -> Result<bool, CatalogueError> {
     let regions = member_regions(&view.nodes()?, &view.intent()?.leaving).len();
     let oldest = view.all_packs(PackNo(0), PAGE_ROWS_MAX)?.rows;
-    let mut schemes = oldest.iter().map(|pack| pack.stripe.scheme);
-    Ok(schemes.any(|scheme| scheme.n() > regions * usize::from(scheme.spread())))
+    Ok(oldest.iter().any(|pack| regions_needed(pack.stripe.scheme) > regions))
 }
 
 /// Until when packs stay because the last recovery may have missed snapshots that need them.

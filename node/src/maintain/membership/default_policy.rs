@@ -4,6 +4,7 @@
 use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
+use farshore_core::__private::regions_needed;
 use farshore_core::catalogue::Operation;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, PackNo, RepoId};
@@ -123,9 +124,9 @@ fn with_too_wide_pack(view: &View, regions: &BTreeSet<Region>) -> Result<BTreeSe
     for no in view.under_target(PackNo(0), PAGE_ROWS_MAX)?.rows {
         let Some(pack) = view.pack(no)? else { continue };
         let scheme = pack.stripe.scheme;
-        let slots =
-            (regions.len() * usize::from(scheme.spread())).min(providers.len() * scheme.per_provider());
-        if scheme.n() > slots && view.recoding(pack.repo)?.is_none_or(|adapted| pack.no >= adapted.before) {
+        let is_too_wide =
+            regions_needed(scheme) > regions.len() || scheme.n() > providers.len() * scheme.per_provider();
+        if is_too_wide && view.recoding(pack.repo)?.is_none_or(|adapted| pack.no >= adapted.before) {
             found.insert(pack.repo);
         }
     }
