@@ -166,6 +166,20 @@ fn a_recovery_with_a_new_store_says_what_is_left_and_later_names_only_real_store
 
 #[test]
 #[ignore = "slow"]
+fn an_old_disk_does_not_stand_in_for_the_store_that_replaced_it() {
+    let home = Home::set_up(&STORES);
+    home.write("source/file", noise("file", 2_000_000));
+    home.back_up();
+    home.run_setup(&["d/x=./d"]);
+    succeed(Command::new("cp").arg("-a").args([home.path("c"), home.path("old")]));
+    home.ok(&["setup", "--remove", "c/x"]);
+    lose_machine(&home);
+    let said = home.text(&["setup", "--recover", "./a", "./b", "./old", "--dry-run"]);
+    assert!(said.contains("d/x was not given"), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_recovery_right_after_another_does_not_ask_for_the_witness() {
     let home = Home::set_up(&["a/x=./a", "b/x=./b", "a/y=./c"]);
     home.back_up();

@@ -274,9 +274,14 @@ fn name_absent_stores(
     found: &[Vec<NodeDir>],
     unusable: &[(Region, Store)],
 ) -> Result<(), Error> {
-    let absent = stored.offline.absent_nodes().map_err(Error::failure)?;
     let known = stored.offline.view.nodes().map_err(Error::failure)?;
-    for label in absent.into_iter().map(|node| node.region).collect::<BTreeSet<_>>() {
+    let is_new = |label: &Region| known.iter().all(|node| node.region != *label);
+    let is_relabelled = given.iter().zip(found).any(|((label, _), nodes)| !nodes.is_empty() && is_new(label));
+    // Shards tell less than labels: an old disk has those of the store that replaced it.
+    let mut candidates =
+        if is_relabelled { stored.offline.absent_nodes().map_err(Error::failure)? } else { known.clone() };
+    candidates.retain(|node| node.state != NodeState::Retired && !node.is_witness());
+    for label in candidates.into_iter().map(|node| node.region).collect::<BTreeSet<_>>() {
         if let Some((_, store)) = unusable.iter().find(|(other, _)| *other == label) {
             return Err(Error::unavailable(format!(
                 "store {label} cannot be read or holds no backups: is {store} mounted and reachable? Nothing \
@@ -285,12 +290,13 @@ fn name_absent_stores(
         }
         let labelled = || given.iter().zip(found).filter(|((other, _), _)| *other == label);
         let expected = known.iter().filter(|node| node.region == label && node.state != NodeState::Retired);
+        if labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= expected.count() {
+            continue;
+        }
         let what = match labelled().find(|(_, nodes)| nodes.is_empty()) {
             Some(((_, store), _)) => {
                 format!("{store} holds no backups, so the cluster's store {label} was not given")
             }
-            // Its nodes are there, and have merely not stored anything yet.
-            None if labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= expected.count() => continue,
             None => format!("the cluster's store {label} was not given"),
         };
         warn(&format!("{what}. It may hold newer backups: if it still exists, recover again with it"));
