@@ -178,6 +178,42 @@ fn an_old_disk_does_not_stand_in_for_the_store_that_replaced_it() {
     assert!(said.contains("d/x was not given"), "{said}");
 }
 
+/// Recovers, and returns whether a store is named for lacking files, and whether deletions are held back.
+fn recover_from(home: &Home, stores: &[&str]) -> (bool, bool) {
+    lose_machine(home);
+    let said = home.text(&[&["setup", "--recover", "--yes"], stores].concat());
+    let history = home.text(&["cluster", "history"]);
+    (said.contains("given as c/x lacks files"), history.contains("no pack is deleted"))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_replaced_disk_with_its_successors_label_holds_back_deletions() {
+    for (third, is_doubted) in [("./old", true), ("./c", false)] {
+        let home = Home::set_up(&STORES);
+        home.write("source/file", noise("file", 2_000_000));
+        home.back_up();
+        home.wait_until_stopped();
+        fs::rename(home.path("c"), home.path("old")).unwrap();
+        fs::create_dir(home.path("c")).unwrap();
+        home.run_setup(&["--remove", "c/x", STORES[2]]);
+        assert_eq!(recover_from(&home, &["./a", "./b", third]), (is_doubted, is_doubted), "{third}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_old_copy_of_a_store_holds_back_deletions() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    home.wait_until_stopped();
+    succeed(Command::new("cp").arg("-a").args([home.path("c"), home.path("old")]));
+    home.write("source/file", noise("file", 2_000_000));
+    home.back_up();
+    home.wait_until_stopped();
+    assert_eq!(recover_from(&home, &["./a", "./b", "./old"]), (true, true));
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_recovery_right_after_another_does_not_ask_for_the_witness() {

@@ -7,6 +7,8 @@
 
 pub(crate) mod takeover;
 
+pub(crate) mod missing;
+
 pub mod adopt;
 
 pub(crate) mod newest;
@@ -310,6 +312,7 @@ pub(crate) async fn rebuild_history(
 
     let is_takeover = takeover::is_takeover(&store.catalogue.view()?, &answering)?;
     let missed = takeover::missed_nodes(&store.catalogue.view()?, left(), is_takeover)?;
+    let former = takeover::FormerMembers::of(&store.catalogue.view()?)?;
     if is_takeover {
         takeover::replace_members(context, &store.catalogue, left(), nodes)
             .map_err(|why| RecoverError::Io(io::Error::other(why)))?;
@@ -356,7 +359,10 @@ pub(crate) async fn rebuild_history(
     let new_era = NewEra::after(eras.max().unwrap_or(0), clock_ms, &store.catalogue, context.own.id, members);
     result.era = new_era.era;
     // The newest export is in no catalogue yet. The era's claim lets garbage collection go on.
-    let is_complete = missed.is_empty() && doubts.is_empty() && result.unknown_packs == 0;
+    let is_complete = missed.is_empty()
+        && doubts.is_empty()
+        && result.unknown_packs == 0
+        && (!is_takeover || former.are_all_found(&store.catalogue.view()?, &stripes)?);
     let loaded = chain.members().flat_map(|at| &exports[at].parts).copied().map(Claim::Stripe);
     let claims = Claim::command(loaded.chain(is_complete.then_some(Claim::Era(new_era.era))));
     adopt::append(&store.catalogue, context.own.id, [claims]).map_err(io::Error::other)?;

@@ -3,11 +3,12 @@
 //! A node's id follows from its key, so the catalogue knows none of the new nodes. They are added
 //! and the old ones are retired. Adoption then records each shard on the node that lists it.
 
-use super::RecoveryContext;
 use super::adopt::append;
+use super::missing::{has_ambiguous_successor, nodes_with_missing_shards};
+use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use farshore_core::catalogue::{Command, Role};
-use farshore_core::id::{NodeId, PackNo};
+use farshore_core::id::{NodeId, PackNo, ShardId};
 use farshore_core::level::LEVEL_ACCESS;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeRecord, NodeState};
@@ -45,6 +46,30 @@ pub(super) fn missed_nodes<'a>(
         .iter()
         .map(|node| format!("{}: the store of {} in {} was not given", node.id, node.name, node.region))
         .collect())
+}
+
+/// The members of the catalogue before a takeover.
+pub(super) struct FormerMembers {
+    ids: BTreeSet<NodeId>,
+    has_ambiguous_successor: bool,
+}
+
+impl FormerMembers {
+    pub fn of(view: &View) -> Result<Self, CatalogueError> {
+        let nodes = view.nodes()?;
+        let members = nodes.iter().filter(|node| node.state != NodeState::Retired);
+        let ids = members.map(|node| node.id).collect();
+        Ok(FormerMembers { ids, has_ambiguous_successor: has_ambiguous_successor(&nodes, &view.exports()?) })
+    }
+
+    /// Whether their own stores were taken over, and not old copies. Adoption must have recorded the
+    /// shards of packs on the new nodes.
+    pub fn are_all_found(&self, adopted: &View, exports: &FoundStripes) -> Result<bool, CatalogueError> {
+        let is_listed =
+            |id: ShardId| exports.get(&id.stripe).is_some_and(|found| found.shards.contains_key(&id.index));
+        Ok(!self.has_ambiguous_successor
+            && nodes_with_missing_shards(adopted, &is_listed)?.is_disjoint(&self.ids))
+    }
 }
 
 /// Retires every node, adds `successors` at their `addresses`, and makes the operator an

@@ -19,6 +19,7 @@ use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
+use farshore_node::__private::nodes_with_missing_shards;
 use farshore_node::offline::{self, NodeDir, Offline};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -267,21 +268,20 @@ pub async fn is_taken_over(state: &State) -> bool {
 }
 
 /// Names the stores of the catalogue that are not among the `given` ones, in which `found` are the
-/// node directories. Refuses to drop a store that is `unusable`, perhaps only for now.
+/// node directories, or only as old copies. Refuses to drop a store that is `unusable`, perhaps only for now.
 fn name_absent_stores(
     stored: &StoredCluster,
     given: &[(Region, Store)],
     found: &[Vec<NodeDir>],
     unusable: &[(Region, Store)],
 ) -> Result<(), Error> {
-    let known = stored.offline.view.nodes().map_err(Error::failure)?;
-    let is_new = |label: &Region| known.iter().all(|node| node.region != *label);
-    let is_relabelled = given.iter().zip(found).any(|((label, _), nodes)| !nodes.is_empty() && is_new(label));
-    // Shards tell less than labels: an old disk has those of the store that replaced it.
-    let mut candidates =
-        if is_relabelled { stored.offline.absent_nodes().map_err(Error::failure)? } else { known.clone() };
-    candidates.retain(|node| node.state != NodeState::Retired && !node.is_witness());
-    for label in candidates.into_iter().map(|node| node.region).collect::<BTreeSet<_>>() {
+    let Offline { view, shards, .. } = &stored.offline;
+    let absent = stored.offline.absent_nodes().map_err(Error::failure)?;
+    let lacking = nodes_with_missing_shards(view, &|shard| shards.has(shard)).map_err(Error::failure)?;
+    let mut known = view.nodes().map_err(Error::failure)?;
+    known.retain(|node| node.state != NodeState::Retired);
+    let doubtful = known.iter().filter(|node| absent.contains(node) || lacking.contains(&node.id));
+    for label in doubtful.map(|node| node.region.clone()).collect::<BTreeSet<_>>() {
         if let Some((_, store)) = unusable.iter().find(|(other, _)| *other == label) {
             return Err(Error::unavailable(format!(
                 "store {label} cannot be read or holds no backups: is {store} mounted and reachable? Nothing \
@@ -289,17 +289,21 @@ fn name_absent_stores(
             )));
         }
         let labelled = || given.iter().zip(found).filter(|((other, _), _)| *other == label);
-        let expected = known.iter().filter(|node| node.region == label && node.state != NodeState::Retired);
-        if labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= expected.count() {
-            continue;
-        }
-        let what = match labelled().find(|(_, nodes)| nodes.is_empty()) {
-            Some(((_, store), _)) => {
-                format!("{store} holds no backups, so the cluster's store {label} was not given")
+        let members = || known.iter().filter(|node| node.region == label);
+        let has_all_nodes = labelled().map(|(_, nodes)| nodes.len()).sum::<usize>() >= members().count();
+        let what = match labelled().min_by_key(|(_, nodes)| nodes.len()) {
+            Some(((_, store), nodes)) if nodes.is_empty() && !has_all_nodes => {
+                format!("{store} holds no backups, so the cluster's store {label} was not given. It")
             }
-            None => format!("the cluster's store {label} was not given"),
+            _ if !has_all_nodes => format!("the cluster's store {label} was not given. It"),
+            _ if members().any(|node| lacking.contains(&node.id)) => format!(
+                "the store that was given as {label} lacks files. If it is an old copy or a replaced disk, the \
+                 real store"
+            ),
+            // Its nodes are there, and have merely not stored anything yet.
+            _ => continue,
         };
-        warn(&format!("{what}. It may hold newer backups: if it still exists, recover again with it"));
+        warn(&format!("{what} may hold newer backups: if it still exists, recover again with it"));
     }
     Ok(())
 }
@@ -320,7 +324,7 @@ fn name_copies(
         if stores.len() > 1 && nodes > known.iter().filter(|node| node.region == *label).count() {
             warn(&format!(
                 "{} seem to be copies of the store {label}. The recovered cluster writes to each, and then needs \
-                 them all; give only the newest, unless it lacks files",
+                 them all; give only the newest and unplug the others, unless it lacks files",
                 stores.join(" and ")
             ));
         }

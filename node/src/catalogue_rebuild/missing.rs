@@ -1,0 +1,95 @@
+//! Finds the nodes whose recorded shards are not all in the given stores.
+//!
+//! A label does not prove that a store was given. An old copy has the same label, and a replaced disk may.
+//! Either lacks what was written to the real store later, and that store may hold newer backups.
+
+use crate::catalogue::{CatalogueError, View};
+use crate::plan::export::newest_chain;
+use farshore_core::catalogue::{ExportRecord, ShardRecord};
+use farshore_core::id::{NodeId, PackNo, ShardId, StripeId};
+use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::BTreeSet;
+
+/// The nodes on which the catalogue records a shard that was not found. Garbage and the older chain of
+/// exports do not count, because they may have been deleted since.
+pub fn nodes_with_missing_shards(
+    view: &View,
+    is_found: &dyn Fn(ShardId) -> bool,
+) -> Result<BTreeSet<NodeId>, CatalogueError> {
+    let missing = |(node, shard): (NodeId, ShardId)| if is_found(shard) { None } else { Some(node) };
+    let mut nodes = BTreeSet::from_iter(shards_of_newest_chain(&view.exports()?).filter_map(missing));
+    let mut from = Some(PackNo(0));
+    while let Some(next) = from {
+        let page = view.all_packs(next, PAGE_ROWS_MAX)?;
+        for pack in &page.rows {
+            if !view.is_condemned_pack(pack.repo, pack.no)? {
+                nodes.extend(placed(pack.stripe.id, &pack.stripe.shards).filter_map(missing));
+            }
+        }
+        from = page.next;
+    }
+    Ok(nodes)
+}
+
+/// Whether a node has replaced another in its region, and has no recent export. Its shards may then all be
+/// rebuilt ones, which its predecessor has too.
+pub(super) fn has_ambiguous_successor(nodes: &[NodeRecord], exports: &[ExportRecord]) -> bool {
+    let exported = BTreeSet::from_iter(shards_of_newest_chain(exports).map(|(node, _)| node));
+    let (retired, members): (Vec<_>, Vec<_>) =
+        nodes.iter().partition(|node| node.state == NodeState::Retired);
+    let mut unseen = members.iter().filter(|node| !node.is_witness() && !exported.contains(&node.id));
+    unseen.any(|node| retired.iter().any(|old| old.region == node.region))
+}
+
+fn shards_of_newest_chain(exports: &[ExportRecord]) -> impl Iterator<Item = (NodeId, ShardId)> {
+    let parts = newest_chain(exports).iter().flat_map(|export| &export.parts);
+    parts.flat_map(|part| placed(part.stripe(), &part.shards))
+}
+
+fn placed(stripe: StripeId, shards: &[ShardRecord]) -> impl Iterator<Item = (NodeId, ShardId)> {
+    shards.iter().zip(0..).filter_map(move |(shard, index)| Some((shard.node?, ShardId { stripe, index })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_core::catalogue::ExportPart;
+    use farshore_core::erasure::Scheme;
+    use farshore_core::id::{ExportId, PackId, ShardHash};
+
+    fn node(id: u64, region: &str, state: NodeState) -> NodeRecord {
+        let name = "n".parse().unwrap();
+        let region = region.parse().unwrap();
+        NodeRecord { id: NodeId(id), name, region, zone: None, addr: String::new(), capacity: 1, state }
+    }
+
+    fn base(holders: [u64; 2]) -> ExportRecord {
+        let shards =
+            holders.map(|id| ShardRecord { node: Some(NodeId(id)), hash: ShardHash([0; 32]) }).into();
+        let scheme = Scheme::new(1, 1, 1).unwrap();
+        let parts = vec![ExportPart { pack: PackId([0; 32]), len: 1, scheme, shards }];
+        ExportRecord {
+            id: ExportId([0; 16]),
+            base: true,
+            from: 0,
+            to: 1,
+            time_ms: 0,
+            made_ms: 0,
+            bytes: 1,
+            parts,
+        }
+    }
+
+    #[test]
+    fn a_successor_that_has_been_away_cannot_be_told_from_its_predecessor() {
+        let nodes = [
+            node(1, "a/x", NodeState::Up),
+            node(2, "b/x", NodeState::Up),
+            node(3, "c/x", NodeState::Retired),
+            node(4, "c/x", NodeState::Down),
+        ];
+        assert!(has_ambiguous_successor(&nodes, &[base([1, 4]), base([1, 2])]));
+        assert!(!has_ambiguous_successor(&nodes, &[base([1, 2]), base([1, 4])]), "node 2 has replaced none");
+    }
+}
