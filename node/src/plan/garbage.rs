@@ -3,6 +3,7 @@
 use crate::catalogue::{PackUse, RepoUse};
 use farshore_core::id::PackNo;
 use farshore_core::mutant::{Mutant, mutant};
+use std::collections::BTreeSet;
 
 /// A repository's garbage statistics. Sizes are before erasure coding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -49,6 +50,16 @@ pub struct GarbagePlan {
     pub sparse: Vec<PackUse>,
     /// Degraded packs that need re-encoding.
     pub recode_weak: Vec<PackUse>,
+}
+
+impl GarbagePlan {
+    /// Spares the `packs` of this plan that need no re-encoding. A condemned pack is not deduplicated against,
+    /// so the next backup would upload again what a recovery has adopted.
+    pub(crate) fn retain_recoding(&mut self, packs: &[PackUse]) {
+        let recoded = BTreeSet::from_iter(packs.iter().filter(|pack| pack.other_code).map(|pack| pack.no));
+        self.condemn.retain(|no| recoded.contains(no));
+        self.sparse.retain(|pack| pack.other_code);
+    }
 }
 
 /// Classifies one repository's packs and adds them to `totals`. Packs with fewer than
@@ -147,6 +158,15 @@ mod tests {
             recoding: None,
             nodes: Vec::new(),
         }
+    }
+
+    #[test]
+    fn a_round_that_only_recodes_spares_dead_and_sparse_packs() {
+        let recoded = |no, live| PackUse { other_code: true, ..pack(no, live, None) };
+        let packs = [pack(1, 0, None), pack(2, 1, None), recoded(3, 0), recoded(4, 10)];
+        let mut plan = plan_garbage(&repo(None, None), &packs, 60, &mut Totals::default());
+        plan.retain_recoding(&packs);
+        assert_eq!((plan.condemn, plan.sparse), (vec![PackNo(3)], vec![packs[3]]));
     }
 
     #[test]

@@ -39,7 +39,7 @@ const PACKS_PER_PAGE: usize = 256;
 /// Reports the garbage in a repository without changing anything.
 pub async fn dry_run(view: &View, repo: RepoId, sparse_percent: u64) -> Result<GcReport, WorkFailed> {
     let of = view.repo_use(repo)?;
-    let (_, totals, _) = plan(view, &of, sparse_percent).await?;
+    let (_, totals, _) = plan(view, &of, sparse_percent, true).await?;
     let trash = trash_of(view, repo)?.len() as u64;
     Ok(GcReport { totals, sessions: of.sessions, trash, ..GcReport::default() })
 }
@@ -98,7 +98,7 @@ impl Collector {
         let ctx = self.ctx.as_ref();
         let was_copying = pending.compactions.has_any_of(repo);
         let view = ctx.view()?;
-        // While deletion is paused, a round re-encodes and condemns packs, but drops none.
+        // While deletion is paused, a round only re-encodes packs, and condemns those that this replaces.
         let may_delete = is_requested || !ctx.is_deletion_paused();
         let mut purged = false;
         if may_delete {
@@ -108,9 +108,8 @@ impl Collector {
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
-        let (mut plan, mut totals, small) = plan(&view, &of, sparse_percent).await?;
-        let mut due = [plan.sparse, plan.recode_weak].concat();
-        due.retain(|pack| may_delete || pack.other_code);
+        let (mut plan, mut totals, small) = plan(&view, &of, sparse_percent, may_delete).await?;
+        let due = [plan.sparse, plan.recode_weak].concat();
         let mut narrow = self.plan_widening(&view, &of, &due, &mut totals).await?;
         let looking = began.elapsed();
         if may_delete {
@@ -266,6 +265,7 @@ async fn plan(
     view: &View,
     of: &RepoUse,
     sparse_percent: u64,
+    may_delete: bool,
 ) -> Result<(GarbagePlan, Totals, Vec<PackUse>), WorkFailed> {
     let is_settled = |pack: &PackUse| {
         pack.live > 0
@@ -279,7 +279,10 @@ async fn plan(
     let mut from = PackNo(0);
     loop {
         let page = view.pack_uses(of, from, PACKS_PER_PAGE)?;
-        let part = plan_garbage(of, &page.rows, sparse_percent, &mut totals);
+        let mut part = plan_garbage(of, &page.rows, sparse_percent, &mut totals);
+        if !may_delete {
+            part.retain_recoding(&page.rows);
+        }
         whole.condemn.extend(part.condemn);
         whole.revive.extend(part.revive);
         whole.drop.extend(part.drop);
