@@ -150,11 +150,13 @@ impl Spec for Catalogue {
     }
 
     /// Most writes only add state. The exceptions open or close sessions, replace snapshots or
-    /// change the repository.
+    /// change the repository. A replayed checkpoint is recorded again once it has been replaced.
     fn settles(&self, op: &Op) -> bool {
-        let replaces = matches!(op.call, Call::CommitSnapshot { replaces: Some(_), .. });
-        !replaces
-            && !matches!(op.call, Call::OpenSession { .. } | Call::CloseSession { .. } | Call::Change { .. })
+        match &op.call {
+            Call::CommitSnapshot { snapshot, replaces, .. } => replaces.is_none() && !snapshot.label.partial,
+            Call::OpenSession { .. } | Call::CloseSession { .. } | Call::Change { .. } => false,
+            _ => true,
+        }
     }
 
     fn matters(&self, open: &Op, next: &Op) -> bool {

@@ -1,7 +1,7 @@
 //! Histories of a correct catalogue pass the check, and a single wrong response fails it.
 
 use super::call::*;
-use super::catalogue::Catalogue;
+use super::catalogue::{Catalogue, UNDATED};
 use super::partition::parts;
 use super::search::{Timed, Verdict, search};
 use super::{LinearReport, check};
@@ -543,6 +543,30 @@ fn commits_are_numbered_once_and_in_order() {
     );
     assert!(refused(&workload, snap(&[2, 3]), Answer::ChunksGone(vec![Ordinal(2)])), "that one is there");
     assert!(refused(&workload, snap(&[2]), Answer::SnapshotCommitted(1)), "time runs backwards");
+}
+
+#[test]
+fn a_replayed_checkpoint_may_follow_its_replacement() {
+    let mut workload = Workload::new(7);
+    let session = SessionId([1; 16]);
+    let mut checkpoint = snapshot(1, 0..0);
+    Arc::make_mut(&mut checkpoint).label.partial = true;
+    let last = snapshot(2, 0..0);
+    let commit = |snapshot: &Arc<SnapshotRecord>, replaces| Call::CommitSnapshot {
+        session,
+        snapshot: snapshot.clone(),
+        replaces,
+    };
+    let first = workload.begin(commit(&checkpoint, None));
+    workload.end(first, Answer::SnapshotCommitted(UNDATED));
+    let replacement = workload.begin(commit(&last, Some(checkpoint.id)));
+    let replay = workload.begin(commit(&checkpoint, None));
+    workload.end(replay, Answer::SnapshotCommitted(UNDATED));
+    workload.end(replacement, Answer::SnapshotCommitted(UNDATED));
+    let row =
+        |record: &SnapshotRecord| SnapshotRecord { committed_ms: UNDATED, live: vec![], ..record.clone() };
+    let both = SnapshotPage { snapshots: vec![row(&checkpoint), row(&last)], marks: vec![], more: false };
+    assert!(!refused(&workload, listing(), Answer::Snapshots(both)));
 }
 
 #[test]
