@@ -59,6 +59,7 @@ mod clock;
 
 mod error;
 
+pub(crate) use apply::placed_shards;
 pub use error::CatalogueError;
 pub(crate) use garbage::GarbageFilter;
 pub use garbage::{PackUse, RepoUse};

@@ -3,10 +3,10 @@
 //! A label does not prove that a store was given. An old copy has the same label, and a replaced disk may.
 //! Either lacks what was written to the real store later, and that store may hold newer backups.
 
-use crate::catalogue::{CatalogueError, View};
+use crate::catalogue::{CatalogueError, View, placed_shards};
 use crate::plan::export::newest_chain;
-use farshore_core::catalogue::{ExportRecord, ShardRecord};
-use farshore_core::id::{NodeId, PackNo, ShardId, StripeId};
+use farshore_core::catalogue::ExportRecord;
+use farshore_core::id::{NodeId, PackNo, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub fn nodes_with_missing_shards(
         let page = view.all_packs(next, PAGE_ROWS_MAX)?;
         for pack in &page.rows {
             if !view.is_condemned_pack(pack.repo, pack.no)? {
-                nodes.extend(placed(pack.stripe.id, &pack.stripe.shards).filter_map(missing));
+                nodes.extend(placed_shards(pack.stripe.id, &pack.stripe.shards).filter_map(missing));
             }
         }
         from = page.next;
@@ -44,17 +44,13 @@ pub(super) fn has_ambiguous_successor(nodes: &[NodeRecord], exports: &[ExportRec
 
 fn shards_of_newest_chain(exports: &[ExportRecord]) -> impl Iterator<Item = (NodeId, ShardId)> {
     let parts = newest_chain(exports).iter().flat_map(|export| &export.parts);
-    parts.flat_map(|part| placed(part.stripe(), &part.shards))
-}
-
-fn placed(stripe: StripeId, shards: &[ShardRecord]) -> impl Iterator<Item = (NodeId, ShardId)> {
-    shards.iter().zip(0..).filter_map(move |(shard, index)| Some((shard.node?, ShardId { stripe, index })))
+    parts.flat_map(|part| placed_shards(part.stripe(), &part.shards))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farshore_core::catalogue::ExportPart;
+    use farshore_core::catalogue::{ExportPart, ShardRecord};
     use farshore_core::erasure::Scheme;
     use farshore_core::id::{ExportId, PackId, ShardHash};
 

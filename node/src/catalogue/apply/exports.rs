@@ -5,7 +5,7 @@ use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::Outcome;
-use super::shards::condemn;
+use super::shards::{condemn, placed_shards};
 use farshore_core::catalogue::{ExportPart, ExportRecord, Refusal, Reply};
 use farshore_core::id::{NodeId, ShardId, StripeId};
 use farshore_core::limits::{EXPORT_BASES_KEPT, EXPORT_PARTS_MAX, EXPORT_ROWS_MAX, EXPORTS_MAX};
@@ -62,9 +62,7 @@ fn condemn_all(tx: &mut Tx, export: &ExportRecord) -> Result<(), CatalogueError>
 
 /// The part's shards and their holders.
 fn copies(part: &ExportPart) -> impl Iterator<Item = (NodeId, ShardId)> + '_ {
-    let stripe = part.stripe();
-    let held = part.shards.iter().zip(0u8..);
-    held.filter_map(move |(shard, index)| Some((shard.node?, ShardId { stripe, index })))
+    placed_shards(part.stripe(), &part.shards)
 }
 
 /// The stripes of all exports that are kept.

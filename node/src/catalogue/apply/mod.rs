@@ -50,6 +50,8 @@ mod jobs;
 
 mod quota;
 
+pub(crate) use shards::placed_shards;
+
 use super::error::CatalogueError;
 use super::grants;
 use super::read::Read;

@@ -7,10 +7,18 @@ use super::super::tables::*;
 use super::super::tx::Tx;
 use super::{Outcome, Stop, upkeep};
 use farshore_core::catalogue::{Condemned, PackRecord, Refusal, Reply, ShardRecord, Subject};
-use farshore_core::id::{NodeId, PackNo, ShardId};
+use farshore_core::id::{NodeId, PackNo, ShardId, StripeId};
 use farshore_core::limits::RECHECK_PACKS_MAX;
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::BTreeMap;
+
+/// The shards of a stripe that do not await repair, each with its holder.
+pub(crate) fn placed_shards(
+    stripe: StripeId,
+    shards: &[ShardRecord],
+) -> impl Iterator<Item = (NodeId, ShardId)> {
+    shards.iter().zip(0..).filter_map(move |(shard, index)| Some((shard.node?, ShardId { stripe, index })))
+}
 
 pub(super) fn place(tx: &mut Tx, no: PackNo, generation: u64, index: u8, node: NodeId) -> Outcome {
     let old = tx.get::<Packs>(&no)?.ok_or(Refusal::NoPack)?;
