@@ -61,7 +61,7 @@ pub use aliases::consensus::root::*;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::catalogue::outline::find_chunk;
-    pub use crate::catalogue_rebuild::missing::nodes_with_missing_shards;
+    pub use crate::catalogue_rebuild::missing::{ambiguous_successors, nodes_with_missing_shards};
     pub use crate::catalogue_rebuild::preloaded::Preloaded;
     pub use crate::catalogue_rebuild::takeover::LOCAL_WITNESS_REGION;
     pub use crate::cohort::catch_up::{resume_compactions, retry_stores};

@@ -178,27 +178,45 @@ fn an_old_disk_does_not_stand_in_for_the_store_that_replaced_it() {
     assert!(said.contains("d/x was not given"), "{said}");
 }
 
-/// Recovers, and returns whether a store is named for lacking files, and whether deletions are held back.
+/// Recovers, and returns whether the store c/x is doubted, and whether deletions are held back.
 fn recover_from(home: &Home, stores: &[&str]) -> (bool, bool) {
     lose_machine(home);
     let said = home.text(&[&["setup", "--recover", "--yes"], stores].concat());
     let history = home.text(&["cluster", "history"]);
-    (said.contains("given as c/x lacks files"), history.contains("no pack is deleted"))
+    (said.contains("store that was given as c/x"), history.contains("no pack is deleted"))
+}
+
+/// A home whose store c/x was replaced under the same label. The replaced disk is `old`.
+fn with_replaced_disk() -> Home {
+    let home = Home::set_up(&STORES);
+    home.write("source/file", noise("file", 2_000_000));
+    home.back_up();
+    home.wait_until_stopped();
+    fs::rename(home.path("c"), home.path("old")).unwrap();
+    fs::create_dir(home.path("c")).unwrap();
+    home.run_setup(&["--remove", "c/x", STORES[2]]);
+    home
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_replaced_disk_with_its_successors_label_holds_back_deletions() {
     for (third, is_doubted) in [("./old", true), ("./c", false)] {
-        let home = Home::set_up(&STORES);
-        home.write("source/file", noise("file", 2_000_000));
-        home.back_up();
-        home.wait_until_stopped();
-        fs::rename(home.path("c"), home.path("old")).unwrap();
-        fs::create_dir(home.path("c")).unwrap();
-        home.run_setup(&["--remove", "c/x", STORES[2]]);
+        let home = with_replaced_disk();
         assert_eq!(recover_from(&home, &["./a", "./b", third]), (is_doubted, is_doubted), "{third}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_replaced_disk_is_doubted_although_its_successor_has_missed_the_newest_exports() {
+    let home = with_replaced_disk();
+    home.wait_until_stopped();
+    fs::rename(home.path("c"), home.path("away")).unwrap();
+    home.ok(&["cluster", "export"]);
+    // Its increment records the full export.
+    home.text(&["backup", "source"]);
+    assert_eq!(recover_from(&home, &["./a", "./b", "./old"]), (true, true));
 }
 
 #[test]

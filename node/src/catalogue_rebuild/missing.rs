@@ -32,14 +32,14 @@ pub fn nodes_with_missing_shards(
     Ok(nodes)
 }
 
-/// Whether a node has replaced another in its region, and has no recent export. Its shards may then all be
-/// rebuilt ones, which its predecessor has too.
-pub(super) fn has_ambiguous_successor(nodes: &[NodeRecord], exports: &[ExportRecord]) -> bool {
+/// The nodes that have replaced another in their region, and have no recent export. Their shards may then
+/// all be rebuilt ones, which the predecessor has too.
+pub fn ambiguous_successors(nodes: &[NodeRecord], exports: &[ExportRecord]) -> BTreeSet<NodeId> {
     let exported = BTreeSet::from_iter(shards_of_newest_chain(exports).map(|(node, _)| node));
     let (retired, members): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.state == NodeState::Retired);
-    let mut unseen = members.iter().filter(|node| !node.is_witness() && !exported.contains(&node.id));
-    unseen.any(|node| retired.iter().any(|old| old.region == node.region))
+    let unseen = members.iter().filter(|node| !node.is_witness() && !exported.contains(&node.id));
+    unseen.filter(|node| retired.iter().any(|old| old.region == node.region)).map(|node| node.id).collect()
 }
 
 fn shards_of_newest_chain(exports: &[ExportRecord]) -> impl Iterator<Item = (NodeId, ShardId)> {
@@ -85,7 +85,10 @@ mod tests {
             node(3, "c/x", NodeState::Retired),
             node(4, "c/x", NodeState::Down),
         ];
-        assert!(has_ambiguous_successor(&nodes, &[base([1, 4]), base([1, 2])]));
-        assert!(!has_ambiguous_successor(&nodes, &[base([1, 2]), base([1, 4])]), "node 2 has replaced none");
+        assert_eq!(ambiguous_successors(&nodes, &[base([1, 4]), base([1, 2])]), [NodeId(4)].into());
+        assert!(
+            ambiguous_successors(&nodes, &[base([1, 2]), base([1, 4])]).is_empty(),
+            "node 2 has replaced none"
+        );
     }
 }

@@ -4,7 +4,7 @@
 //! and the old ones are retired. Adoption then records each shard on the node that lists it.
 
 use super::adopt::append;
-use super::missing::{has_ambiguous_successor, nodes_with_missing_shards};
+use super::missing::{ambiguous_successors, nodes_with_missing_shards};
 use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use farshore_core::catalogue::{Command, Role};
@@ -59,7 +59,8 @@ impl FormerMembers {
         let nodes = view.nodes()?;
         let members = nodes.iter().filter(|node| node.state != NodeState::Retired);
         let ids = members.map(|node| node.id).collect();
-        Ok(FormerMembers { ids, has_ambiguous_successor: has_ambiguous_successor(&nodes, &view.exports()?) })
+        let has_ambiguous_successor = !ambiguous_successors(&nodes, &view.exports()?).is_empty();
+        Ok(FormerMembers { ids, has_ambiguous_successor })
     }
 
     /// Whether their own stores were taken over, and not old copies. Adoption must have recorded the

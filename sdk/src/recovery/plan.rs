@@ -19,7 +19,7 @@ use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeState, Region};
-use farshore_node::__private::nodes_with_missing_shards;
+use farshore_node::__private::{ambiguous_successors, nodes_with_missing_shards};
 use farshore_node::offline::{self, NodeDir, Offline};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -279,8 +279,11 @@ fn name_absent_stores(
     let absent = stored.offline.absent_nodes().map_err(Error::failure)?;
     let lacking = nodes_with_missing_shards(view, &|shard| shards.has(shard)).map_err(Error::failure)?;
     let mut known = view.nodes().map_err(Error::failure)?;
+    let ambiguous = ambiguous_successors(&known, &view.exports().map_err(Error::failure)?);
     known.retain(|node| node.state != NodeState::Retired);
-    let doubtful = known.iter().filter(|node| absent.contains(node) || lacking.contains(&node.id));
+    let doubtful = known
+        .iter()
+        .filter(|node| absent.contains(node) || lacking.contains(&node.id) || ambiguous.contains(&node.id));
     for label in doubtful.map(|node| node.region.clone()).collect::<BTreeSet<_>>() {
         if let Some((_, store)) = unusable.iter().find(|(other, _)| *other == label) {
             return Err(Error::unavailable(format!(
@@ -299,6 +302,10 @@ fn name_absent_stores(
             _ if members().any(|node| lacking.contains(&node.id)) => format!(
                 "the store that was given as {label} lacks files. If it is an old copy or a replaced disk, the \
                  real store"
+            ),
+            _ if members().any(|node| ambiguous.contains(&node.id)) => format!(
+                "the store that was given as {label} has not been written to lately. If it is the disk that was \
+                 replaced, its successor"
             ),
             // Its nodes are there, and have merely not stored anything yet.
             _ => continue,
