@@ -113,11 +113,13 @@ impl Replaced {
 
 impl Run<'_> {
     /// Compares the new tree at `root` with the newest snapshot. An ordinary backup needs no request.
+    /// `added_bytes` is the new data of this backup, unless an interrupted one has uploaded a part of it.
     pub(super) async fn looks_encrypted(
         &self,
         group: [u8; 16],
         base: Option<ParentSnapshot>,
         root: ChunkId,
+        added_bytes: Option<u64>,
     ) -> bool {
         let Observed { scrambled, unmodified, .. } = *self.report.encryption.0.lock().expect("lock poisoned");
         if self.ctx.source.is_snapshot() || (scrambled[0] < ALARM_MIN[0] && scrambled[1] < ALARM_MIN[1]) {
@@ -132,7 +134,16 @@ impl Run<'_> {
         }
         match tokio::time::timeout(SAMPLE_WAIT, sample_replaced(self.ctx, info.root, root)).await {
             Ok(Some(replaced)) => replaced.is_alarming(scrambled, total),
-            _ => self.options.kind != SnapshotKind::Full && !added_as_much(&info.stats, scrambled[1]),
+            _ => {
+                // Without a readable parent every file counts as changed, but newly encrypted ones are new data.
+                let added = added_bytes
+                    .filter(|_| self.ctx.own_list.is_none())
+                    .map_or(f64::MAX, |bytes| bytes as f64);
+                let new = [scrambled[0].min(added / *HEAD_BYTES.start() as f64), scrambled[1].min(added)];
+                self.options.kind != SnapshotKind::Full
+                    && !added_as_much(&info.stats, scrambled[1])
+                    && at_worst.is_alarming(new, total)
+            }
         }
     }
 

@@ -476,7 +476,8 @@ impl<'a> Run<'a> {
             });
         }
         let id = SnapshotId(random(&*self.ctx.host.entropy));
-        if self.looks_encrypted(group, base, root).await {
+        let added_bytes = if earlier.is_empty() { Some(info.stats.data_added) } else { None };
+        if self.looks_encrypted(group, base, root, added_bytes).await {
             info.tags.push(ENCRYPTED_TAG.into());
         }
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
