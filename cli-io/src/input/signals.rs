@@ -15,7 +15,7 @@ pub async fn interruptible<T>(
 ) -> Result<T, Exit> {
     tokio::select! {
         biased;
-        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; data that is already stored will not be sent again")),
+        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; what was already stored or restored is kept")),
         result = work => Ok(result?),
     }
 }

@@ -4,6 +4,7 @@ use crate::args::{Global, HistoryArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::output::json;
+use crate::output::terminal::print_info;
 use farshore_client::Client;
 use farshore_client::client::{Histories, OtherHistory};
 use farshore_core::units::rfc3339;
@@ -36,6 +37,7 @@ pub async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
     let mut found = client.histories().await?;
     if let Some(id) = args.discard.as_deref().map(str::trim) {
         discard(&client, id).await?;
+        print_info(global, &format!("History {id} is discarded."));
         found.others.retain(|other| !other.id.eq_ignore_ascii_case(id));
     }
     if args.release && client.discard_history(None).await? {
