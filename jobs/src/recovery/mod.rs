@@ -19,6 +19,7 @@ use crate::install::identity::Identity;
 use crate::install::local::sheet;
 use crate::output::table::{Table, left};
 use crate::output::terminal::{is_for_console, print_info, sanitize};
+use crate::output::zone;
 use crate::record::{self, Record, has_saved};
 use crate::view::describe_source;
 use crate::{credentials, edit, environment, save, timer};
@@ -29,6 +30,7 @@ use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
+use farshore_core::limits::UNEXPLAINED_KEEP_MS;
 use farshore_core::topology::Name;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::local_cluster;
@@ -169,9 +171,30 @@ async fn choose_move(
 
 /// Notes that this machine's cluster was recovered, and holds the jobs that an old image has brought back.
 pub async fn note(config: &ConfigFile, global: &Global) -> Result<Notes, Exit> {
-    Identity::update(&config.state, |own| own.recovered_ms = SystemClock.now_ms())?;
+    let mut earlier_ms = 0;
+    Identity::update(&config.state, |own| {
+        earlier_ms = std::mem::replace(&mut own.recovered_ms, SystemClock.now_ms())
+    })?;
     source::hold_outdated(config, global).await?;
-    Ok(Notes { info: source::describe_holds(config), ..Notes::default() })
+    let mut info = source::describe_holds(config);
+    if info.is_empty() {
+        info.push("This machine's jobs go on as before.".into());
+    }
+    Ok(Notes { info, warnings: Vec::from_iter(describe_displaced(config, earlier_ms)), ..Notes::default() })
+}
+
+/// A store that turns up may complete the last state of the lost machine. If jobs have run since the recovery
+/// at `earlier_ms`, that state is no longer the newest.
+fn describe_displaced(config: &ConfigFile, earlier_ms: u64) -> Option<String> {
+    let is_recent = SystemClock.now_ms() < earlier_ms.saturating_add(UNEXPLAINED_KEEP_MS);
+    let has_run = config.jobs.iter().any(|job| config.state_of(job).results().saved_ms > Some(earlier_ms));
+    (is_recent && has_run).then(|| {
+        format!(
+            "`restore --all` gives the backups that this machine has made since its last recovery. If that \
+             left files behind, get them with:\n    farshore restore --all --before '{}' --target DIRECTORY",
+            zone::time(earlier_ms)
+        )
+    })
 }
 
 /// Makes this machine the one that has made `snapshot`, unless it has snapshots under another name.

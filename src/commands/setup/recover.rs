@@ -79,12 +79,10 @@ impl Approval {
             {
                 return Ok(later(""));
             }
-            recovery::run(
-                &mut file,
-                &Choices { enables_commands: flags.yes, old_home, ..Choices::default() },
-                global,
-            )
-            .await
+            let choices = Choices { enables_commands: flags.yes, old_home, ..Choices::default() };
+            let mut of_jobs = recovery::run(&mut file, &choices, global).await?;
+            of_jobs.warnings.extend(notes.warnings);
+            Ok::<_, Exit>(of_jobs)
         };
         let is_resumed = !self.is_granted.get() && state.is_some_and(|state| state.pending_setup.is_some());
         match recovered.await {
