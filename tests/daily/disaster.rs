@@ -224,12 +224,66 @@ fn a_replaced_disk_is_doubted_although_its_successor_has_missed_the_newest_expor
 fn an_old_copy_of_a_store_holds_back_deletions() {
     let home = Home::set_up(&STORES);
     home.back_up();
-    home.wait_until_stopped();
-    succeed(Command::new("cp").arg("-a").args([home.path("c"), home.path("old")]));
+    copy_store(&home, "c", "old");
     home.write("source/file", noise("file", 2_000_000));
     home.back_up();
     home.wait_until_stopped();
     assert_eq!(recover_from(&home, &["./a", "./b", "./old"]), (true, true));
+}
+
+fn copy_store(home: &Home, from: &str, to: &str) {
+    home.wait_until_stopped();
+    succeed(Command::new("cp").arg("-a").args([home.path(from), home.path(to)]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_repeated_recovery_does_not_drop_the_only_stores_of_this_machines_backups() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    copy_store(&home, "a", "old-a");
+    copy_store(&home, "b", "old-b");
+    lose_machine(&home);
+    home.run_setup(&["--recover", "./old-a", "./old-b", "--yes"]);
+    failed(home.run(&["backup", "source"]), 14, "less redundancy");
+    home.wait_until_stopped();
+    for store in ["old-a", "old-b"] {
+        fs::rename(home.path(store), home.path(&format!("unplugged-{store}"))).unwrap();
+    }
+    let recover = ["setup", "--recover", "./a", "./b", "./c", "--dry-run"];
+    failed(home.run(&recover), 13, "none of the backups that this machine has made");
+    let said = home.text(&[&recover[..], &["--accept-less"]].concat());
+    assert!(said.contains("as b/x, cannot be read and is left out") && said.contains("1 snapshot"), "{said}");
+
+    let said = home.text(&["setup", "--recover", "./unplugged-old-a", "./unplugged-old-b", "--dry-run"]);
+    assert!(said.contains("continue from 2 snapshots"), "stores that have only moved are taken: {said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_store_that_turns_up_after_the_next_backup_still_gives_the_lost_machines_last_files() {
+    let home = Home::set_up(&STORES);
+    (0..10).for_each(|number| home.write(&format!("source/{number}"), noise(number.to_string(), 100_000)));
+    home.ok(&["schedule", "source"]);
+    home.ok(&["schedule", "run", "source"]);
+    copy_store(&home, "a", "old");
+    home.write("source/thesis", "the last words");
+    home.ok(&["schedule", "run", "source"]);
+    home.wait_until_stopped();
+    lose_machine(&home);
+    fs::remove_dir_all(home.path("source")).unwrap();
+    home.run_setup(&["--recover", "./old", "./b", "--accept-less", "--yes"]);
+    failed(home.run(&["restore", "--all", "--target", "/"]), 3, "not restored whole");
+    home.ok(&["schedule", "resume", "source"]);
+    let said = home.text(&["schedule", "run", "source"]);
+    assert!(said.contains("Saved snapshot") && !said.contains("ransomware"), "{said}");
+
+    let said = home.text(&["setup", "--recover", "./c", "--yes"]);
+    assert!(!said.contains("--target /"), "{said}");
+    let time = said.split("--before '").nth(1).and_then(|rest| rest.split('\'').next()).expect(&said);
+    home.ok(&["restore", "--all", "--before", time, "--target", "back"]);
+    let thesis = format!("back{}", home.path("source/thesis").display());
+    assert_eq!(fs::read_to_string(home.path(&thesis)).unwrap(), "the last words");
 }
 
 #[test]
@@ -286,14 +340,19 @@ fn a_store_that_is_given_twice_or_lacks_files_is_named() {
 
 #[test]
 #[ignore = "slow"]
-fn a_copy_that_is_given_beside_its_original_is_named() {
-    let (home, _disks, [a, b, _]) = set_up();
+fn a_copy_that_is_given_beside_its_original_is_named_and_can_be_removed() {
+    let (home, _disks, [a, b, c]) = set_up();
     home.back_up();
     destroy(&home);
     let copy = home.path("copy").display().to_string();
     succeed(Command::new("cp").args(["-a", &a, &copy]));
-    let said = home.text(&["setup", "--recover", &a, &format!("home/usb={copy}"), &b, "--yes"]);
+    let said = home.text(&["setup", "--recover", &a, &format!("home/usb={copy}"), &b, &c, "--yes"]);
     assert!(said.contains(&format!("{a} and {copy} seem to be copies")), "{said}");
+    assert!(said.contains("farshore setup --remove home/usb home/usb=STORE"), "{said}");
+    home.run_setup(&["--remove", "home/usb", &format!("home/usb={a}")]);
+    home.wait_until_stopped();
+    fs::remove_dir_all(&copy).unwrap();
+    home.ok(&["check", "--read-data"]);
 }
 
 #[test]

@@ -431,7 +431,8 @@ fn warn_of_stores(dir: &Path, state: &State, global: &Global) {
         warn(
             global,
             &format!(
-                "several stores are labelled {label}, so they count as one place, and --remove takes them all"
+                "several stores are labelled {label}, so they count as one place, and --remove takes all that \
+                 you do not give again"
             ),
         );
     }

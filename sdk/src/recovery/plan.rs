@@ -108,12 +108,14 @@ pub async fn plan(
             unusable.push((label, store));
         }
     }
-    unusable.retain(|(label, _)| given.iter().all(|(other, _)| other != label));
+    let is_given = |(label, _): &mut (Region, Store)| given.iter().any(|(other, _)| other == label);
+    let superseded: Vec<_> = unusable.extract_if(.., is_given).collect();
 
     let mut state = saved.settings_only();
     configure(&mut state)?;
     let assessed = async {
         let (stored, found) = load(&given, &saved, request).await?;
+        name_superseded_stores(&stored, &saved, &superseded, request.accept_less)?;
         let recovery = assess(&stored, &given, &found, &unusable, request)?;
         Ok::<_, Error>((recovery, found, stored))
     };
@@ -315,6 +317,36 @@ fn name_absent_stores(
     Ok(())
 }
 
+/// Names the stores of the `saved` state that cannot be read, and whose labels were given to others. Refuses
+/// to drop them if the others have never seen this machine's nodes, and so have none of its backups.
+fn name_superseded_stores(
+    stored: &StoredCluster,
+    saved: &State,
+    superseded: &[(Region, Store)],
+    accept_less: bool,
+) -> Result<(), Error> {
+    let mut known = BTreeSet::new();
+    for view in std::iter::once(&stored.offline.view).chain(&stored.forks.views) {
+        known.extend(view.nodes().map_err(Error::failure)?.iter().map(|node| node.id.to_string()));
+    }
+    let is_known = saved.nodes().any(|(_, node)| node.id.as_ref().is_some_and(|id| known.contains(id)));
+    // The nodes of an unfinished recovery have made no backups.
+    let loses_backups = !is_known && saved.recovery.is_none();
+    for (label, store) in superseded {
+        if loses_backups && !accept_less {
+            return Err(Error::unavailable(format!(
+                "the given stores have none of the backups that this machine has made to {label} at {store}: \
+                 is that mounted and reachable? Nothing was changed. If it is lost, add --accept-less"
+            )));
+        }
+        warn(&format!(
+            "{store}, which this machine has used as {label}, cannot be read and is left out. Unless it has \
+             only moved, it may hold newer backups: if it still exists, recover again with it"
+        ));
+    }
+    Ok(())
+}
+
 /// Warns of stores that share a label, and together hold more nodes than the catalogue has there.
 fn name_copies(
     stored: &StoredCluster,
@@ -330,8 +362,8 @@ fn name_copies(
         let nodes: usize = labelled().map(|(_, nodes)| nodes.len()).sum();
         if stores.len() > 1 && nodes > known.iter().filter(|node| node.region == *label).count() {
             warn(&format!(
-                "{} seem to be copies of the store {label}. The recovered cluster writes to each, and then needs \
-                 them all; give only the newest and unplug the others, unless it lacks files",
+                "{} seem to be copies of the store {label}. The recovered cluster needs them all. Once no store is \
+                 missing, keep only one with: farshore setup --remove {label} {label}=STORE",
                 stores.join(" and ")
             ));
         }
@@ -353,7 +385,6 @@ fn assess(
     let empty = given.iter().filter(|(label, _)| !has_shards(label));
     let unusable = Vec::from_iter(unusable.iter().chain(empty).filter(|_| !accept_less).cloned());
     name_absent_stores(stored, given, found, &unusable)?;
-    name_copies(stored, given, found)?;
     if !stored.forks.described.is_empty() {
         stored.forks.described.iter().for_each(|line| warn(line));
         return Err(Error::failure(
@@ -361,6 +392,7 @@ fn assess(
              --history ID. The snapshots of the others are kept (docs/one-machine/trouble.md)",
         ));
     }
+    name_copies(stored, given, found)?;
     if let Some((_, advice)) = stored.shortfall(None)? {
         if !accept_less {
             let message = format!("{advice}. Nothing was changed; --accept-less recovers without that data");
