@@ -113,7 +113,7 @@ impl Replaced {
 
 impl Run<'_> {
     /// Compares the new tree at `root` with the newest snapshot. An ordinary backup needs no request.
-    /// `added_bytes` is the new data of this backup, unless an interrupted one has uploaded a part of it.
+    /// `added_bytes` is the new data of this backup, or `None` if it continues from a checkpoint.
     pub(super) async fn looks_encrypted(
         &self,
         group: [u8; 16],
@@ -136,9 +136,10 @@ impl Run<'_> {
             Ok(Some(replaced)) => replaced.is_alarming(scrambled, total),
             _ => {
                 // Without a readable parent every file counts as changed, but newly encrypted ones are new data.
-                let added = added_bytes
-                    .filter(|_| self.ctx.own_list.is_none())
-                    .map_or(f64::MAX, |bytes| bytes as f64);
+                let added = match added_bytes {
+                    Some(bytes) if self.ctx.own_list.is_none() => bytes as f64,
+                    _ => f64::MAX,
+                };
                 let new = [scrambled[0].min(added / *HEAD_BYTES.start() as f64), scrambled[1].min(added)];
                 self.options.kind != SnapshotKind::Full
                     && !added_as_much(&info.stats, scrambled[1])
