@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const LEVEL_WAIT: Duration = Duration::from_secs(30);
 /// It allows for two restarts.
 const FOUNDER_WAIT: Duration = Duration::from_secs(6);
 
@@ -102,15 +101,9 @@ pub async fn wait_until_ready(
     Ok((client, status))
 }
 
-/// Waits until a new cluster has reached its feature level, which decides the format of a repository.
+/// Waits until the cluster has this release's feature level, which decides the format of a new repository.
 pub async fn await_level(client: &Client) -> Result<(), Error> {
-    let levelled = async {
-        while client.status().await.is_ok_and(|status| status.feature_level < FEATURE_LEVEL) {
-            tokio::time::sleep(directory::POLL).await;
-        }
-    };
-    let late = |_| Error::failure(format!("the cluster has not reached feature level {FEATURE_LEVEL} yet"));
-    tokio::time::timeout(LEVEL_WAIT, levelled).await.map_err(late)
+    lifecycle::await_level(client, FEATURE_LEVEL).await
 }
 
 /// Ends the nodes of a region without a shutdown, and returns how many it has.

@@ -132,6 +132,13 @@ impl Home {
     }
 
     async fn set_up(world: World, stores: usize, line: Option<Arc<Line>>) -> Self {
+        let home = Home::before_first_start(world, stores, line);
+        home.keep_running(home.create_repository()).await.unwrap();
+        home.cluster.borrow_mut().machines[0].config.bootstrap = None;
+        home
+    }
+
+    fn before_first_start(world: World, stores: usize, line: Option<Arc<Line>>) -> Self {
         let mut rng = Rng::new(world.seed(), 1);
         let (timing, options) = parse_timing(&default_settings(line.is_some()).to_string()).unwrap();
         let files = tree::grow(&mut rng, 0, now_secs(&world));
@@ -141,7 +148,7 @@ impl Home {
             Cluster::with_addresses(world, &layout, settings, |label| format!("home:{label}")).unwrap();
         cluster.options = options;
         cluster.hub.set_latency(20, 60);
-        let home = Home {
+        Home {
             cluster: cluster.into(),
             line,
             buckets: RefCell::default(),
@@ -152,10 +159,7 @@ impl Home {
             linger: Duration::ZERO,
             away: None,
             limit: None,
-        };
-        home.keep_running(home.create_repository()).await.unwrap();
-        home.cluster.borrow_mut().machines[0].config.bootstrap = None;
-        home
+        }
     }
 
     async fn create_repository(&self) {

@@ -2,9 +2,22 @@
 
 use super::*;
 use farshore_core::host::KvRole;
+use farshore_core::level::FEATURE_LEVEL;
 use farshore_node::offline::NodeDir;
 use std::ops::RangeInclusive;
 use tokio::time::Instant;
+
+/// Below it, the cluster refuses the stores' prices, and a new repository gets an old format.
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_is_ready_only_at_the_feature_level_of_its_nodes() {
+    for slowness in (1..=12).map(|step| 5 * step) {
+        let home = Home::before_first_start(World::new(slowness, None), 3, None);
+        home.cluster.borrow().machines.iter().for_each(|machine| machine.disk.set_slow(slowness));
+        let first_status = async { home.connect(0).await.client().status().await.unwrap() };
+        let status = home.keep_running(first_status).await.unwrap();
+        assert_eq!(status.feature_level, FEATURE_LEVEL, "disks {slowness} times as slow");
+    }
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_restores_after_eight_days_without_a_store() {
