@@ -132,20 +132,18 @@ impl Run<'_> {
         if !at_worst.is_alarming(scrambled, total) {
             return false;
         }
-        match tokio::time::timeout(SAMPLE_WAIT, sample_replaced(self.ctx, info.root, root)).await {
-            Ok(Some(replaced)) => replaced.is_alarming(scrambled, total),
-            _ => {
-                // Without a readable parent every file counts as changed, but newly encrypted ones are new data.
-                let added = match added_bytes {
-                    Some(bytes) if self.ctx.own_list.is_none() => bytes as f64,
-                    _ => f64::MAX,
-                };
-                let new = [scrambled[0].min(added / *HEAD_BYTES.start() as f64), scrambled[1].min(added)];
-                self.options.kind != SnapshotKind::Full
-                    && !added_as_much(&info.stats, scrambled[1])
-                    && at_worst.is_alarming(new, total)
+        let sampled = tokio::time::timeout(SAMPLE_WAIT, sample_replaced(self.ctx, info.root, root)).await;
+        let suspect = match (sampled, added_bytes.map(|bytes| bytes as f64)) {
+            (Ok(Ok(replaced)), _) => return replaced.is_alarming(scrambled, total),
+            // Every file has counted as changed, but newly encrypted ones are new data.
+            (Ok(Err(Unsampled::NoTrees)), Some(added)) => {
+                [scrambled[0].min(added / *HEAD_BYTES.start() as f64), scrambled[1].min(added)]
             }
-        }
+            _ => scrambled,
+        };
+        self.options.kind != SnapshotKind::Full
+            && !added_as_much(&info.stats, scrambled[1])
+            && at_worst.is_alarming(suspect, total)
     }
 
     /// The parent that an incremental backup would have.
@@ -170,10 +168,18 @@ fn added_as_much(previous: &SnapshotStats, bytes: f64) -> bool {
 /// The files with the lowest ranks, each with its weight.
 type Sample = BTreeMap<(u64, [u8; 8]), (f64, Content)>;
 
-/// Reads some replaced files at random, and the largest. `None` if that fails, as with a put-only key.
-async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Option<Replaced> {
+/// Why the replaced files could not be examined.
+enum Unsampled {
+    /// The previous snapshot cannot even be listed.
+    NoTrees,
+    /// Its files cannot be read, as with a put-only key.
+    NoData,
+}
+
+/// Reads some replaced files at random, and the largest.
+async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Result<Replaced, Unsampled> {
     if ctx.own_list.is_some() {
-        return None;
+        return Err(Unsampled::NoData);
     }
     let mut amount = [0.0; 2];
     let mut samples = [Sample::new(), Sample::new()];
@@ -191,9 +197,10 @@ async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Option<Re
         }
     })
     .await;
-    compared.ok()?;
+    compared.map_err(|_| Unsampled::NoTrees)?;
     let shares = tokio::join!(scrambled_share(ctx, &samples[0]), scrambled_share(ctx, &samples[1]));
-    Some(Replaced { amount, scrambled_share: [shares.0?, shares.1?] })
+    let (Some(of_files), Some(of_bytes)) = shares else { return Err(Unsampled::NoData) };
+    Ok(Replaced { amount, scrambled_share: [of_files, of_bytes] })
 }
 
 async fn scrambled_share(ctx: &Context, sample: &Sample) -> Option<f64> {

@@ -28,6 +28,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 mod bundles;
+mod encryption;
 mod parallel;
 mod reuse;
 mod upload;
