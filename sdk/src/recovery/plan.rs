@@ -18,8 +18,9 @@ use farshore_core::__private::regions_needed;
 use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::topology::{NodeState, Region};
+use farshore_core::topology::{NodeRecord, NodeState, Region};
 use farshore_node::__private::{ambiguous_successors, nodes_with_missing_shards};
+use farshore_node::catalogue::View;
 use farshore_node::offline::{self, NodeDir, Offline};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,9 +265,15 @@ pub(super) async fn read_stores(state: &State) -> Option<Offline> {
 /// Whether a recovery has given the stores to nodes that `state` does not know.
 pub async fn is_taken_over(state: &State) -> bool {
     let Some(stored) = read_stores(state).await else { return false };
-    let mut nodes = stored.view.nodes().unwrap_or_default();
-    nodes.retain(|known| state.nodes().any(|(_, node)| node.id == Some(known.id.to_string())));
+    let nodes = records_of(state, &stored.view).unwrap_or_default();
     !nodes.is_empty() && nodes.iter().all(|node| node.state == NodeState::Retired)
+}
+
+/// What a catalogue has on the nodes of `state`.
+fn records_of(state: &State, view: &View) -> Result<Vec<NodeRecord>, Error> {
+    let mut records = view.nodes().map_err(Error::failure)?;
+    records.retain(|record| state.nodes().any(|(_, node)| node.id == Some(record.id.to_string())));
+    Ok(records)
 }
 
 /// Names the stores of the catalogue that are not among the `given` ones, in which `found` are the
@@ -325,11 +332,10 @@ fn name_superseded_stores(
     superseded: &[(Region, Store)],
     accept_less: bool,
 ) -> Result<(), Error> {
-    let mut known = BTreeSet::new();
+    let mut is_known = false;
     for view in std::iter::once(&stored.offline.view).chain(&stored.forks.views) {
-        known.extend(view.nodes().map_err(Error::failure)?.iter().map(|node| node.id.to_string()));
+        is_known |= !records_of(saved, view)?.is_empty();
     }
-    let is_known = saved.nodes().any(|(_, node)| node.id.as_ref().is_some_and(|id| known.contains(id)));
     // The nodes of an unfinished recovery have made no backups.
     let loses_backups = !is_known && saved.recovery.is_none();
     for (label, store) in superseded {
