@@ -36,7 +36,7 @@ pub(super) async fn complete(
     if is_lost && global.as_of.is_none() {
         try_join_all(unknown.into_iter().map(check_has_shards)).await?;
     }
-    let recorded = if is_lost { in_stores(&stores, &lacking, global).await? } else { Vec::new() };
+    let recorded = if is_lost { in_stores(&stores, &lacking, saved, global).await? } else { Vec::new() };
     for at in lacking {
         let store = &stores[at];
         let text = args.labelled_stores[at].trim();
@@ -58,15 +58,31 @@ pub(super) async fn complete(
 }
 
 /// The notes spare a download of the catalogue. An intruder may have changed them, so a rollback ignores them.
-async fn in_stores(stores: &[Store], wanted: &[usize], global: &Global) -> Result<Vec<Option<Region>>, Exit> {
-    if global.as_of.is_none() && global.history.is_none() {
+async fn in_stores(
+    stores: &[Store],
+    wanted: &[usize],
+    saved: Option<&State>,
+    global: &Global,
+) -> Result<Vec<Option<Region>>, Exit> {
+    if global.as_of.is_none() {
         let noted = join_all(stores.iter().map(noted_label)).await;
         // Two equal labels may come from a note that was copied.
         if BTreeSet::from_iter(wanted.iter().flat_map(|at| &noted[*at])).len() == wanted.len() {
             return Ok(noted);
         }
     }
-    let stores = as_of_ms(global)?.into_iter().fold(Stores::of(stores.into()), Stores::as_of);
+    let mut stores = stores.to_vec();
+    // The recovery also reads the saved stores, and the chosen history may be only there.
+    if let Some(saved) = saved
+        && global.history.is_some()
+    {
+        for member in saved.staying() {
+            if !stores.iter().any(|store| store.is_same(&member.store)) {
+                stores.push(member.store.clone());
+            }
+        }
+    }
+    let stores = as_of_ms(global)?.into_iter().fold(Stores::of(stores), Stores::as_of);
     global.history.iter().fold(stores, Stores::history).labels().await
 }
 
