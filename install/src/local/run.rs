@@ -270,7 +270,7 @@ async fn supervise(
         first_status.get_or_init(|| status);
         publish()?;
         if is_trial && !matches!(mode, Mode::Prepare { .. }) {
-            print_info(global, "This machine's setup still works, so no recovery is needed.");
+            describe_resumed(&supervisor, global);
         }
         Ok(client)
     };
@@ -302,6 +302,16 @@ async fn supervise(
         }
     });
     lifecycle.run(Box::pin(ready), serving, Box::pin(stop)).await
+}
+
+/// A recovery was asked for, and the saved cluster has started instead.
+fn describe_resumed(supervisor: &Supervisor, global: &Global) {
+    let absent = Vec::from_iter(supervisor::absent_stores(supervisor).into_keys()).join(" and ");
+    if absent.is_empty() {
+        print_info(global, "This machine's setup still works, so no recovery is needed.");
+    } else {
+        warn(global, &format!("no recovery is needed, but {absent} cannot be used; see `farshore status`"));
+    }
 }
 
 /// Ends the process once its directory is moved or deleted. Its nodes would otherwise restart from, and write
