@@ -295,9 +295,11 @@ fn name_absent_stores(
         .filter(|node| absent.contains(node) || lacking.contains(&node.id) || ambiguous.contains(&node.id));
     for label in doubtful.map(|node| node.region.clone()).collect::<BTreeSet<_>>() {
         if let Some((_, store)) = unusable.iter().find(|(other, _)| *other == label) {
+            let is_given = given.iter().any(|(_, other)| other.location == store.location);
+            let leave_out = if is_given { "leave it out, " } else { "" };
             return Err(Error::unavailable(format!(
                 "store {label} cannot be read or holds no backups: is {store} mounted and reachable? Nothing \
-                     was changed. If it is lost, give its successor a new label, or add --accept-less"
+                 was changed. If it is lost, {leave_out}give its successor a new label, or add --accept-less"
             )));
         }
         let labelled = || given.iter().zip(found).filter(|((other, _), _)| *other == label);
