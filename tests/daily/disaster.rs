@@ -288,6 +288,39 @@ fn a_store_that_turns_up_after_the_next_backup_still_gives_the_lost_machines_las
 
 #[test]
 #[ignore = "slow"]
+fn a_listed_history_can_be_chosen_and_the_other_is_named_until_it_is_discarded() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    let rename = |from: &str, to: &str| fs::rename(home.path(from), home.path(to)).unwrap();
+    home.wait_until_stopped();
+    rename("b", "away-b");
+    rename("c", "away-c");
+    let said = home.text(&["setup", "--recover", "--yes"]);
+    assert!(said.contains("/b and /") && said.contains("/c cannot be used"), "{said}");
+    home.write("source/late", "only one store has this");
+    home.run(&["backup", "source"]);
+    home.wait_until_stopped();
+    lose_machine(&home);
+    home.run_setup(&["--recover", "./away-b", "./away-c", "--yes"]);
+    home.write("source/late", "the new machine's");
+    failed(home.run(&["backup", "source"]), 14, "less redundancy");
+
+    let newest = home.text(&["snapshots", "--json"]);
+    let recover = ["setup", "--recover", "./a", "--yes"];
+    let listed = home.text(&recover);
+    let is_own = |side: &&str| side.split_once('(').is_some_and(|(_, ids)| newest.contains(&ids[..8]));
+    let own = listed.split("history ").find(is_own);
+    let chosen = [&recover[..], &["--history", &own.expect(&listed)[..8]]].concat();
+    failed(home.run(&chosen), 0, "farshore cluster history");
+    let restore = ["restore", "--all", "--target", "back"];
+    failed(home.run(&restore), 0, "another history");
+    let other = home.ok(&["cluster", "history"]);
+    home.ok(&["cluster", "history", "--discard", &other["Another history ".len()..][..8]]);
+    assert!(!home.text(&restore).contains("another history"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_recovery_right_after_another_does_not_ask_for_the_witness() {
     let home = Home::set_up(&["a/x=./a", "b/x=./b", "a/y=./c"]);
     home.back_up();

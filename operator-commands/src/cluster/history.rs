@@ -72,7 +72,7 @@ fn print(found: &Histories) {
         println!(
             "No pack is deleted until you choose. To keep a snapshot, copy it into this cluster:\n  \
              farshore copy --from-repo NAME --from-store STORE --from-store STORE... SNAPSHOT\n\
-             `--discard {id}` then deletes whatever you have not copied."
+             `--discard {id}` then deletes whatever you have not copied. Copied snapshots stay listed until then."
         );
     }
     if found.others.is_empty() {

@@ -81,7 +81,7 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
     request.report_step("Taking over the stores, which locks the original cluster out.");
     let order = Order { confirm: true, accept_less: pending.accept_less || request.accept_less };
     let profile = farshore_client::local::profile(&dir.join("profile.toml"))?;
-    let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history);
+    let recovery = Recovery::new(&real::client_host(), &profile)?.with_history(pending.history.clone());
     let progress = IndexProgress::default();
     let work = async { rebuild(&recovery, &wait_for_all(&recovery, &progress).await, order).await };
     let result = activity::during(with_nodes(dir, state, &progress, work)).await?;
@@ -95,6 +95,11 @@ pub async fn finish(dir: &Path, state: &mut State, request: &Request<'_>) -> Res
         "Recovered {}. The catalogue last changed {age}.",
         count(result.snapshots, "snapshot")
     ));
+    if pending.history.is_some() {
+        warn(
+            "the snapshots of any other history are kept apart. List and copy them: farshore cluster history",
+        );
+    }
     note_proven_locks(dir, state)?;
     state.recovery = None;
     state.preloaded = None;

@@ -24,9 +24,12 @@ use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::__private::os;
 use farshore_core::units::Bytes;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
 const REMARKS_SHOWN_MAX: usize = 50;
+/// Nodes that are gone must not hold up the end of a restore.
+const HISTORIES_WAIT: Duration = Duration::from_secs(2);
 
 /// A snapshot that fails does not stop the others. Returns whether any entry was selected.
 pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
@@ -62,6 +65,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
+    warn_of_other_history(request).await;
     if let Some(file) = file
         && !args.dry_run
         && request.options.select == Select::default()
@@ -86,6 +90,14 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
             ),
         )),
         None => Ok(has_entries),
+    }
+}
+
+/// A fork may hold later backups of this machine, which no plan sees until they are copied.
+async fn warn_of_other_history(Request { repository, global, .. }: &Request<'_>) {
+    let asked = tokio::time::timeout(HISTORIES_WAIT, repository.client().histories()).await;
+    if matches!(asked, Ok(Ok(found)) if !found.others.is_empty()) {
+        warn(global, "another history has backups that were not considered; see `farshore cluster history`");
     }
 }
 
