@@ -182,6 +182,8 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
         "--discard",
         json_line(&listed, "history")["id"].as_str().unwrap(),
     ]));
+    let after = passed(up.run(&["cluster", "history"]));
+    assert!(after.starts_with("No other history"), "{after}");
     up.wait_until_healthy();
     assert_restores(&mut up.command(), &work.join("three"));
 }

@@ -5,6 +5,7 @@ use super::auth::Gate;
 use super::recovery::{list_shards, read_headers};
 use super::{answer, internal};
 use crate::catalogue::history::Claim;
+use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::hold::recovery_hold;
@@ -31,7 +32,12 @@ impl HistoryService {
         let mut reply = GetHistoryReply::default();
         reply.current = standing == Standing::Current;
         reply.detached = !self.ctx.store.is_attached();
-        reply.others = standing.forks().iter().cloned().map(to_wire).collect();
+        let view = self.ctx.view().map_err(internal)?;
+        for fork in standing.forks() {
+            if !is_discarded(fork, &view).map_err(internal)? {
+                reply.others.push(to_wire(fork.clone()));
+            }
+        }
         reply.hold_until_ms = recovery_hold(&self.ctx).map_err(internal)?.unwrap_or(0);
         if let Standing::Outdated(why) = standing {
             reply.outdated = why;
@@ -52,9 +58,21 @@ impl HistoryService {
         if reply.found {
             tracing::warn!(id, "the operator discards another history");
             self.ctx.consensus.propose(Claim::command(claims)).await?;
+            // A follower must have applied the choice before it is asked again.
+            self.ctx.consensus.read_index().await?;
         }
         Ok(reply)
     }
+}
+
+/// The standing keeps a discarded fork until the next comparison.
+fn is_discarded(fork: &Fork, view: &View) -> Result<bool, CatalogueError> {
+    for stripe in &fork.stripes {
+        if !view.has_claimed(Claim::Stripe(*stripe))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn to_wire(fork: Fork) -> OtherHistory {
