@@ -366,15 +366,14 @@ impl Agent {
         self.check_but(&[]).await
     }
 
-    /// Like [`Self::check`], but these packs may have shards that no node has had space for.
-    pub(crate) async fn check_but(&self, cramped: &[PackNo]) -> Result<(), Violation> {
+    /// Like [`Self::check`], but these shards may be missing while their packs are readable.
+    pub(crate) async fn check_but(&self, excused: &[(PackNo, u8)]) -> Result<(), Violation> {
         for number in 0..self.repositories.len() {
             let report = join_within("a check", OPERATION_TIMEOUT, self.spawn_check(number)).await?;
             let mut report = report.map_err(|e| format!("live: a check does not run: {e}"))?;
             report.damaged.retain(|pack| {
-                !(cramped.contains(&pack.no)
-                    && pack.readable
-                    && pack.shards.iter().all(|shard| shard.node.is_empty()))
+                let is_excused = |shard: &check::BadShard| excused.contains(&(pack.no, shard.index));
+                !pack.readable || !pack.problems.is_empty() || !pack.shards.iter().all(is_excused)
             });
             report.verdict().map_err(|e| format!("heals: {e}: {:?} {:?}", report.broken, report.damaged))?;
         }

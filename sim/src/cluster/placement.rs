@@ -117,11 +117,14 @@ impl Cluster {
             if !at_target && !self.lacks_room_for(&view, &pack) {
                 return Err(format!("spread: pack {} is not placed as its policy requires", pack.id));
             }
-            for (index, shard) in
-                pack.stripe.shards.iter().enumerate().filter(|(_, shard)| shard.node.is_some())
-            {
-                let label = shard.node.and_then(|id| machines.get(&id)).map_or(0, |m| m.label);
-                recorded.insert((label, shard_file(pack.stripe.id, index)));
+            let cramped = self.shards_without_room(&view, &pack);
+            for (index, shard) in (0..).zip(&pack.stripe.shards) {
+                if let Some(id) = shard.node
+                    && !cramped.contains(&(pack.no, index))
+                {
+                    let label = machines.get(&id).map_or(0, |m| m.label);
+                    recorded.insert((label, shard_file(pack.stripe.id, index.into())));
+                }
             }
         }
         Ok(recorded)
@@ -139,6 +142,14 @@ impl Cluster {
         };
         let nodes = view.nodes().unwrap_or_default();
         too_wide(view, pack) || too_wide_for(nodes.iter().filter(|n| n.takes_shards() && !is_full(n)), pack)
+    }
+
+    /// The shards that have no holder, or a lost or retired one, while no node has space for them.
+    pub(crate) fn shards_without_room(&self, view: &View, pack: &PackRecord) -> Vec<(PackNo, u8)> {
+        let is_gone = |id| view.node(id).ok().flatten().is_some_and(|node| !node.state.counts());
+        let unheld = (0..).zip(&pack.stripe.shards).filter(|(_, shard)| shard.node.is_none_or(is_gone));
+        let unheld = Vec::from_iter(unheld.map(|(index, _)| (pack.no, index)));
+        if !unheld.is_empty() && self.lacks_room_for(view, pack) { unheld } else { Vec::new() }
     }
 
     /// Flips a bit in a recorded shard.

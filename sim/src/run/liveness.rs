@@ -64,9 +64,9 @@ impl Run<'_> {
         self.check_service().await?;
         self.wait_healed(&inspector).await?;
         let cramped = self.newest.iter().flat_map(|Newest { view, packs }| {
-            packs.iter().filter(|pack| self.cluster.lacks_room_for(view, pack))
+            packs.iter().flat_map(|pack| self.cluster.shards_without_room(view, pack))
         });
-        inspector.check_but(&Vec::from_iter(cramped.map(|pack| pack.no))).await?;
+        inspector.check_but(&Vec::from_iter(cramped)).await?;
         for promise in self.promises.clone() {
             inspector.verify(&promise).await?;
             Tallies::add(&mut self.tallies.checks, "durable");
