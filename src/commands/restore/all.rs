@@ -22,14 +22,15 @@ use farshore_client::__private::{
 use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::__private::os;
+use farshore_core::limits::RECOVERY_CALL_MS;
 use farshore_core::units::Bytes;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
 const REMARKS_SHOWN_MAX: usize = 50;
-/// Nodes that are gone must not hold up the end of a restore.
-const HISTORIES_WAIT: Duration = Duration::from_secs(2);
+/// It outlasts the call to a node that is gone, so that the answers of the others count.
+const HISTORIES_WAIT: Duration = Duration::from_millis(2 * RECOVERY_CALL_MS);
 
 /// A snapshot that fails does not stop the others. Returns whether any entry was selected.
 pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
@@ -95,10 +96,13 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
 
 /// A fork may hold later backups of this machine, which no plan sees until they are copied.
 async fn warn_of_other_history(Request { repository, global, .. }: &Request<'_>) {
-    let asked = tokio::time::timeout(HISTORIES_WAIT, repository.client().histories()).await;
-    if matches!(asked, Ok(Ok(found)) if !found.others.is_empty()) {
-        warn(global, "another history has backups that were not considered; see `farshore cluster history`");
-    }
+    let found = match tokio::time::timeout(HISTORIES_WAIT, repository.client().histories()).await {
+        Ok(Ok(found)) if !found.others.is_empty() => "another history has backups that were not considered",
+        Err(_) => "the nodes did not say in time whether another history has backups",
+        // Only an administrator may ask, and `--store` shows all histories by itself.
+        Ok(_) => return,
+    };
+    warn(global, &format!("{found}; see `farshore cluster history`"));
 }
 
 async fn wanted(Request { filter, args, .. }: &Request<'_>, index: &SnapshotIndex) -> Result<Wanted, Exit> {
