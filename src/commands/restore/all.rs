@@ -19,18 +19,15 @@ use crate::output::zone;
 use farshore_client::__private::{
     LastState, MachinePlan, Part, RestoreStep, Role, SnapshotIndex, Wanted, job_of, source_of,
 };
+use farshore_client::Error;
 use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
 use farshore_core::__private::os;
-use farshore_core::limits::RECOVERY_CALL_MS;
 use farshore_core::units::Bytes;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
 const REMARKS_SHOWN_MAX: usize = 50;
-/// It outlasts the call to a node that is gone, so that the answers of the others count.
-const HISTORIES_WAIT: Duration = Duration::from_millis(2 * RECOVERY_CALL_MS);
 
 /// A snapshot that fails does not stop the others. Returns whether any entry was selected.
 pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
@@ -66,7 +63,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
-    warn_of_other_history(request).await;
+    warn_of_other_history(request).await?;
     if let Some(file) = file
         && !args.dry_run
         && request.options.select == Select::default()
@@ -94,15 +91,19 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     }
 }
 
-/// A fork may hold later backups of this machine, which no plan sees until they are copied.
-async fn warn_of_other_history(Request { repository, global, .. }: &Request<'_>) {
-    let found = match tokio::time::timeout(HISTORIES_WAIT, repository.client().histories()).await {
-        Ok(Ok(found)) if !found.others.is_empty() => "another history has backups that were not considered",
-        Err(_) => "the nodes did not say in time whether another history has backups",
+/// A fork may hold later backups of this machine, which no plan sees until they are copied. A store that is
+/// missing cannot tell, and is the concern of `status`.
+async fn warn_of_other_history(Request { repository, global, .. }: &Request<'_>) -> Result<(), Exit> {
+    let asked = async { Ok(repository.client().histories().await) };
+    let found = match interruptible(asked).await? {
+        Ok(found) if found.others.is_empty() => return Ok(()),
+        Ok(_) => "another history has backups that were not considered".into(),
         // Only an administrator may ask, and `--store` shows all histories by itself.
-        Ok(_) => return,
+        Err(Error::Invalid(_)) => return Ok(()),
+        Err(why) => format!("cannot tell whether another history has backups ({why})"),
     };
     warn(global, &format!("{found}; see `farshore cluster history`"));
+    Ok(())
 }
 
 async fn wanted(Request { filter, args, .. }: &Request<'_>, index: &SnapshotIndex) -> Result<Wanted, Exit> {
