@@ -49,7 +49,7 @@ impl Account<'_> {
                     Err(error) if error.is_of_data() => remarks.push(remark(
                         layer,
                         path,
-                        "cannot be read now, and may have files that are not restored",
+                        "may have files that are not restored, but cannot be read now (`farshore status` says what it needs first)",
                     )),
                     other => other?,
                 }
