@@ -118,7 +118,7 @@ impl StoredCluster {
             if need != Need::Catalogue && shortfall.unreadable == shortfall.packs && forks.is_empty() {
                 return Err(Error::unavailable(advice));
             }
-            warn(&advice);
+            warn(&if forks.is_empty() { advice } else { format!("in one of the histories, {advice}") });
             is_whole = false;
         }
         self.warn_of_absent_stores()?;
