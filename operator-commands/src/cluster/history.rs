@@ -38,7 +38,10 @@ pub async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
     if let Some(id) = args.discard.as_deref().map(str::trim) {
         discard(&client, id).await?;
         print_info(global, &format!("History {id} is discarded."));
-        found.others.retain(|other| !other.id.eq_ignore_ascii_case(id));
+        for other in found.others.extract_if(.., |other| other.id.eq_ignore_ascii_case(id)) {
+            print_info(global, &format!("Gone, except for copies: {}:", other.summary));
+            other.snapshots.iter().for_each(|snapshot| print_info(global, &format!("  {snapshot}")));
+        }
     }
     if args.release && client.discard_history(None).await? {
         found.hold_until_ms = None;
@@ -72,7 +75,8 @@ fn print(found: &Histories) {
         println!(
             "No pack is deleted until you choose. To keep a snapshot, copy it into this cluster:\n  \
              farshore copy --from-repo NAME --from-store STORE --from-store STORE... SNAPSHOT\n\
-             `--discard {id}` then deletes whatever you have not copied. Copied snapshots stay listed until then."
+             Copied snapshots stay listed here. Without SNAPSHOT, `copy` takes all and names those that it has already.\n\
+             `--discard {id}` then deletes whatever you have not copied."
         );
     }
     if found.others.is_empty() {
