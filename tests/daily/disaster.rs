@@ -127,6 +127,8 @@ fn lose_machine(home: &Home) {
     for lost in [".local", ".config"] {
         fs::remove_dir_all(home.path(lost)).unwrap();
     }
+    // It exists only after a backup.
+    let _ = fs::remove_dir_all(home.path(".cache"));
 }
 
 fn without_machine_and_store_c() -> Home {
@@ -267,13 +269,20 @@ fn a_store_that_turns_up_after_the_next_backup_still_gives_the_lost_machines_las
     home.ok(&["schedule", "source"]);
     home.ok(&["schedule", "run", "source"]);
     copy_store(&home, "a", "old");
-    home.write("source/thesis", "the last words");
+    // A tiny file lies in a single shard, which `b` may happen to hold.
+    let last_words = noise("thesis", 100_000);
+    home.write("source/thesis", &last_words);
     home.ok(&["schedule", "run", "source"]);
     home.wait_until_stopped();
     lose_machine(&home);
     fs::remove_dir_all(home.path("source")).unwrap();
     home.run_setup(&["--recover", "./old", "./b", "--accept-less", "--yes"]);
-    failed(home.run(&["restore", "--all", "--target", "/"]), 3, "not restored whole");
+    // The code is 1 if `b` happens to hold the top of the last tree, so that the gap shows only while restoring.
+    let restored = home.run(&["restore", "--all", "--target", "/"]);
+    let code = if restored.status.code() == Some(1) { 1 } else { 3 };
+    failed(restored, code, "not restored whole");
+    assert!(fs::read(home.path("source/9")).unwrap() == noise("9", 100_000));
+    assert!(!home.path("source/thesis").exists());
     home.ok(&["schedule", "resume", "source"]);
     let said = home.text(&["schedule", "run", "source"]);
     assert!(said.contains("Saved snapshot") && !said.contains("ransomware"), "{said}");
@@ -283,7 +292,7 @@ fn a_store_that_turns_up_after_the_next_backup_still_gives_the_lost_machines_las
     let time = said.split("--before '").nth(1).and_then(|rest| rest.split('\'').next()).expect(&said);
     home.ok(&["restore", "--all", "--before", time, "--target", "back"]);
     let thesis = format!("back{}", home.path("source/thesis").display());
-    assert_eq!(fs::read_to_string(home.path(&thesis)).unwrap(), "the last words");
+    assert!(fs::read(home.path(&thesis)).unwrap() == last_words);
 }
 
 #[test]
@@ -315,7 +324,12 @@ fn a_listed_history_can_be_chosen_and_the_other_is_named_until_it_is_discarded()
     let restore = ["restore", "--all", "--target", "back"];
     failed(home.run(&restore), 0, "another history");
     let other = home.ok(&["cluster", "history"]);
-    home.ok(&["cluster", "history", "--discard", &other["Another history ".len()..][..8]]);
+    let copy = ["copy", "--from-repo", "main", "--from-store", "./a", "--from-store", "./away-b"];
+    home.text(&copy);
+    let said = home.text(&copy);
+    assert!(said.contains("0 snapshots copied") && !said.contains("farshore: some data cannot"), "{said}");
+    let said = home.ok(&["cluster", "history", "--discard", &other["Another history ".len()..][..8]]);
+    assert!(said.contains(other.lines().nth(1).unwrap()), "{said}");
     assert!(!home.text(&restore).contains("another history"));
 }
 
