@@ -73,9 +73,10 @@ fn print(found: &Histories) {
         println!("Another {summary}:");
         snapshots.iter().for_each(|snapshot| println!("  {snapshot}"));
         println!(
-            "No pack is deleted until you choose. To keep a snapshot, copy it into this cluster:\n  \
-             farshore copy --from-repo NAME --from-store STORE --from-store STORE... SNAPSHOT\n\
-             Copied snapshots stay listed here. Without SNAPSHOT, `copy` takes all and names those that it has already.\n\
+            "No pack is deleted until you choose. To keep the snapshots, copy them, with a --from-store for\n\
+             every store that either history has used:\n  \
+             farshore copy --from-repo NAME --from-store STORE --from-store STORE... [SNAPSHOT]\n\
+             They stay listed here. Only exit code 0 of `copy` shows that the copies are complete.\n\
              `--discard {id}` then deletes whatever you have not copied."
         );
     }
