@@ -180,7 +180,9 @@ pub async fn note(config: &ConfigFile, global: &Global) -> Result<Notes, Exit> {
     if info.is_empty() {
         info.push("This machine's jobs go on as before.".into());
     }
-    Ok(Notes { info, warnings: Vec::from_iter(describe_displaced(config, earlier_ms)), ..Notes::default() })
+    // After a fork, the lost machine's last state may be in the other history.
+    let displaced = if global.history.is_some() { None } else { describe_displaced(config, earlier_ms) };
+    Ok(Notes { info, warnings: Vec::from_iter(displaced), ..Notes::default() })
 }
 
 /// A store that turns up may complete the last state of the lost machine. If jobs have run since the recovery
