@@ -304,8 +304,8 @@ fn a_listed_history_can_be_chosen_and_the_other_is_named_until_it_is_discarded()
     home.wait_until_stopped();
     rename("b", "away-b");
     rename("c", "away-c");
-    let said = home.text(&["setup", "--recover", "--yes"]);
-    assert!(said.contains("/b and /") && said.contains("/c cannot be used"), "{said}");
+    failed(home.run(&["setup", "--recover", "--yes"]), 13, "/c cannot be used");
+    assert!(home.text(&["setup", "--recover", "--dry-run"]).contains("first tries this machine's own setup"));
     home.write("source/late", "only one store has this");
     home.run(&["backup", "source"]);
     home.wait_until_stopped();

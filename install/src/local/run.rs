@@ -270,7 +270,7 @@ async fn supervise(
         first_status.get_or_init(|| status);
         publish()?;
         if is_trial && !matches!(mode, Mode::Prepare { .. }) {
-            describe_resumed(&supervisor, global);
+            report_resumed(state, &supervisor, mode, global)?;
         }
         Ok(client)
     };
@@ -304,14 +304,20 @@ async fn supervise(
     lifecycle.run(Box::pin(ready), serving, Box::pin(stop)).await
 }
 
-/// A recovery was asked for, and the saved cluster has started instead.
-fn describe_resumed(supervisor: &Supervisor, global: &Global) {
-    let absent = Vec::from_iter(supervisor::absent_stores(supervisor).into_keys()).join(" and ");
+/// A recovery was asked for, and the saved cluster has started instead. Without most stores, `setup` must not
+/// report success.
+fn report_resumed(state: &State, supervisor: &Supervisor, mode: Mode, global: &Global) -> Result<(), Exit> {
+    let absent = Vec::from_iter(supervisor::absent_stores(supervisor).into_keys());
+    let text =
+        format!("no recovery is needed, but {} cannot be used; see `farshore status`", absent.join(" and "));
     if absent.is_empty() {
         print_info(global, "This machine's setup still works, so no recovery is needed.");
+    } else if mode == Mode::Setup && absent.len() * 2 > state.stores.len() {
+        return Err(Exit::code(exit::UNAVAILABLE, text));
     } else {
-        warn(global, &format!("no recovery is needed, but {absent} cannot be used; see `farshore status`"));
+        warn(global, &text);
     }
+    Ok(())
 }
 
 /// Ends the process once its directory is moved or deleted. Its nodes would otherwise restart from, and write
@@ -358,7 +364,14 @@ async fn plan(args: &SetupArgs, saved: Option<State>) -> Result<(State, bool), E
 /// What `--recover` would do if no cluster in the directory can be resumed.
 pub async fn preview_recovery(args: &SetupArgs, global: &Global) -> Result<recovery::Plan, Exit> {
     let saved = State::load(&args.dir)?;
-    let plan = plan_recovery(&labels::complete(args, saved.as_ref(), global).await?, saved, global).await?;
+    let args = labels::complete(args, saved.as_ref(), global).await?;
+    if may_resume(&args, saved.as_ref(), global)? {
+        print_info(
+            global,
+            "A real run first tries this machine's own setup. The rest applies only if that fails.",
+        );
+    }
+    let plan = plan_recovery(&args, saved, global).await?;
     flags::describe_limits(&plan.state).inspect(|limits| print_info(global, limits));
     describe(&plan.state, Mode::Setup, global).map(|()| plan)
 }
