@@ -146,9 +146,10 @@ impl Oracle {
                 "{number} is the last on the absent store"
             );
         }
-        self.backups.retain(|one| listed.contains(&one.number));
+        // A backup with a gap holds its filler in the run that forgets it, too.
         let is_calm = self.recovery.is_none_or(|(since, _)| day > since + 30)
             && !self.backups.iter().any(|one| one.had_trouble() || one.is_weak);
+        self.backups.retain(|one| listed.contains(&one.number));
         if let Some(job) = job.filter(|job| job.job.is_some() && is_calm) {
             let is_replaced = |one: &&Backup| {
                 one.task.id() == job.id() && one.task.paths.iter().all(|path| job.source_of(path).is_some())
