@@ -270,7 +270,7 @@ fn what_a_release_stored_restores_without_a_cluster() {
 /// It has an old manual backup, two jobs that split a tree, and runs that could not read a folder.
 #[test]
 fn the_machine_of_a_release_comes_back_as_it_last_was() {
-    for release in ["b73a3502", "56d04f30"] {
+    for release in ["b73a3502", "56d04f30", "40afb746"] {
         let work = temp_dir();
         let work = work.path();
         unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat").join(release), work);
