@@ -29,6 +29,8 @@ struct Inner {
     start: Instant,
     /// Milliseconds by which all wall clocks have advanced without the timers.
     slept_ms: AtomicU64,
+    /// How often the network or a crash has reset connections.
+    resets: AtomicU64,
     log: Mutex<Log>,
     timeline: OnceLock<Mutex<Timeline>>,
     calls: Calls,
@@ -119,11 +121,20 @@ impl World {
             seed,
             start,
             slept_ms: AtomicU64::new(0),
+            resets: AtomicU64::new(0),
             log,
             timeline: OnceLock::new(),
             calls: Calls::default(),
             taint: Taint::default(),
         }))
+    }
+    /// Notes that a connection was reset.
+    pub fn count_reset(&self) {
+        self.0.resets.fetch_add(1, Ordering::Relaxed);
+    }
+    /// The number of resets so far.
+    pub fn resets(&self) -> u64 {
+        self.0.resets.load(Ordering::Relaxed)
     }
     /// The seed of all randomness in the run.
     pub fn seed(&self) -> u64 {

@@ -16,6 +16,7 @@ use farshore_core::catalogue::SnapshotMarks;
 use farshore_core::id::SnapshotId;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// Runs `farshore undelete`.
 pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
@@ -30,8 +31,10 @@ pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
         ))),
         found => found.map_err(Exit::from),
     });
-    let ids: Vec<SnapshotId> = ids.collect::<Result<_, Exit>>()?;
-    let undeleted = repository.undelete(&ids).await?;
+    let ids = Vec::from_iter(ids.collect::<Result<BTreeSet<SnapshotId>, Exit>>()?);
+    // The cluster's count leaves out what an attempt has done whose answer was lost.
+    repository.undelete(&ids).await?;
+    let undeleted = ids.len() as u32;
     if global.json {
         json::print(&Summary { undeleted });
     } else {

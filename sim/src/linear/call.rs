@@ -14,8 +14,7 @@ use std::sync::Arc;
 /// A call slower than this may have been retried while its first attempt was still in flight. An
 /// election takes longer than this, so an attempt abandoned sooner is unlikely to linger.
 pub const SLOW_US: u64 = 500_000;
-/// A call slower than this may have been applied by an earlier attempt whose response was lost. A
-/// connection that is reset just after the write is re-established within two round trips.
+/// A call slower than this may have been applied by an earlier attempt that timed out or lost its leader.
 pub const AGAIN_US: u64 = 100_000;
 
 /// A client's call to the catalogue.
@@ -244,6 +243,8 @@ pub struct Op {
     pub answer: Option<Answer>,
     /// Whether the client made this call, or it is a copy.
     pub origin: Origin,
+    /// Whether a connection was reset during the call. A retry then follows at once, however short the call is.
+    pub met_reset: bool,
 }
 
 /// The source of a call.

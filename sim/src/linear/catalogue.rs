@@ -247,7 +247,7 @@ impl Catalogue {
             (Call::Change { repo, change }, Answer::Changed(count)) => {
                 // An earlier attempt may have made the change, so that the answered one counts
                 // nothing.
-                let again = op.at_us.1.is_some_and(|ended| ended - op.at_us.0 >= AGAIN_US);
+                let again = op.met_reset || op.at_us.1.is_some_and(|ended| ended - op.at_us.0 >= AGAIN_US);
                 state.change(*repo, |repo| repo.change(change, Some(*count), again))
             }
             (Call::Change { repo, change }, Answer::Refused) => {

@@ -219,10 +219,10 @@ impl History {
             log.skipped += 1;
         } else {
             let began = log.next_rank();
-            let op = Op { client, at_us: (now_us, None), call, answer: None, origin };
+            let op = Op { client, at_us: (now_us, None), call, answer: None, origin, met_reset: false };
             log.ops.push(Timed { began, ended: None, op });
         }
-        Pending { history: self.clone(), at }
+        Pending { history: self.clone(), at, resets: self.0.world.resets() }
     }
 
     /// Decides at random whether to duplicate or replay a write, and after what delay.
@@ -257,6 +257,8 @@ impl Log {
 struct Pending {
     history: History,
     at: Option<usize>,
+    /// The network's resets before the call.
+    resets: u64,
 }
 
 impl Pending {
@@ -273,6 +275,7 @@ impl Pending {
             timed.ended = Some(rank);
             timed.op.at_us.1 = Some(now_us);
             timed.op.answer = Some(answer);
+            timed.op.met_reset = self.history.0.world.resets() > self.resets;
         }
     }
 }

@@ -281,7 +281,7 @@ impl Workload {
     fn begin(&mut self, call: Call) -> usize {
         let began = self.tick();
         let at_us = (began * 1_000, None);
-        let op = Op { client: 101, at_us, call, answer: None, origin: Origin::Client };
+        let op = Op { client: 101, at_us, call, answer: None, origin: Origin::Client, met_reset: false };
         self.history.push(Timed { began, ended: None, op });
         self.history.len() - 1
     }
@@ -462,6 +462,18 @@ fn refused(workload: &Workload, call: Call, answer: Answer) -> bool {
     let at = workload.begin(call);
     workload.end(at, answer);
     workload.check().is_err()
+}
+
+#[test]
+fn a_quick_change_counts_nothing_only_if_a_reset_made_it_retry() {
+    let mut workload = ready();
+    let Answer::Snapshots(page) = workload.at_once(listing()) else { panic!() };
+    let change = RepoChange::Forget { snapshots: vec![page.snapshots[0].id], bypass: false };
+    let at = workload.begin(Call::Change { repo: REPO, change: Arc::new(change) });
+    workload.end(at, Answer::Changed(0));
+    assert!(workload.check().is_err());
+    workload.history[at].op.met_reset = true;
+    assert!(workload.check().is_ok());
 }
 
 #[test]

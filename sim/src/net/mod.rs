@@ -168,6 +168,7 @@ impl Hub {
             }
             if *chosen.entry((id - 1) / 2).or_insert_with(|| rng.one_in(n)) {
                 pipe.reset_now(now);
+                self.world.count_reset();
             }
         }
         drop(state);
@@ -195,6 +196,7 @@ impl Hub {
                 pipe.dead = true;
             } else if !pipe.closed {
                 pipe.reset = true;
+                self.world.count_reset();
                 pipe.last_us = pipe.last_us.max(now + links.latency(rng, (label, pipe.to)));
                 wake(&mut pipe.reader);
             }
@@ -215,6 +217,7 @@ impl Hub {
             if pipe.from == label && pipe.dead {
                 pipe.dead = false;
                 pipe.reset = true;
+                self.world.count_reset();
                 pipe.last_us = now + links.latency(rng, (label, pipe.to));
                 wake(&mut pipe.reader);
             }

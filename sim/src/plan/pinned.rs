@@ -49,6 +49,7 @@ const FURTHER: &[(&str, &str)] = &[
     ("slow-failed-compaction", include_str!("../../scenarios/slow-failed-compaction.json")),
     ("sole-voter-rolled-back", include_str!("../../scenarios/sole-voter-rolled-back.json")),
     ("suspect-last-shard", include_str!("../../scenarios/suspect-last-shard.json")),
+    ("undelete-retried-at-once", include_str!("../../scenarios/undelete-retried-at-once.json")),
     ("voters-shrink-to-dead", include_str!("../../scenarios/voters-shrink-to-dead.json")),
 ];
 
