@@ -121,7 +121,7 @@ pub(crate) fn parse(text: &str) -> Option<Duration> {
 }
 
 /// Whether a duration uses the bare `m`, which its author may have meant as months.
-pub fn has_bare_m(text: &str) -> bool {
+pub(crate) fn has_bare_m(text: &str) -> bool {
     terms(text).is_some_and(|terms| terms.iter().any(|term| term.unit == Unit::M))
 }
 

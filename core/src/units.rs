@@ -72,6 +72,18 @@ pub fn parse_duration(text: &str) -> Result<Duration, BadUnit> {
     crate::duration::parse(text).ok_or_else(|| BadUnit { text: text.into(), expected })
 }
 
+/// Reads how long a lock lasts. A bare `m` is refused: it means months in a retention span, and a lock of
+/// minutes protects nothing, while one of months may be impossible to shorten.
+pub fn parse_lock_duration(text: &str) -> Result<Duration, BadUnit> {
+    if crate::duration::has_bare_m(text) {
+        return Err(BadUnit {
+            text: text.into(),
+            expected: "clear: write mo for months, or min for minutes",
+        });
+    }
+    parse_duration(text)
+}
+
 /// Writes seconds as `0:07` or `2:15:03`, as restic does.
 pub fn clock(seconds: u64) -> String {
     let h = seconds / 3600;

@@ -14,7 +14,7 @@ use farshore_bucket::remote::{Remote, ShardOptions, parse_connections, storage_c
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::__private::os;
 use farshore_core::host::Disk;
-use farshore_core::units::Bytes;
+use farshore_core::units::{Bytes, parse_lock_duration};
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::disk::provider::{BucketOptions, BucketUrl, Provider};
 use farshore_node::disk::{RealDisk, SHARDS_DIR};
@@ -148,6 +148,14 @@ fn is_placeholder(path: &str) -> bool {
     ["STORE", "PLACE", "PATH", "ADDRESS", "DIR", "DIRECTORY", "URL", "URL-OR-DIRECTORY"].contains(&word)
 }
 
+fn parse_lock(provider: Provider, text: &str) -> Result<LockPeriod, String> {
+    let period = LockPeriod::parse(provider, text)?;
+    if !text.trim().eq_ignore_ascii_case("off") {
+        parse_lock_duration(text).map_err(|why| format!("lock: {why}"))?;
+    }
+    Ok(period)
+}
+
 fn holds_shards(dir: &str) -> bool {
     ["", "node1"].iter().any(|node| Path::new(dir).join(node).join(SHARDS_DIR).is_dir())
 }
@@ -161,7 +169,7 @@ impl Store {
             ("connections", _) if self.is_directory() => return Err("a directory has no connections".into()),
             ("connections", _) => self.connections = Some(parse_connections(value)?),
             ("class", Some(url)) => self.class = Some(storage_class(url.provider, value)?),
-            ("lock", Some(url)) => self.lock = Some(LockPeriod::parse(url.provider, value)?),
+            ("lock", Some(url)) => self.lock = Some(parse_lock(url.provider, value)?),
             ("lock", None) => return Err("lock needs an S3 bucket with Object Lock".into()),
             ("credentials", None) if self.rclone().is_some() => self.credentials = Some(absolute(value)?),
             (_, Some(_)) if is_access => {

@@ -6,13 +6,12 @@ use crate::input::profile;
 use crate::others;
 use crate::output::json::{self, Id};
 use crate::output::snapshot::LockJson;
-use crate::output::{terminal, zone};
+use crate::output::zone;
 use farshore_client::Repository;
 use farshore_client::list::Filter;
 use farshore_core::catalogue::{Lock, LockMode, RepoLock};
-use farshore_core::duration::has_bare_m;
 use farshore_core::id::SnapshotId;
-use farshore_core::units::{parse_date, parse_duration, rfc3339};
+use farshore_core::units::{parse_date, parse_lock_duration, rfc3339};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -23,19 +22,9 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
         LockModeArg::Governance => LockMode::Governance,
         LockModeArg::Compliance => LockMode::Compliance,
     };
-    let for_ms = args.for_time.as_deref().map(parse_duration).transpose();
+    let for_ms = args.for_time.as_deref().map(parse_lock_duration).transpose();
     let for_ms =
         for_ms.map_err(|e| Exit::failure(format!("--for: {e}")))?.map(|time| time.as_millis() as u64);
-    if let (Some(text), Some(ms)) = (args.for_time.as_deref().filter(|text| has_bare_m(text)), for_ms) {
-        let text = text.trim();
-        let span = span(ms);
-        let number: String = text.chars().take_while(char::is_ascii_digit).collect();
-        let months = if text == format!("{number}m") { &number } else { "6" };
-        terminal::warn(
-            global,
-            &format!("--for {text} is {span}: m means minutes here; for months write {months}mo"),
-        );
-    }
     let parse_until = |text: &str| parse_date(text.trim()).or_else(|_| zone::parse_time(text));
     let until_ms = args.until.as_deref().map(parse_until).transpose();
     let until_ms = until_ms.map_err(|e| Exit::failure(format!("--until: {e}")))?;

@@ -97,6 +97,8 @@ fn durations_and_times(s: &Scratch) {
     assert!(plan.contains(" Date ") && !plan.contains(" Time "), "{plan}");
     s.ok("cluster audit --since 2weeks");
     s.ok("cluster audit --since 2020-03-04T05:06:07Z");
-    s.run("lock --for 6m").ends(0, "for months write 6mo");
+    s.run("lock --for 6m").ends(1, "write mo for months");
+    s.run("lock latest --for 1y6m").ends(1, "write mo for months");
+    assert!(s.ok("lock").ends_with("no default lock\n"));
     assert_eq!(s.run("lock --for 6mo").err, "");
 }

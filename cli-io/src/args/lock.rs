@@ -9,7 +9,7 @@ pub struct LockArgs {
     /// Lock mode
     #[arg(long, value_enum, default_value_t = LockModeArg::Governance)]
     pub mode: LockModeArg,
-    /// Lock duration, such as 30d or 6mo (m means minutes): from now for a snapshot, from each
+    /// Lock duration, such as 30d, 6mo or 90min: from now for a snapshot, from each
     /// commit for a repository
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["until", "lift"])]
     pub for_time: Option<String>,

@@ -11,8 +11,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use farshore_client::__private::fleet::{Change, Kept, Plan, Setting, Settings, Step};
 use farshore_core::catalogue::{LockMode, RepoLock, Role};
-use farshore_core::duration::has_bare_m;
-use farshore_core::units::{Bytes, parse_duration, total};
+use farshore_core::units::{Bytes, parse_lock_duration, total};
 use farshore_sdk::__private::fleet::{SINGLE_MAX, some_names};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -124,11 +123,9 @@ fn settings(args: &FleetSetArgs) -> Result<Vec<Setting>, Exit> {
 fn lock(text: &str, mode: LockModeArg) -> Result<Option<RepoLock>, Exit> {
     if text == "none" {
         return Ok(None);
-    } else if has_bare_m(text) {
-        return Err(Exit::failure(format!("--lock {text}: write mo for months, or min for minutes")));
     }
     let for_ms =
-        parse_duration(text).map_err(|why| Exit::failure(format!("--lock: {why}")))?.as_millis() as u64;
+        parse_lock_duration(text).map_err(|why| Exit::failure(format!("--lock: {why}")))?.as_millis() as u64;
     let mode = if mode == LockModeArg::Compliance { LockMode::Compliance } else { LockMode::Governance };
     Ok((for_ms > 0).then_some(RepoLock { mode, for_ms }))
 }
