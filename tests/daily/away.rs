@@ -295,7 +295,7 @@ fn a_dead_store_with_the_only_copy_is_given_up_on_request() {
     home.ok(&["restore", "latest", "--target", "back"]);
     assert!(home.ok(&replace).contains("a/x is removed.\n"));
     home.ok(&["repair", "snapshots", "--forget"]);
-    home.ok(&["prune", "--erase"]);
+    home.ok(&["prune", "--erase", "--empty-trash"]);
     home.ok(&["maintain"]);
     assert!(home.ok(&["status"]).starts_with("Your data survives the loss of any one store"));
 }

@@ -30,7 +30,8 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
     fs::hard_link(site.path("source/dir/016"), site.path("source/link")).unwrap();
     std::os::unix::fs::symlink("large", site.path("source/symlink")).unwrap();
     site.back_up(&[]);
-    site.ok(&["forget", &site.back_up(&[])]);
+    let forgotten = site.back_up(&[]);
+    site.ok(&["forget", &forgotten]);
     site.write("dir/014", "changed");
     site.back_up(&["--tag", "kept"]);
     // This snapshot has no secret file, but its files share their bundles with one.
@@ -46,7 +47,9 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
     assert!(
         site.ok(&["rewrite", "--forget", "--exclude", "*.secret", "--dry-run"]).contains("/dir/015.secret")
     );
-    assert!(site.ok(&["prune", "--erase", "--dry-run"]).contains("1 snapshot would be purged"));
+    assert!(
+        site.ok(&["prune", "--erase", "--empty-trash", "--dry-run"]).contains("1 snapshot would be purged")
+    );
     assert_eq!(site.column("id", &[]), ids);
 
     let changed = json_line(&site.ok(&["--json", "rewrite", &ids[0], "--exclude", "*.secret"]), "changed");
@@ -64,6 +67,16 @@ fn a_secret_leaves_every_store_and_nothing_else_changes() {
     assert!(String::from_utf8_lossy(&held.stdout).contains(&holder), "{held:?}");
     failed(held, 1, "may remain");
     site.ok(&["lock", &innocent, "--lift", "--bypass-governance"]);
+
+    let held = site.up.run(&["prune", "--erase"]);
+    assert!(
+        String::from_utf8_lossy(&held.stdout).contains(&format!("replaced ({})", &forgotten[..8])),
+        "{held:?}"
+    );
+    failed(held, 1, "may remain");
+    site.ok(&["undelete", &forgotten]);
+    assert!(site.contents(&forgotten).keys().any(|path| path.ends_with(".secret")));
+    site.ok(&["forget", &forgotten, "--purge"]);
 
     let ids = site.column("id", &[]);
     let committed = site.column("committed", &[]);

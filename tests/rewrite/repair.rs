@@ -73,7 +73,9 @@ fn every_other_file_is_saved_and_the_check_passes() {
     let saved = site.contents("latest").into_keys().filter(|path| path.contains("/second/")).count();
     assert!((13..=15).contains(&saved), "three quarters of the pack are readable: {said}");
     wait_for("the check passes", || site.up.run(&["check", "--read-data"]).status.success());
-    wait_for("the lost packs are gone", || site.up.run(&["prune", "--erase"]).status.success());
+    wait_for("the lost packs are gone", || {
+        site.up.run(&["prune", "--erase", "--empty-trash"]).status.success()
+    });
     site.up.wait_until_healthy();
 }
 

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::list::{Filter, Snapshot};
 use crate::rewrite::TAG;
 use crate::transport::erasure::find_remnants;
+use crate::wording::name_some;
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::peers::Peers;
@@ -50,6 +51,15 @@ pub(super) fn kept_originals(snapshots: &[Snapshot]) -> Vec<Holder> {
         Some(Holder::new(format!("snapshot {original}, the original of {new}, until you forget it"), None))
     };
     snapshots.iter().filter_map(holder).collect()
+}
+
+/// Snapshots in the trash that may hold the removed data, but may also be the last with other files.
+pub(super) fn unreplaced(ids: &[SnapshotId]) -> Option<Holder> {
+    let ids = name_some(ids.iter().map(|id| id.short()))?;
+    let what = format!(
+        "snapshots in the trash that no rewrite has replaced ({ids}), until they expire or you add --empty-trash"
+    );
+    Some(Holder::new(what, None))
 }
 
 pub(super) fn stronger(id: SnapshotId, domain: &str) -> Holder {

@@ -23,6 +23,15 @@ use std::sync::Arc;
 /// Calls in a row that may find the leader busy, or waiting for an export.
 const IDLE_CALLS_MAX: u32 = 20;
 
+/// How to erase.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Only reports what would happen.
+    pub dry_run: bool,
+    /// Purges the whole trash, and not only the snapshots that a rewrite has replaced.
+    pub empty_trash: bool,
+}
+
 /// What an erasure did, or would do.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -42,23 +51,18 @@ pub struct Erasure {
 }
 
 impl Repository {
-    /// Erases from all stores whatever no snapshot contains. This empties the trash, and cannot be
-    /// undone. It needs an administrator.
-    pub async fn erase(&self, dry_run: bool, progress: Arc<dyn Progress>) -> Result<Erasure> {
+    /// Erases from all stores whatever no snapshot contains. This cannot be undone, and needs an administrator.
+    pub async fn erase(&self, options: Options, progress: Arc<dyn Progress>) -> Result<Erasure> {
         self.check_may_revise().await?;
-        let purged =
-            records(self.catalogue(), self.id(), true).await?.iter().map(|(record, _)| record.id).collect();
-        let mut done = Erasure { purged, ..Erasure::default() };
-        let stronger = self.stronger_than_successors(&done.purged).await?;
-        done.purged.retain(|id| !stronger.contains_key(id));
-        done.holders.extend(stronger.iter().map(|(id, domain)| holders::stronger(*id, domain)));
         let snapshots = self.all_snapshots().await?;
+        let mut done = Erasure::default();
+        let left_in_trash = self.choose_from_trash(&snapshots, options, &mut done).await?;
         let mut dirty = DirtyChunks::find(self, &snapshots).await?;
         let users = self.unlocked_users(&snapshots, &mut dirty, &mut done).await?;
         let checkpoints = self.unlocked_checkpoints(&mut done).await?;
         done.holders.extend(holders::kept_originals(&snapshots));
         (done.rebundled, done.checkpoints) = (users.len() as u64, checkpoints.len() as u64);
-        if dry_run {
+        if options.dry_run {
             return Ok(done);
         }
         done.rebundled = rebundle::run(self, &dirty, &users, progress).await?;
@@ -71,8 +75,32 @@ impl Repository {
         self.forget(&checkpoints, false).await?;
         self.purge(&[&done.purged[..], &checkpoints].concat(), true).await?;
         done.packs_deleted = self.compact_all().await?;
-        done.holders.extend(holders::inspect(self, &snapshots, stronger.len() as u64, &mut dirty).await?);
+        done.holders.extend(holders::inspect(self, &snapshots, left_in_trash, &mut dirty).await?);
         Ok(done)
+    }
+
+    /// Notes which snapshots to purge. The others become holders, and their number is returned.
+    async fn choose_from_trash(
+        &self,
+        snapshots: &[Snapshot],
+        options: Options,
+        done: &mut Erasure,
+    ) -> Result<u64> {
+        let trash = self.trash(&Filter::default()).await?;
+        let is_replaced = |old: &Snapshot| snapshots.iter().any(|new| new.info.has_same_origin(&old.info));
+        let readable = trash.snapshots.iter().map(|old| (old.id, is_replaced(old)));
+        let all = Vec::from_iter(readable.chain(trash.unreadable.iter().map(|bad| (bad.id, false))));
+        let stronger = self.stronger_than_successors(&Vec::from_iter(all.iter().map(|(id, _)| *id))).await?;
+        let mut unrelated = Vec::new();
+        for &(id, is_replaced) in &all {
+            match stronger.get(&id) {
+                Some(domain) => done.holders.push(holders::stronger(id, domain)),
+                None if is_replaced || options.empty_trash => done.purged.push(id),
+                None => unrelated.push(id),
+            }
+        }
+        done.holders.extend(holders::unreplaced(&unrelated));
+        Ok((all.len() - done.purged.len()) as u64)
     }
 
     async fn all_snapshots(&self) -> Result<Vec<Snapshot>> {

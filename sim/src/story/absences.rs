@@ -8,12 +8,15 @@ use crate::cluster::Violation;
 use crate::entropy::Rng;
 use crate::world::World;
 use crate::{event, stores_alone, tree};
+use farshore_client::erase;
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
 use farshore_client::{Repository, rewrite};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+const EMPTY_TRASH: erase::Options = erase::Options { dry_run: false, empty_trash: true };
 
 const RUNS: usize = 6;
 /// Small files share bundles, and large ones have chunks of their own. A rewrite removes the last.
@@ -196,7 +199,7 @@ async fn rewrite_and_erase(world: &World, agent: &Agent, original: &Promise) -> 
             let (snapshot, _) = repository.resolve(id.as_bytes(), &Filter::default()).await?;
             Ok((
                 repository.rewrite(&snapshot, &options, Arc::new(Silent)).await,
-                repository.erase(false, Arc::new(Silent)).await,
+                repository.erase(EMPTY_TRASH, Arc::new(Silent)).await,
             ))
         })
         .await;

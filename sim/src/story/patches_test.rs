@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::database::{self, MemoryIndexes};
+use farshore_client::erase;
 use farshore_client::progress::Silent;
+
+const EMPTY_TRASH: erase::Options = erase::Options { dry_run: false, empty_trash: true };
 
 const FILE_BYTES: usize = 3 << 20;
 
@@ -32,7 +35,8 @@ async fn live(seed: u64) {
             }
             // It purges the trash, compacts every pack, and blanks what the sources no longer need.
             if rng.one_in(7) {
-                let erase = async |agent: &Agent| agent.repository(0).erase(false, Arc::new(Silent)).await;
+                let erase =
+                    async |agent: &Agent| agent.repository(0).erase(EMPTY_TRASH, Arc::new(Silent)).await;
                 home.command(erase).await.unwrap();
             }
             home.restore(&kept[rng.below(kept.len() as u64) as usize]).await;

@@ -9,7 +9,7 @@ use crate::output::progress::{Meter, Work};
 use crate::output::terminal::{print_info, sanitize_for_stdout};
 use crate::output::text::count;
 use crate::output::zone;
-use farshore_client::erase::Erasure;
+use farshore_client::erase::{Erasure, Options};
 use farshore_sdk::local_cluster;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,10 +19,11 @@ use std::sync::Arc;
 /// Until when each holder lasts, by its store and its description.
 type Holders = BTreeMap<(Option<String>, String), Option<u64>>;
 
-pub(super) async fn run(dry_run: bool, global: &Global) -> Result<u8, Exit> {
+pub(super) async fn run(options: Options, global: &Global) -> Result<u8, Exit> {
+    let dry_run = options.dry_run;
     let repository = profile::open(global).await?;
     let meter = Arc::new(Meter::new(global, Work::Rewrite));
-    let done = run_with_progress(&meter, repository.erase(dry_run, meter.clone())).await?;
+    let done = run_with_progress(&meter, repository.erase(options, meter.clone())).await?;
     let holders = by_store(&done, global);
     if global.json {
         json::print(&Summary::new(&done, holders, dry_run));
