@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::format::SnapshotInfo;
 use crate::list::{Filter, Snapshot};
 use crate::progress::Progress;
-use crate::retention::GroupBy;
+use crate::retention::{GroupBy, lock_of};
 use crate::snapshot_source::SnapshotSource;
 use farshore_core::__private::UNCONFIRMED_TAG;
 use farshore_core::catalogue::SnapshotKind;
@@ -50,6 +50,26 @@ impl Repository {
         let newer =
             group.iter().any(|other| other.info.time_ms > info.time_ms) && !self.dates().await?.may_revise;
         Ok(copies().next_back().map_or(Copied::Not, |copy| Copied::Incomplete { id: copy.id, newer }))
+    }
+
+    /// Gives the copy of a snapshot from another history of this repository the original's lock. That history
+    /// cannot be discarded without it.
+    pub async fn inherit_lock(&self, from: &Repository, original: &Snapshot) -> Result<()> {
+        if from.id() != self.id() {
+            return Ok(());
+        }
+        let (settings, now_ms) = from.expiry_settings().await?;
+        let Some(lock) = lock_of(original, &settings, now_ms) else { return Ok(()) };
+        match self.copy_of(original).await? {
+            Copied::Whole(copy)
+                if copy.id == original.id || copy.marks.lock.is_some_and(|own| own.covers(&lock)) =>
+            {
+                Ok(())
+            }
+            Copied::Whole(copy) => self.lock_snapshot(copy.id, lock, false).await,
+            Copied::Incomplete { id, .. } => self.lock_snapshot(id, lock, false).await,
+            Copied::Not => Ok(()),
+        }
     }
 
     /// Copies a snapshot from another repository. The copy keeps host, user, paths, tags and time,
@@ -102,6 +122,7 @@ impl Repository {
                 progress,
             ))
             .await?;
+        self.inherit_lock(from, snapshot).await?;
         match missing(&summary.info, snapshot) {
             0 => Ok(summary),
             paths => Err(Error::CopyIncomplete { snapshot: snapshot.id, paths }),

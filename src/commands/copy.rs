@@ -64,6 +64,7 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
         let begun = match to.copy_of(snapshot).await? {
             Copied::Not => false,
             Copied::Whole(there) => {
+                to.inherit_lock(&from, snapshot).await?;
                 skipped += 1;
                 if !global.json && !global.quiet {
                     println!("snapshot {} was already copied as {}", snapshot.id.short(), there.id.short());

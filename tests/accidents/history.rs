@@ -149,6 +149,7 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
         up.log()
     );
     let three = save(&up, work, "three");
+    passed(up.run(&["lock", &three, "--mode", "compliance", "--for", "1h"]));
     // The missed backups may share packs with this one.
     failed(up.run(&["forget", &one, "--purge", "--prune"]), 0, "no data is deleted");
     up.stop();
@@ -175,13 +176,16 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
     let listed = passed(up.run(&["cluster", "history", "--release", "--json"]));
     assert!(listed.contains(&three), "{listed}");
     assert_eq!(json_line(&passed(up.run(&["prune", "--json"])), "summary")["dropped"], 0);
+    let other = json_line(&listed, "history");
+    let discard = ["cluster", "history", "--discard", other["id"].as_str().unwrap()];
+    failed(
+        up.run(&[&discard[..], &["--accept-loss"]].concat()),
+        16,
+        &format!("without a locked copy: {three}"),
+    );
     passed(up.run(&["copy", "--from-repo", "main", "--from-store", "a", "--from-store", "b", &three]));
-    passed(up.run(&[
-        "cluster",
-        "history",
-        "--discard",
-        json_line(&listed, "history")["id"].as_str().unwrap(),
-    ]));
+    assert!(passed(up.run(&["lock"])).contains("is locked in compliance mode"));
+    passed(up.run(&discard));
     let after = passed(up.run(&["cluster", "history"]));
     assert!(after.starts_with("No other history"), "{after}");
     up.wait_until_healthy();

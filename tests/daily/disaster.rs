@@ -324,11 +324,13 @@ fn a_listed_history_can_be_chosen_and_the_other_is_named_until_it_is_discarded()
     let restore = ["restore", "--all", "--target", "back"];
     failed(home.run(&restore), 0, "another history");
     let other = home.ok(&["cluster", "history"]);
+    let discard = ["cluster", "history", "--discard", &other["Another history ".len()..][..8]];
+    failed(home.run(&discard), 16, "without a complete copy");
     let copy = ["copy", "--from-repo", "main", "--from-store", "./a", "--from-store", "./away-b"];
     home.text(&copy);
     let said = home.text(&copy);
     assert!(said.contains("0 snapshots copied") && !said.contains("farshore: some data cannot"), "{said}");
-    let said = home.ok(&["cluster", "history", "--discard", &other["Another history ".len()..][..8]]);
+    let said = home.ok(&discard);
     assert!(said.contains(other.lines().nth(1).unwrap()), "{said}");
     assert!(!home.text(&restore).contains("another history"));
 }

@@ -235,9 +235,12 @@ pub struct ClockArgs {
 
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
-    /// Give up this history; its snapshots are deleted, even locked ones
+    /// Give up this history, once its snapshots are copied
     #[arg(long, value_name = "ID")]
     pub discard: Option<String>,
+    /// With --discard, also give up the snapshots that are not copied, unless they are locked
+    #[arg(long, requires = "discard")]
+    pub accept_loss: bool,
     /// Stop keeping packs for backups that the last recovery may have missed
     #[arg(long)]
     pub release: bool,

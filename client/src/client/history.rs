@@ -4,10 +4,13 @@
 use super::Client;
 use crate::error::{Error, Result};
 use crate::transport::history::ask_nodes;
+use crate::wording::name_some;
+use bytes::Bytes;
+use farshore_core::id::SnapshotId;
 use farshore_proto::channel::Channel;
 use farshore_proto::peers::Peers;
 use farshore_proto::wire::history_client::HistoryClient;
-use farshore_proto::wire::{DiscardHistoryRequest, GetHistoryRequest};
+use farshore_proto::wire::{DiscardHistoryReply, DiscardHistoryRequest, GetHistoryRequest};
 use std::collections::BTreeMap;
 
 /// What the nodes found when they compared the catalogue with the exports in their stores.
@@ -63,24 +66,48 @@ impl Client {
     }
 
     /// Gives up another history, so that its data becomes garbage. `None` stands for whatever an
-    /// incomplete recovery has missed. Returns whether there was such a history.
-    pub async fn discard_history(&self, id: Option<&str>) -> Result<bool> {
+    /// incomplete recovery has missed. Returns whether there was such a history. The nodes refuse while one of
+    /// its snapshots has no copy, and with `accept_loss` only if that snapshot is locked.
+    pub async fn discard_history(&self, id: Option<&str>, accept_loss: bool) -> Result<bool> {
         if id == Some("") {
             return Ok(false);
         }
         let ask = |mut node: HistoryClient<Channel>| {
             let mut request = DiscardHistoryRequest::default();
             request.id = id.unwrap_or_default().into();
+            request.accept_loss = accept_loss;
             async move { node.discard_history(request).await }
         };
-        Ok(ask_nodes(self.peers()?, &self.topology().await?.nodes, ask)
-            .await?
-            .into_iter()
-            .any(|(_, reply)| reply.is_some_and(|reply| reply.found)))
+        let asked = ask_nodes(self.peers()?, &self.topology().await?.nodes, ask).await?;
+        let replies = Vec::from_iter(asked.into_iter().filter_map(|(_, reply)| reply));
+        match replies.iter().find_map(refusal) {
+            Some(why) => Err(Error::Refused(why)),
+            None => Ok(replies.iter().any(|reply| reply.found)),
+        }
     }
 
     pub(crate) fn peers(&self) -> Result<&Peers> {
         let peers = self.0.direct.as_ref().map(|direct| &*direct.peers);
         peers.ok_or_else(|| Error::Invalid("this needs a gRPC connection to the cluster".into()))
     }
+}
+
+fn refusal(reply: &DiscardHistoryReply) -> Option<String> {
+    if let Some(ids) = name_snapshots(&reply.locked) {
+        return Some(format!(
+            "the history has locked snapshots without a locked copy: {ids}; copy them as `farshore cluster history` shows"
+        ));
+    }
+    let cause = match name_snapshots(&reply.uncopied) {
+        Some(ids) => format!("has snapshots without a complete copy: {ids}"),
+        None if reply.uncompared => "is too large to look for copies of its snapshots".into(),
+        None => return None,
+    };
+    Some(format!(
+        "the history {cause}; copy them as `farshore cluster history` shows, or add --accept-loss to give them up"
+    ))
+}
+
+fn name_snapshots(ids: &[Bytes]) -> Option<String> {
+    name_some(ids.iter().filter_map(|id| Some(SnapshotId(id[..].try_into().ok()?).short())))
 }

@@ -5,6 +5,7 @@ use crate::runtime::{save, tree};
 use farshore_client::__private::fleet::{self, Fleet, Setting};
 use farshore_client::__private::{MemberList, trust_of_nodes};
 use farshore_client::check::{self, Subset};
+use farshore_client::erase;
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
 use farshore_client::retention::Keep;
@@ -22,6 +23,8 @@ use farshore_sim::cluster::{is_shard, packs_of};
 use farshore_sim::tree::{SimTarget, differences};
 use std::sync::Arc;
 use std::time::Duration;
+
+const EMPTY_TRASH: erase::Options = erase::Options { dry_run: false, empty_trash: true };
 
 /// A client may retry a tampered call for minutes, which covers no new code.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -134,7 +137,7 @@ impl Harness {
         let mut options = farshore_client::rewrite::Options::default();
         options.host = Some(format!("h{}", self.actions));
         self.repository.rewrite(&snapshot, &options, Arc::new(Silent)).await?;
-        self.repository.erase(false, Arc::new(Silent)).await.map(drop)
+        self.repository.erase(EMPTY_TRASH, Arc::new(Silent)).await.map(drop)
     }
 
     async fn renew(&self) -> Result<()> {
@@ -309,7 +312,7 @@ impl Harness {
 
     /// Makes the operator's calls, and those of a node that compares its catalogue or stops.
     async fn history(&self) -> Result<()> {
-        let _ = (self.client.histories().await, self.client.discard_history(None).await);
+        let _ = (self.client.histories().await, self.client.discard_history(None, true).await);
         let leader =
             self.members[3].node().and_then(|node| node.shared().peers.channel(self.members[0].id()));
         let Some(mut leader) = leader.map(channel::history) else { return Ok(()) };

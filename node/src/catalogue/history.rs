@@ -7,12 +7,12 @@ use super::error::CatalogueError;
 use super::read::Read;
 use super::tables::*;
 use super::view::View;
+use crate::store::standing::ExtraSnapshot;
 use farshore_core::catalogue::audit::{Act, ActOutcome, AuditEntry, AuditRecord, RepoAct};
-use farshore_core::catalogue::{Actor, Command};
-use farshore_core::id::{SessionId, SnapshotId, StripeId, hash_parts};
+use farshore_core::catalogue::{Actor, Command, Lock, SnapshotRecord};
+use farshore_core::id::{SessionId, StripeId, hash_parts};
 use farshore_core::limits::{PAGE_ROWS_MAX, SESSIONS_ENDED_MAX, SESSIONS_OPEN_MAX};
-use farshore_core::topology::Name;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that a catalogue can claim as part of its history.
 ///
@@ -55,12 +55,26 @@ impl Claim {
     }
 }
 
-/// A snapshot of another history.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct ExtraSnapshot {
-    pub committed_ms: u64,
-    pub id: SnapshotId,
-    pub repo: Name,
+/// What a catalogue has of a snapshot of another history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Copies {
+    /// Whether a copy is complete.
+    pub is_complete: bool,
+    /// Whether the snapshot is unlocked, or a copy is locked as strictly.
+    pub keeps_lock: bool,
+}
+
+impl Copies {
+    /// Takes the size and the locks of each snapshot that began at the same time as the original.
+    fn new(original: &ExtraSnapshot, copies: &[(u64, Vec<Lock>)], now_ms: u64) -> Self {
+        let holding = original.locks.iter().filter(|lock| lock.holds(now_ms));
+        let strictest = holding.max_by_key(|lock| (lock.mode, lock.until_ms));
+        let is_kept = |lock: &Lock| copies.iter().flat_map(|(_, locks)| locks).any(|own| own.covers(lock));
+        Copies {
+            is_complete: copies.iter().any(|(bytes, _)| *bytes == original.bytes),
+            keeps_lock: strictest.is_none_or(is_kept),
+        }
+    }
 }
 
 /// What one catalogue has, and another has never had.
@@ -126,7 +140,7 @@ impl View {
         if !activity && snapshots.len() <= unnamed {
             snapshots.clear();
         }
-        snapshots.sort();
+        snapshots.sort_by_key(|snapshot| (snapshot.committed_ms, snapshot.id));
         Ok(Extra { activity: activity || !snapshots.is_empty(), snapshots, changes })
     }
 
@@ -175,6 +189,29 @@ impl View {
         Ok(false)
     }
 
+    /// Looks for copies of each of these snapshots. A node cannot read a snapshot, so it goes by the labels.
+    pub(crate) fn copies_of(&self, originals: &[ExtraSnapshot]) -> Result<Vec<Copies>, CatalogueError> {
+        let mut candidates =
+            BTreeMap::from_iter(originals.iter().map(|original| (original.time_ms, Vec::new())));
+        let mut span = Span::all();
+        while let Some((key, snapshot)) = self.scan::<Snapshots>(&span, 1)?.pop() {
+            span = span.beyond(&key);
+            if !snapshot.label.partial
+                && let Some(found) = candidates.get_mut(&snapshot.label.time_ms)
+            {
+                found.push((snapshot.label.bytes, self.locks(&snapshot)?));
+            }
+        }
+        let now_ms = self.witnessed_ms()?;
+        Ok(originals.iter().map(|one| Copies::new(one, &candidates[&one.time_ms], now_ms)).collect())
+    }
+
+    /// A snapshot's own lock and that of its repository.
+    fn locks(&self, snapshot: &SnapshotRecord) -> Result<Vec<Lock>, CatalogueError> {
+        let of_repository = self.settings(snapshot.repo)?.lock.map(|lock| lock.of(snapshot.committed_ms));
+        Ok(self.marks(snapshot.repo, snapshot.id)?.lock.into_iter().chain(of_repository).collect())
+    }
+
     fn snapshots_absent_from(&self, other: &View) -> Result<Vec<ExtraSnapshot>, CatalogueError> {
         let mut absent = Vec::new();
         let mut span = Span::all();
@@ -187,6 +224,9 @@ impl View {
                     committed_ms: snapshot.committed_ms,
                     id: snapshot.id,
                     repo: repo.name,
+                    time_ms: snapshot.label.time_ms,
+                    bytes: snapshot.label.bytes,
+                    locks: self.locks(&snapshot)?,
                 });
             }
         }

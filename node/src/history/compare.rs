@@ -47,7 +47,10 @@ pub(super) async fn compare(
         match judge(&branch, end) {
             _ if left.len() == before => {}
             Verdict::Ahead => return Ok(Standing::Outdated(summary)),
-            Verdict::Fork => forks.push(Fork { id: branch.tip.id.short(), summary, snapshots, stripes }),
+            Verdict::Fork => {
+                let extra = branch.compared.map(|compared| compared.theirs.snapshots);
+                forks.push(Fork { id: branch.tip.id.short(), summary, snapshots, extra, stripes });
+            }
             Verdict::Harmless => harmless.extend(stripes),
             Verdict::Unknown => left.extend(unknown.iter().filter(|shard| stripes.contains(&shard.stripe))),
         }

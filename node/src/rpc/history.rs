@@ -10,6 +10,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::hold::recovery_hold;
 use crate::store::standing::{Fork, Standing};
+use bytes::Bytes;
 use farshore_core::catalogue::Reach;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{
@@ -45,11 +46,19 @@ impl HistoryService {
         Ok(reply)
     }
 
-    async fn discard(&self, id: &str) -> Result<DiscardHistoryReply, ApiError> {
+    async fn discard(&self, request: DiscardHistoryRequest) -> Result<DiscardHistoryReply, ApiError> {
+        let id = request.id.as_str();
         let standing = self.ctx.store.standing();
-        let forks = standing.forks().iter().filter(|fork| fork.id.eq_ignore_ascii_case(id));
-        let mut claims: Vec<Claim> =
-            forks.flat_map(|fork| &fork.stripes).copied().map(Claim::Stripe).collect();
+        let mut claims = Vec::new();
+        if let Some(fork) = standing.forks().iter().find(|fork| fork.id.eq_ignore_ascii_case(id)) {
+            self.ctx.consensus.read_index().await?;
+            let view = self.ctx.view().map_err(internal)?;
+            let refusal = losses(fork, &view, request.accept_loss).map_err(internal)?;
+            if refusal != DiscardHistoryReply::default() {
+                return Ok(refusal);
+            }
+            claims.extend(fork.stripes.iter().copied().map(Claim::Stripe));
+        }
         if id.is_empty() && recovery_hold(&self.ctx).map_err(internal)?.is_some() {
             claims.extend(self.ctx.consensus.era().map(Claim::Era));
         }
@@ -63,6 +72,21 @@ impl HistoryService {
         }
         Ok(reply)
     }
+}
+
+/// What discarding a fork would lose against the operator's word, or against a lock.
+fn losses(fork: &Fork, view: &View, accept_loss: bool) -> Result<DiscardHistoryReply, CatalogueError> {
+    let mut reply = DiscardHistoryReply::default();
+    reply.uncompared = fork.extra.is_none() && !accept_loss;
+    let originals = fork.extra.as_deref().unwrap_or_default();
+    for (original, copies) in originals.iter().zip(view.copies_of(originals)?) {
+        if !copies.keeps_lock {
+            reply.locked.push(Bytes::copy_from_slice(&original.id.0));
+        } else if !copies.is_complete && !accept_loss {
+            reply.uncopied.push(Bytes::copy_from_slice(&original.id.0));
+        }
+    }
+    Ok(reply)
 }
 
 /// The standing keeps a discarded fork until the next comparison.
@@ -96,7 +120,7 @@ impl history_server::History for HistoryService {
         request: Request<DiscardHistoryRequest>,
     ) -> Result<Response<DiscardHistoryReply>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        answer(self.discard(&request.into_inner().id).await)
+        answer(self.discard(request.into_inner()).await)
     }
 
     async fn flush_exports(

@@ -2,8 +2,10 @@
 //! meanwhile. `crate::history` does the comparison.
 
 use super::{ShardStore, StoreError};
-use farshore_core::id::{ShardId, StripeId};
+use farshore_core::catalogue::Lock;
+use farshore_core::id::{ShardId, SnapshotId, StripeId};
 use farshore_core::limits::EXPORT_STRIPES_MAX;
+use farshore_core::topology::Name;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
@@ -37,8 +39,23 @@ pub(crate) struct Fork {
     pub id: String,
     pub summary: String,
     pub snapshots: Vec<String>,
+    /// The snapshots that only it has; `None` if it is too large to compare.
+    pub extra: Option<Vec<ExtraSnapshot>>,
     /// The stripes of its exports.
     pub stripes: BTreeSet<StripeId>,
+}
+
+/// A snapshot of another history.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ExtraSnapshot {
+    pub committed_ms: u64,
+    pub id: SnapshotId,
+    pub repo: Name,
+    /// When its backup began. A copy has the same time in its label.
+    pub time_ms: u64,
+    /// The size of its files.
+    pub bytes: u64,
+    pub locks: Vec<Lock>,
 }
 
 impl Standing {

@@ -36,14 +36,14 @@ pub async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     let mut found = client.histories().await?;
     if let Some(id) = args.discard.as_deref().map(str::trim) {
-        discard(&client, id).await?;
+        discard(&client, id, args.accept_loss).await?;
         print_info(global, &format!("History {id} is discarded."));
         for other in found.others.extract_if(.., |other| other.id.eq_ignore_ascii_case(id)) {
             print_info(global, &format!("Gone, except for copies: {}:", other.summary));
             other.snapshots.iter().for_each(|snapshot| print_info(global, &format!("  {snapshot}")));
         }
     }
-    if args.release && client.discard_history(None).await? {
+    if args.release && client.discard_history(None, true).await? {
         found.hold_until_ms = None;
     }
     if !global.json {
@@ -57,8 +57,8 @@ pub async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-async fn discard(client: &Client, id: &str) -> Result<(), Exit> {
-    if !client.discard_history(Some(id)).await? {
+async fn discard(client: &Client, id: &str, accept_loss: bool) -> Result<(), Exit> {
+    if !client.discard_history(Some(id), accept_loss).await? {
         return Err(Exit::failure(format!(
             "no node has a history {id:?}; `farshore cluster history` lists them"
         )));
@@ -76,8 +76,7 @@ fn print(found: &Histories) {
             "No pack is deleted until you choose. To keep the snapshots, copy them, with a --from-store for\n\
              every store that either history has used:\n  \
              farshore copy --from-repo NAME --from-store STORE --from-store STORE... [SNAPSHOT]\n\
-             They stay listed here. Only exit code 0 of `copy` shows that the copies are complete.\n\
-             `--discard {id}` then deletes whatever you have not copied."
+             They stay listed here until you give the history up with `--discard {id}`."
         );
     }
     if found.others.is_empty() {

@@ -201,9 +201,9 @@ impl Run<'_> {
         let client = inspector.client().clone();
         let discarded = inspector.begin_call(async move {
             for other in client.histories().await?.others {
-                client.discard_history(Some(&other.id)).await?;
+                client.discard_history(Some(&other.id), true).await?;
             }
-            client.discard_history(None).await
+            client.discard_history(None, true).await
         });
         let discarded = discarded.await;
         event!(self.world, 0, "other histories are discarded: {discarded:?}");
