@@ -801,12 +801,15 @@ def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: C
     name, _, path = args.snapshot.partition(":")
     listed = [snapshot for snapshot in snapshots if not snapshot.forgotten]
     found = [snapshot for snapshot in snapshots if name and snapshot.id.hex().startswith(name.lower())]
-    found = listed[-1:] if name == "latest" else found
+    succeeded = [s for s in listed if {"failed", "unconfirmed"}.isdisjoint(map(RESULTS.get, s.tags))]
+    found = succeeded[-1:] if name == "latest" else found
     check(len(found) == 1, f"{len(found)} snapshots match '{name}'; see the command `snapshots`")
     info = Description(found[0], chunks.keys)
     if args.target and name == "latest" and any(has_other_source(s, info, chunks.keys) for s in listed):
         warn(f"restoring only {found[0].id.hex()[:8]}, of {info.host}: {' '.join(info.paths)}; "
              "other snapshots have other paths or hosts; see the command `snapshots`")
+    if name == "latest" and found[0] is not listed[-1]:
+        warn(f"passing over a run that has not succeeded: {summary(listed[-1], chunks.keys)}")
     if found[0].forgotten or RESULTS.keys() & found[0].tags:
         warn(f"note the state of this snapshot: {summary(found[0], chunks.keys)}")
     for lacking, why in info.unreadable:

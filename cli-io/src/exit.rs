@@ -7,8 +7,8 @@ use farshore_sdk::ErrorKind;
 pub const OK: u8 = 0;
 /// Any failure without a code of its own, including wrong usage.
 pub const FAILURE: u8 = ErrorKind::Other.exit_code();
-/// The snapshot is saved, but some of the source could not be read. Or a restored machine may differ from
-/// its last state.
+/// The snapshot is saved, but some of the source could not be read. Or what was restored or dumped has
+/// gaps.
 pub const SOURCE_UNREADABLE: u8 = 3;
 /// The repository does not exist.
 pub const NO_REPOSITORY: u8 = ErrorKind::RepositoryMissing.exit_code();
@@ -24,3 +24,14 @@ pub const CHECK_FAILED: u8 = ErrorKind::CheckFailed.exit_code();
 pub const REFUSED: u8 = ErrorKind::Refused.exit_code();
 /// Interrupted by a signal.
 pub const INTERRUPTED: u8 = 130;
+
+/// Fails if what was read from a snapshot has gaps, which have been listed.
+pub fn check_whole(has_gaps: bool) -> Result<(), Exit> {
+    if has_gaps {
+        return Err(Exit::code(
+            SOURCE_UNREADABLE,
+            "not whole: this may differ from what was to be backed up, as listed above",
+        ));
+    }
+    Ok(())
+}

@@ -146,6 +146,9 @@ pub enum Error {
         /// The cause, which several paths may share.
         why: Arc<Error>,
     },
+    /// The snapshot lacks some of what was read from it, or has that only torn.
+    #[error("not whole: {0}")]
+    Incomplete(String),
     /// A check or verification found damage.
     #[error("check failed: {0}")]
     CheckFailed(String),
@@ -185,6 +188,7 @@ impl Error {
     /// Returns the command line's exit code; see docs/reference/conventions.md.
     pub fn exit_code(&self) -> u8 {
         match self {
+            Error::Incomplete(_) => 3,
             Error::RepositoryMissing(_) => 10,
             Error::SessionEnded(_) => 11,
             Error::WrongPassword(_) | Error::Credential(_) => 12,

@@ -12,11 +12,12 @@ use crate::keyring::KeyRing;
 use crate::walk::{Step, Walk};
 use farshore_core::catalogue::{SnapshotMarks, SnapshotRecord};
 use farshore_core::id::{ChunkId, RepoId, SnapshotId};
+use farshore_core::retention::BackupResult;
 use std::sync::Arc;
 
 /// Minimum length of a snapshot id prefix.
 pub const SHORT_ID_DIGITS_MIN: usize = 4;
-/// The name of the newest snapshot.
+/// The name of the newest snapshot whose run has not failed.
 pub const LATEST: &str = "latest";
 /// Maximum number of unreadable snapshots named in a notice.
 const NAMED_MAX: usize = 8;
@@ -35,6 +36,13 @@ pub struct Snapshot {
     pub marks: SnapshotMarks,
     /// What the client that made it recorded.
     pub info: SnapshotInfo,
+}
+
+impl Snapshot {
+    /// Whether its run has failed, or has yet to succeed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.info.result() == BackupResult::Failed
+    }
 }
 
 /// A snapshot whose description cannot be opened. It is damaged, or was written by a newer release
@@ -68,6 +76,17 @@ impl Listing {
         }
         let unreadable = self.unreadable.iter().map(|snapshot| snapshot.id);
         match_prefix(self.snapshots.iter().map(|snapshot| snapshot.id).chain(unreadable), name)
+    }
+
+    /// Like [`Self::id_of`]. After a failed run, `latest` may be meant for that run's snapshot, and is refused.
+    pub fn id_to_remove(&self, name: &str) -> Result<SnapshotId> {
+        match self.snapshots.last() {
+            Some(newest) if name == LATEST && newest.has_failed() => Err(Error::Invalid(format!(
+                "the newest snapshot, {}, is of a run that has not succeeded, so `latest` would be an earlier one; give an id",
+                newest.id.short()
+            ))),
+            _ => self.id_of(name),
+        }
     }
 
     /// Returns a notice about the unreadable snapshots, which would seem lost if silently omitted.
@@ -244,7 +263,12 @@ impl Spec {
 pub fn pick<'a>(snapshots: &'a [Snapshot], name: &str) -> Result<&'a Snapshot> {
     let missing = || Error::SnapshotMissing(name.into());
     if name == LATEST {
-        return snapshots.last().ok_or_else(missing);
+        let newest = snapshots.last().ok_or_else(missing)?.id.short();
+        return snapshots.iter().rfind(|snapshot| !snapshot.has_failed()).ok_or_else(|| {
+            Error::Invalid(format!(
+                "no matching run has succeeded; to read the newest snapshot anyway, give {newest}"
+            ))
+        });
     }
     let id = match_prefix(snapshots.iter().map(|snapshot| snapshot.id), name)?;
     snapshots.iter().find(|snapshot| snapshot.id == id).ok_or_else(missing)
@@ -412,6 +436,19 @@ mod tests {
         assert!(matches!(pick(&all, "123"), Err(Error::Invalid(_))), "too short");
         assert!(matches!(pick(&all, "wxyz"), Err(Error::Invalid(_))));
         assert!(matches!(pick(&[], "latest"), Err(Error::SnapshotMissing(_))));
+    }
+
+    #[test]
+    fn latest_is_never_of_a_failed_run() {
+        for tag in ["farshore:failed", "farshore:unconfirmed"] {
+            let incomplete = snapshot([1, 0, 0], 1, "h", &["farshore:incomplete"]);
+            let snapshots = vec![incomplete, snapshot([2, 0, 0], 2, "h", &[tag])];
+            assert_eq!(pick(&snapshots, LATEST).unwrap().id, snapshots[0].id);
+            assert!(pick(&snapshots[1..], LATEST).unwrap_err().to_string().contains("give 02000000"));
+            let listing = Listing { snapshots, unreadable: vec![] };
+            assert!(listing.id_to_remove(LATEST).is_err(), "it would remove the last good one");
+            assert_eq!(listing.id_to_remove("0200").unwrap(), listing.snapshots[1].id);
+        }
     }
 
     #[test]

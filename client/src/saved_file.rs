@@ -4,10 +4,12 @@ use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::format::{Content, Node};
 use crate::list::Snapshot;
+use crate::select::Select;
 use crate::vfs::chunks::ChunkCache;
 use bytes::{Buf, Bytes};
 use farshore_core::__private::os;
 use farshore_core::limits::VIEW_AHEAD_BYTES;
+use farshore_core::retention::BackupResult;
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 use std::io::{self, SeekFrom};
@@ -49,13 +51,18 @@ pub struct SavedFile {
 }
 
 impl Repository {
-    /// Opens a regular file or a saved stream, by its absolute path in the snapshot.
+    /// Opens a regular file or a saved stream, by its absolute path in the snapshot. One that is torn or of a
+    /// failed run gives [`Error::Incomplete`]; a restore still writes it.
     pub async fn open_file(&self, snapshot: &Snapshot, path: impl AsRef<Path>) -> Result<SavedFile> {
         let path = path.as_ref();
         let entry = self.entry(snapshot, &os::stored_path(path)).await?;
         let Some(Node::File { size, content }) = entry.map(|entry| entry.node) else {
             return Err(Error::Invalid(format!("{} is not a regular file", path.display())));
         };
+        if snapshot.info.result() != BackupResult::Good || snapshot.info.looks_encrypted() {
+            let gaps = self.gaps(snapshot, &os::stored_path(path), &Select::default()).await?;
+            gaps.faults().next().map_or(Ok(()), |fault| Err(Error::Incomplete(fault.to_string())))?;
+        }
         Ok(SavedFile {
             chunks: Arc::new(ChunkCache::new(self.reader(), self.trees())),
             content: Arc::new(content),

@@ -8,7 +8,7 @@ use crate::output::progress::Notices;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::dump::{Archive, Dump};
 use farshore_client::error::Error;
-use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
+use farshore_core::__private::os::{self, OpenOptionsExt};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -39,11 +39,12 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
         ArchiveKind::Zip => Archive::Zip,
     };
     let notices = Notices(global.clone());
+    let has_gaps = dump.has_gaps();
     match &args.target {
         Some(target) => into_file(dump, archive, target, &notices).await?,
         None => to_stdout(dump, archive, &notices).await?,
     }
-    Ok(exit::OK)
+    exit::check_whole(has_gaps).map(|()| exit::OK)
 }
 
 async fn to_stdout(dump: Dump, archive: Archive, notices: &Notices) -> Result<(), Exit> {
@@ -85,8 +86,7 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
             Exit::code(exit::INTERRUPTED, format!("interrupted; {} was not written", target.display()))
         }
     };
-    let existing = std::fs::metadata(target).ok();
-    if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
+    if std::fs::metadata(target).is_ok_and(|existing| !existing.is_file()) {
         let file = File::options().write(true).open(target).map_err(failed)?;
         let file = write(dump, archive, file, notices).await.map_err(describe)?;
         return sync(&file).await.map_err(failed);
@@ -95,14 +95,8 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
     let mut temp_name = name.to_owned();
     temp_name.push(format!(".{}.part", std::process::id()));
     let part = TempFile(target.with_file_name(temp_name));
-    // The new file has the mode of the one it replaces from the start, so its contents are never
-    // exposed.
-    let mode = existing.map(|existing| existing.mode() & 0o777);
-    let made = mode.unwrap_or(0o666);
-    let file = File::options().write(true).create_new(true).mode(made).open(&part.0).map_err(failed)?;
-    if let Some(mode) = mode {
-        os::set_mode(&file, mode).map_err(failed)?;
-    }
+    // The saved mode would not do: a private directory may have been all that protected the file.
+    let file = File::options().write(true).create_new(true).mode(0o600).open(&part.0).map_err(failed)?;
     let file = write(dump, archive, file, notices).await.map_err(describe)?;
     file.sync_all().await.map_err(failed)?;
     os::replace(&part.0, target).map_err(failed)

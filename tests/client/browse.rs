@@ -100,10 +100,10 @@ fn dumps(repo: &Repo, source: &Path, work: &Path) {
     let out = work.join("a");
     fs::create_dir(&out).unwrap();
     fs::write(&archive, b"private").unwrap();
-    fs::set_permissions(&archive, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::set_permissions(&archive, fs::Permissions::from_mode(0o644)).unwrap();
     let said = good(repo.run(&["dump", &format!("latest:{path}/a"), "/", "-t", archive.to_str().unwrap()]));
     assert!(said.stdout.is_empty());
-    assert_eq!(fs::metadata(&archive).unwrap().mode() & 0o777, 0o600, "as private as what it replaces");
+    assert_eq!(fs::metadata(&archive).unwrap().mode() & 0o777, 0o600, "private, whatever it replaces");
     untar(&archive, &out);
     assert_eq!(differences(&source.join("a"), &out), "");
 
@@ -111,6 +111,7 @@ fn dumps(repo: &Repo, source: &Path, work: &Path) {
     let out = work.join("unzipped");
     let many = format!("{path}/many");
     good(repo.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
+    assert_eq!(fs::metadata(&archive).unwrap().mode() & 0o777, 0o600);
     if compare::second_opinions() {
         _ = good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap());
     } else {

@@ -55,8 +55,10 @@ fn unreadable_paths_are_told_once_displace_nothing_and_can_be_accepted() {
     home.ok(&["schedule", "accept"]);
     set_mode(&home, "source/b", 0);
     assert!(run().contains("b could not be read"));
+    failed(home.run(&["restore", "latest", "--target", "back"]), 3, "source/b: a gap in snapshot");
     set_mode(&home, "source/b", 0o755);
     run();
+    failed(home.run(&["restore", "latest", "--target", "accepted"]), 0, "missing (accepted)");
     set_mode(&home, "source/a[1]", 0o755);
     assert_eq!(home.results("source"), ["good", "incomplete", "incomplete", "incomplete", "good"]);
     // The first one fills the accepted gap.
@@ -172,4 +174,27 @@ fn ci_long_a_month_of_an_ordinary_home_sends_few_messages() {
         nights_with_mail.iter().partition(|night| **night >= 10);
     println!("ordinary messages on nights {ordinary:?}; failures on {failures:?}");
     assert!(ordinary.len() <= 3 && failures == [10, 14, 20, 23], "{:#?}", hook.bodies("/json"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn latest_passes_over_a_failed_run_and_reading_that_run_exits_with_3() {
+    let home = Home::set_up(&STORES);
+    home.write("source/shop.sql", "complete");
+    home.ok(&["schedule", "source", "--no-timer", "--after=grep -q complete source/shop.sql"]);
+    home.ok(&["schedule", "run"]);
+    home.write("source/shop.sql", "cut");
+    failed(home.run(&["schedule", "run"]), 1, "the after hook failed");
+    let path = home.path("source/shop.sql").display().to_string();
+    let dumped = home.run(&["dump", "latest", &path]);
+    assert_eq!(dumped.stdout, b"complete");
+    failed(dumped, 0, "has not succeeded");
+    failed(home.run(&["forget", "latest"]), 1, "give an id");
+
+    let all = home.json(&["snapshots"]);
+    let id = all[1]["id"].as_str().unwrap();
+    let dumped = home.run(&["dump", id, &path]);
+    assert_eq!(dumped.stdout, b"cut");
+    failed(dumped, 3, "is of a failed run");
+    failed(home.run(&["restore", id, "--target", "back"]), 3, "is of a failed run");
 }

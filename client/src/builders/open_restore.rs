@@ -34,6 +34,18 @@ pub(super) enum Destination {
 impl OpenRestore {
     /// Restores as [`Restore::run`](crate::Restore::run) does.
     pub async fn run(&self) -> Result<Summary> {
+        let mut summary = self.write().await?;
+        // The plan of a machine's restore has its own remarks.
+        if self.warnings.is_some() {
+            let Options { root, select, .. } = &self.options;
+            let gaps =
+                self.repository.gaps(&self.snapshot, root.as_deref().unwrap_or_default(), select).await?;
+            summary.gaps = gaps.report(&*self.progress);
+        }
+        Ok(summary)
+    }
+
+    async fn write(&self) -> Result<Summary> {
         let OpenRestore { repository, snapshot, options, target, progress, .. } = self;
         match target {
             Destination::Directory(target) => {

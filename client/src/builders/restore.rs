@@ -169,12 +169,15 @@ impl Restore {
     }
 
     /// Like [`Restore::run`], but after restoring all that it can, fails with [`Error::CheckFailed`] if a path
-    /// has failed.
+    /// has failed, and with [`Error::Incomplete`] if the snapshot has gaps in what was selected.
     pub async fn run_strict(self) -> Result<Summary> {
         let watcher = Arc::new(FirstProblem { progress: self.progress.clone(), text: OnceLock::new() });
         let summary = self.progress(watcher.clone()).run().await?;
         let first = watcher.text.get().map_or("a path", String::as_str);
         match summary.problems {
+            0 if summary.gaps > 0 => {
+                Err(Error::Incomplete("the snapshot has gaps in what was restored".into()))
+            }
             0 => Ok(summary),
             1 => Err(Error::CheckFailed(format!("cannot restore {first}"))),
             all => Err(Error::CheckFailed(format!("{all} paths could not be restored, first {first}"))),
@@ -396,7 +399,7 @@ fn patterns(texts: &[String], root: &[u8]) -> Result<Vec<Pattern>> {
 }
 
 impl Repository {
-    /// Returns the newest snapshot. Use [`Repository::resolve`] for ids and filters.
+    /// Returns the newest snapshot whose run has not failed. Use [`Repository::resolve`] for ids and filters.
     pub async fn latest(&self) -> Result<Snapshot> {
         Ok(self.resolve(b"latest", &Filter::default()).await?.0)
     }

@@ -19,9 +19,11 @@ use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
 use crate::progress::{Event, Progress};
 use crate::retention::plan::{Selection, plan_selection};
 use crate::retention::{self, ForgetPlan, Keep};
-use crate::snapshot_index::SnapshotIndex;
+use crate::select::Select;
+use crate::snapshot_index::{Gaps, SnapshotIndex};
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
+use farshore_core::__private::os;
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::Host;
@@ -229,10 +231,34 @@ impl Repository {
         let Spec { snapshot, path } = Spec::parse(spec);
         let path = path.map(|path| crate::bucket::ObjectUrl::stored_path(&path).unwrap_or(path));
         if snapshot == list::LATEST {
-            return Ok((list::pick(&self.snapshots(filter).await?, &snapshot)?.clone(), path));
+            return Ok((self.latest_of(&self.snapshots(filter).await?)?.clone(), path));
         }
         let api = self.0.client.0.api.as_ref();
         Ok((self.0.ring.with_keys(|| list::resolve(api, self.keys_of(), &snapshot, filter)).await?, path))
+    }
+
+    /// Resolves `latest` among snapshots that are sorted oldest first, with a notice if it passes over newer ones.
+    pub fn latest_of<'a>(&self, snapshots: &'a [Snapshot]) -> Result<&'a Snapshot> {
+        let latest = list::pick(snapshots, list::LATEST)?;
+        if let Some(newest) = snapshots.last().filter(|newest| newest.id != latest.id) {
+            let text = &format!(
+                "latest is snapshot {}, because the run of the newer {} has not succeeded",
+                latest.id.short(),
+                newest.id.short()
+            );
+            self.0.client.0.notices.event(Event::Notice { text });
+        }
+        Ok(latest)
+    }
+
+    /// Finds what is missing or torn in the part of a snapshot that `select` takes of the path `top`.
+    pub async fn gaps(&self, snapshot: &Snapshot, top: &[u8], select: &Select) -> Result<Gaps> {
+        let scope = match self.appended_fields(snapshot).await {
+            Ok((_, scope)) => scope,
+            Err(Error::SnapshotMissing(_)) => Scope::default(),
+            Err(error) => return Err(error),
+        };
+        Gaps::find(&self.restore_context().trees, snapshot, scope, &os::normalize(top), select).boxed().await
     }
 
     /// Lists the entries below a path of a snapshot, calling `each` for every one.
@@ -619,7 +645,9 @@ impl Repository {
         let reader = self.0.reader.clone();
         let trees = self.0.trees.clone();
         let context = dump::Context { reader, trees, compute: self.host().compute.clone() };
-        Dump::open(context, snapshot, root, path).await
+        let dump = Dump::open(context, snapshot, root, path).await?;
+        let top = [root.unwrap_or_default(), path].join(&b'/');
+        Ok(dump.with_gaps(self.gaps(snapshot, &top, &Select::default()).await?))
     }
 
     /// Returns a virtual file system over all snapshots.

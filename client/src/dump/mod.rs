@@ -20,6 +20,7 @@ use crate::files::RelPath;
 use crate::format::{ChunkSource, Entry, Node, Placed};
 use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
+use crate::snapshot_index::Gaps;
 use crate::walk::Walk;
 use bytes::Bytes;
 use farshore_core::host::{Compute, compute};
@@ -55,6 +56,8 @@ pub struct Summary {
     pub bytes: u64,
     /// Entries that the archive format cannot represent. Each was reported as a notice.
     pub skipped: u64,
+    /// Parts that are missing or torn in the snapshot, apart from accepted ones. Each was reported as a notice.
+    pub gaps: u64,
 }
 
 /// The dependencies of a dump.
@@ -77,6 +80,7 @@ pub struct Dump {
     base: RelPath,
     archive: bool,
     limits: WindowLimits,
+    gaps: Gaps,
 }
 
 impl Dump {
@@ -104,7 +108,16 @@ impl Dump {
                 return Err(Error::Invalid(format!("{path} is neither a file nor a directory")));
             }
         };
-        Ok(Dump { context, walk, base, archive, limits: WindowLimits::default() })
+        Ok(Dump { context, walk, base, archive, limits: WindowLimits::default(), gaps: Gaps::default() })
+    }
+
+    pub(crate) fn with_gaps(self, gaps: Gaps) -> Self {
+        Dump { gaps, ..self }
+    }
+
+    /// Whether the output will lack something, or have it torn, without the user's acceptance.
+    pub fn has_gaps(&self) -> bool {
+        self.gaps.faults().next().is_some()
     }
 
     /// Whether the output is an archive, rather than the bytes of one file.
@@ -126,7 +139,7 @@ impl Dump {
         out: &mut (dyn AsyncWrite + Send + Unpin),
         progress: &dyn Progress,
     ) -> Result<Summary> {
-        let Dump { context, walk, base, archive: is_archive, limits } = self;
+        let Dump { context, walk, base, archive: is_archive, limits, gaps } = self;
         let format: Box<dyn Format> = match (is_archive, archive) {
             (false, _) => Box::new(Raw),
             (true, Archive::Tar) => Box::new(as_tar::Tar::new()),
@@ -135,7 +148,7 @@ impl Dump {
         let mut planner =
             Planner::new(context.trees.clone(), walk.into_stream(), base, format.capabilities(), limits);
         let mut writer = Writer { format: Some(format), compute: context.compute.clone(), out, progress };
-        let mut summary = Summary::default();
+        let mut summary = Summary { gaps: gaps.report(progress), ..Summary::default() };
         let mut next = planner.next().await?;
         while let Some(window) = next {
             let chunks = window.chunks();

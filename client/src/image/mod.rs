@@ -14,6 +14,7 @@ use crate::format::{Content, ContentIter, Node};
 use crate::list::Snapshot;
 use crate::nbd::Export;
 use crate::progress::{Event, Progress};
+use crate::select::Select;
 use crate::vfs::chunks::ChunkCache;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -35,6 +36,8 @@ const SECTOR_BYTES: u64 = 512;
 /// A file with random access. [`crate::nbd::serve`] serves it.
 #[non_exhaustive]
 pub struct Image {
+    /// Whether it is torn or of a failed run, which was reported as a notice.
+    pub has_gaps: bool,
     size: u64,
     content: Content,
     reader: Arc<ChunkReader>,
@@ -65,7 +68,8 @@ impl Repository {
         let reader = self.reader();
         let cache = Arc::new(ChunkCache::new(self.reader(), self.trees()));
         let zeros = reader.keys().chunk_id(PackKind::Data, &vec![0; self.config().chunks.max as usize]);
-        Ok(Image { size, content, reader, cache, zeros, runs: Mutex::default(), progress })
+        let has_gaps = self.gaps(snapshot, path, &Select::default()).await?.report(&*progress) > 0;
+        Ok(Image { has_gaps, size, content, reader, cache, zeros, runs: Mutex::default(), progress })
     }
 }
 

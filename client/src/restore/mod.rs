@@ -114,6 +114,8 @@ pub struct Summary {
     pub unreadable_packs: u64,
     /// Paths that could not be restored. A directory that could not be made counts once, with all in it.
     pub problems: u64,
+    /// Selected parts that are missing or torn in the snapshot, apart from accepted ones. Each was reported as a notice.
+    pub gaps: u64,
     /// Attributes that could not be set in the target.
     pub attributes_lost: u64,
 }
@@ -174,14 +176,6 @@ async fn restore(
     }
     if options.delete && snapshot.info.has_unlisted_gaps() {
         writer.notice("nothing is removed: the backup could not read more paths than its snapshot lists");
-    }
-    if snapshot.info.stats.unreadable > 0 {
-        writer.notice(&format!(
-            "the snapshot lacks {} path{} that could not be read when it was made; see `farshore snapshots --json {}`",
-            snapshot.info.stats.unreadable,
-            if snapshot.info.stats.unreadable == 1 { "" } else { "s" },
-            snapshot.id.short()
-        ));
     }
     let mut own = own_attributes(context, snapshot, root, target).await?;
     if dry_run && own.take().is_some() {

@@ -41,6 +41,7 @@
 //! named.
 
 mod account;
+mod gaps;
 mod holds;
 mod jobs;
 mod layer;
@@ -50,6 +51,7 @@ mod remarks;
 mod stack;
 mod state;
 
+pub use gaps::Gaps;
 pub use jobs::HomeMove;
 pub use layer::Role;
 pub(crate) use layer::excludes_below;

@@ -1,6 +1,7 @@
 //! Works out the last state of a machine: what each snapshot supplies, and what the user must know.
 
 use super::account::Account;
+use super::gaps::torn;
 use super::layer::{Layer, Lost, Role, View};
 use super::merge::{Failure, Merge, failure, has_data, node_at};
 use super::remarks::{self, Remark, RemarkKind};
@@ -8,11 +9,10 @@ use super::stack::{open_gaps, split};
 use super::{Saved, SnapshotIndex, machine_of};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::files::source::join;
-use crate::format::{ChunkSource, Node};
+use crate::format::ChunkSource;
 use crate::list::{Filter, Snapshot};
 use crate::paths::{PathMap, overlap};
-use crate::walk::{Step, Walk};
+use crate::select::Select;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::id::{ChunkId, SnapshotId};
@@ -284,7 +284,7 @@ impl LastState {
         }
         for (layer, root) in &parts {
             self.remarks.extend(remarks::of_used(stack, layer));
-            self.remarks.extend(torn(layer, *root, &trees).await);
+            self.remarks.extend(torn(layer, &trees, b"/", *root, &Select::default().compile()).await);
             let mut part = Part::new(layer, *root);
             part.is_entire = is_entire(layer, *root, &*trees).await;
             self.parts.push(part);
@@ -379,29 +379,4 @@ async fn filler<'a>(
         }
     }
     None
-}
-
-/// The files of a part that changed while they were read. The restore reports what cannot be read here.
-async fn torn(layer: &Layer<'_>, root: ChunkId, trees: &Arc<dyn ChunkSource>) -> Vec<Remark> {
-    let mut walk = Walk::new(trees.clone(), root);
-    let mut found = Vec::new();
-    while layer.saved.info().stats.inconsistent > 0
-        && let Some(step) = walk.next().await
-    {
-        if let Step::Entry(path, entry) = step
-            && entry.inconsistent
-            && matches!(entry.node, Node::File { .. })
-        {
-            let path = join(b"/", path.as_bytes());
-            let text = format!(
-                "it changed while snapshot {} read it; `farshore versions` lists earlier ones",
-                layer.id().short()
-            );
-            found.push(Remark {
-                is_accepted: layer.accepts(&path),
-                ..Remark::new(RemarkKind::Torn, &path, layer.id(), text)
-            });
-        }
-    }
-    found
 }

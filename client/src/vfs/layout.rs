@@ -85,7 +85,7 @@ impl Layout {
             free = file_name(&format!("{name}-{number}"));
         }
         dir.insert(free.clone(), Place::Snapshot(snapshot.clone()));
-        if linked {
+        if linked && !snapshot.has_failed() {
             dir.insert(LATEST.to_vec(), Place::Latest(free));
         }
     }

@@ -164,7 +164,7 @@ async fn forget_by_id(
     global: &Global,
 ) -> Result<u8, Exit> {
     let listing = repository.list(filter).await?;
-    let ids = args.snapshots.iter().map(|name| listing.id_of(name));
+    let ids = args.snapshots.iter().map(|name| listing.id_to_remove(name));
     let mut ids: Vec<SnapshotId> = ids.collect::<Result<_, _>>()?;
     ids.sort();
     ids.dedup();
@@ -213,7 +213,9 @@ async fn remove(
         let count = forget_and_purge(repository, ids, args.bypass_governance).await?;
         print_info(global, &format!("{} permanently removed", text::count(count.into(), "snapshot")));
     } else {
-        let count = text::count(repository.forget(ids, args.bypass_governance).await?.into(), "snapshot");
+        // The cluster's count leaves out what an attempt has done whose answer was lost.
+        repository.forget(ids, args.bypass_governance).await?;
+        let count = text::count(ids.len() as u64, "snapshot");
         let days = repository.settings().await?.0.trash_ms() / 86_400_000;
         print_info(
             global,

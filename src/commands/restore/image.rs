@@ -68,7 +68,7 @@ pub(super) async fn run(
         global,
         &format!("{} ({}) of snapshot {} {outcome}", display_path(&path), Bytes(size), snapshot.id.short()),
     );
-    Ok(exit::OK)
+    exit::check_whole(image.has_gaps).map(|()| exit::OK)
 }
 
 /// The last line.

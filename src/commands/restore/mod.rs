@@ -24,7 +24,6 @@ use farshore_client::list::{Filter, LATEST, ListedEntry, Snapshot, Spec};
 use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Verified};
 use farshore_client::{Error, Repository, Restore, RestorePlan};
-use farshore_core::retention::BackupResult;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
@@ -121,8 +120,9 @@ async fn find(
     }
     let index = repository.snapshot_index().await?;
     let is_admitted = |one: &&Saved| filter.admits(&one.snapshot.info);
-    let newest = index.saved.iter().rfind(is_admitted).ok_or(Error::SnapshotMissing(LATEST.into()))?;
-    let latest = &newest.snapshot;
+    let admitted = Vec::from_iter(index.saved.iter().filter(is_admitted).map(|one| one.snapshot.clone()));
+    let latest = repository.latest_of(&admitted)?;
+    let newest = index.get(latest.id).ok_or(Error::SnapshotMissing(LATEST.into()))?;
     let others = index
         .heads()
         .into_iter()
@@ -130,13 +130,9 @@ async fn find(
         .filter(|one| one.machine == newest.machine && one.job() != newest.job())
         .filter(|one| one.snapshot.info.paths != latest.info.paths);
     let others = BTreeSet::from_iter(others.filter_map(|one| job_of(&one.snapshot.info)));
-    let doubts = [
-        (latest.info.looks_encrypted(), "looks encrypted by ransomware"),
-        (latest.info.has_collapsed(), "has shrunk to less than half of the one before it"),
-        (latest.info.result() == BackupResult::Failed && !latest.info.is_unconfirmed(), "is of a failed run"),
-    ];
-    for (_, doubt) in doubts.iter().filter(|(applies, _)| *applies) {
-        warn(global, &format!("the latest snapshot {doubt}; `farshore snapshots` lists earlier ones"));
+    if latest.info.has_collapsed() {
+        let doubt = "the latest snapshot has shrunk to less than half of the one before it";
+        warn(global, &format!("{doubt}; `farshore snapshots` lists earlier ones"));
     }
     if !others.is_empty() && !global.quiet {
         let source = source_of(&latest.info);
@@ -280,7 +276,7 @@ async fn restore(
             exit::SOURCE_UNREADABLE,
             "--overwrite has kept existing files without comparing them",
         )),
-        _ => Ok(has_entries),
+        _ => exit::check_whole(summary.gaps > 0).map(|()| has_entries),
     })
 }
 
