@@ -71,6 +71,30 @@ impl Repository {
         self.catalogue().change_repository(self.id(), change).await?;
         Ok(true)
     }
+
+    /// Labels the unnamed streams of earlier releases as such, so that the leader's retention tells them apart.
+    pub(crate) async fn label_streams(&self) -> Result<()> {
+        let keys = self.newest_keys().await?;
+        for (record, _) in records(self.catalogue(), self.id(), false).await? {
+            let Ok((info, _, scope)) = SnapshotInfo::open_record(&keys, &record) else { continue };
+            // The label of a running job's snapshot is about to change.
+            if record.label.partial || info.is_unconfirmed() || scope.command.is_some() {
+                continue;
+            }
+            let tags = label_tags(&keys, &info, &scope, self.catalogue().feature_level());
+            if scope.stream(&info.paths).is_none() || tags == record.label.tags {
+                continue;
+            }
+            let expected = record.sealed_hash();
+            let change = RepoChange::Describe { snapshot: record.id, expected, sealed: record.sealed, tags };
+            match self.catalogue().change_repository(self.id(), change).await {
+                // A locked snapshot cannot be changed.
+                Ok(_) | Err(Error::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ pub mod __private {
         confirm, is_of_job, is_unconfirmed, settle, unconfirmed_since,
     };
     pub use crate::policy::compile::regions_needed;
-    pub use crate::retention::lineage::{Lineage, Succession, has_collapsed, has_failed, owners};
+    pub use crate::retention::lineage::{Lineage, Stream, Succession, has_collapsed, has_failed, owners};
     pub use crate::retention::result::UNCONFIRMED_TAG;
     pub use crate::retention_planner::{Hold, Member, Plan, Planner};
     pub use crate::scatter::layout::{Handicap, Layout};

@@ -236,6 +236,10 @@ pub const LOCAL_CACHE_UNUSED_DAYS: u64 = 30;
 pub const LOCAL_CACHE_FREE_BYTES_MIN: u64 = 256 << 20;
 /// Packs a deep check holds at a time, each whole in memory.
 pub const CHECK_PACKS_IN_FLIGHT: usize = 2;
+/// Unreadable chunks that one fetch tries in their other stored forms at a time.
+pub const FALLBACK_CHUNKS_MAX: usize = 8;
+/// Largest git index that a backup reads, and the most bytes of paths that it keeps of one.
+pub const GIT_INDEX_BYTES_MAX: usize = 512 << 20;
 /// Deepest directory a walk follows.
 pub const TREE_DEPTH_MAX: usize = 2_048;
 

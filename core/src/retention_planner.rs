@@ -7,7 +7,7 @@ use crate::catalogue::JobRecord;
 use crate::catalogue::job_snapshots::{fallback_of, mark_unconfirmed};
 use crate::id::SnapshotId;
 use crate::limits::{RECOVERY_HOLD_MS, SNAPSHOT_TAGS_MAX};
-use crate::retention::lineage::{Lineage, owners, split_by_owner};
+use crate::retention::lineage::{Lineage, owners, split_by_owner, split_by_stream};
 use crate::retention::{
     BackupResult, Candidate, Group, Policy, Reason, Verdict, evaluate_with_original_times,
 };
@@ -131,10 +131,11 @@ impl Planner {
         Planner::new(members, jobs, true)
     }
 
-    /// With `is_by_owner`, no installation's snapshots displace those of another.
+    /// No stream displaces another of its name. With `is_by_owner`, the same holds for installations.
     pub fn new(mut members: Vec<Member>, jobs: &[JobRecord], is_by_owner: bool) -> Self {
         let mut candidates = Vec::from_iter(members.iter().map(|one| one.candidate.clone()));
         mark_unconfirmed(&mut candidates, jobs);
+        split_by_stream(&mut candidates, &Vec::from_iter(members.iter().map(|one| one.lineage.clone())));
         if is_by_owner {
             split_by_owner(&mut candidates, &Vec::from_iter(members.iter().map(|one| one.owner)));
         }

@@ -30,6 +30,19 @@ fn ids(list: &Value) -> Vec<String> {
 }
 
 #[test]
+fn the_streams_of_two_commands_are_two_series() {
+    let repo = crate::harness::Repo::shared();
+    let dump = |word| {
+        let out = repo.ok(&["backup", "--json", "--stdin-from-command", "--", "echo", word]);
+        json_line(&out, "summary")["snapshot_id"].as_str().unwrap().to_owned()
+    };
+    let made = ["shop", "wiki", "shop", "wiki"].map(dump);
+    repo.ok(&["forget", "--keep-last", "1"]);
+    assert_eq!(ids(&serde_json::from_str(&repo.ok(&["snapshots", "--json"])).unwrap()), made[2..]);
+    assert_eq!(repo.ok(&["dump", "latest", "/stdin"]), "wiki\n");
+}
+
+#[test]
 #[ignore = "slow"]
 fn what_is_kept_and_why_and_the_way_back() {
     let work = temp_dir();

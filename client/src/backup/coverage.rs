@@ -5,6 +5,7 @@ use super::collapse::is_collapsed;
 use super::parent::{self, ParentSnapshot};
 use super::volumes::{SOURCES_MAX, Volumes};
 use super::{Extras, JobRun, Options, Rules, Run};
+use crate::crypto::RepoKeys;
 use crate::error::Result;
 use crate::files::source::join;
 use crate::format::scope::{Exclusions, Mount, Origin, Scope, SourceKind};
@@ -14,6 +15,7 @@ use crate::paths::{PathMap, ancestors, is_within};
 use crate::progress::Event;
 use crate::snapshot_index::{Saved, SnapshotIndex, excludes_below, job_of, machine_of};
 use crate::system::System;
+use farshore_core::__private::Stream;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::ChunkId;
 use farshore_core::retention::BackupResult;
@@ -80,6 +82,7 @@ impl Coverage {
                 SourceKind::Files
             },
             accepted: extras.accepted.into(),
+            command: ctx.source.is_stream().then(|| hash_command(&ctx.keys, extras.command)),
             ..Scope::default()
         };
         let mut coverage = Coverage { scope, previous, ..Coverage::default() };
@@ -363,6 +366,11 @@ impl Coverage {
         }
         scope
     }
+}
+
+/// A command may contain a password, so only a keyed hash of it is stored. No host has that name.
+fn hash_command(keys: &RepoKeys, command: &[u8]) -> u64 {
+    Stream::truncate(u128::from_be_bytes(keys.group("\0command", &[command.into()])))
 }
 
 async fn mounted(run: &Run<'_>) -> BTreeSet<Vec<u8>> {

@@ -45,7 +45,8 @@ pub(crate) fn label_tags(keys: &RepoKeys, info: &SnapshotInfo, scope: &Scope, le
     let tags = if level >= LEVEL_DUPLICATES { info.retention_tags() } else { info.tags.clone() };
     let hashes =
         BTreeSet::from_iter(tags.iter().filter(|tag| *tag != COLLAPSED_TAG).map(|tag| keys.tag(tag)));
-    let lineage = scope.lineage();
+    let mut lineage = scope.lineage();
+    lineage.stream = scope.stream(&info.paths);
     let lineage = lineage.tags().filter(|_| level >= LEVEL_LINEAGE).map(|tag| tag.0);
     BTreeSet::from_iter(hashes.into_iter().chain(lineage).take(SNAPSHOT_TAGS_MAX)).into_iter().collect()
 }

@@ -4,10 +4,13 @@
 use crate::files::accounts::AccountNames;
 use crate::paths::{ancestors, is_within};
 use crate::pattern::Pattern;
-use farshore_core::__private::Lineage;
+use farshore_core::__private::{Lineage, Stream};
 use farshore_core::id::sum_parts;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The path of a stream that the user has not named.
+const UNNAMED_STREAM: &[u8] = b"/stdin";
 
 /// The second appended field of a description. Later releases may append to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -34,6 +37,9 @@ pub struct Scope {
     /// It follows the system's record, unless it is empty.
     #[serde(skip)]
     pub(crate) evidence: Evidence,
+    /// For a stream, a keyed hash of its command. It follows the evidence.
+    #[serde(skip)]
+    pub(crate) command: Option<u64>,
 }
 
 /// How far the absence of a file from a snapshot shows that it was deleted.
@@ -247,16 +253,26 @@ impl Scope {
         lineage
     }
 
+    /// What tells a snapshot of these paths from other streams, if it is known to be one.
+    pub(crate) fn stream(&self, paths: &[Vec<u8>]) -> Option<Stream> {
+        let is_unnamed = self.kind != SourceKind::Files && paths == [UNNAMED_STREAM];
+        (is_unnamed || self.command.is_some())
+            .then_some(Stream { command: self.command.unwrap_or(0), is_unnamed })
+    }
+
     /// Decodes the plaintext of the field.
     pub fn decode(bytes: &[u8]) -> Option<Scope> {
         let (scope, rest) = postcard::take_from_bytes(bytes).ok()?;
         let (system, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-        Some(Scope { system, evidence: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
+        let (evidence, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Some(Scope { system, evidence, command: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
     }
 
     /// The plaintext of the field.
     pub fn encode(&self) -> Vec<u8> {
-        if self.evidence != Evidence::default() {
+        if self.command.is_some() {
+            super::nodes::encode(&(self, &self.system, &self.evidence, self.command))
+        } else if self.evidence != Evidence::default() {
             super::nodes::encode(&(self, &self.system, &self.evidence))
         } else if self.system != SystemRecord::default() {
             super::nodes::encode(&(self, &self.system))
@@ -289,6 +305,9 @@ mod tests {
         ]
         .concat();
         let with_evidence = Scope::decode(&[&longest[..], b"later"].concat()).unwrap();
+        let of_stream = [&longest[..], b"\x01\x05"].concat();
+        let with_command = Scope::decode(&[&of_stream[..], b"later"].concat()).unwrap();
+        assert_eq!((with_command.encode(), with_command.command), (of_stream, Some(5)));
         assert_eq!((with_evidence.encode(), with_evidence.evidence.volume_at(b"/m/x")), (longest, Some(7)));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);
         assert_eq!((scope.lineage().continues, scope.lineage().needs), (vec![6], vec![9]));

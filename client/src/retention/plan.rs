@@ -84,6 +84,8 @@ pub fn plan_selection(
         let (group, selected) = groups.entry(key).or_insert((next, Vec::new()));
         selected.extend(member.is_selected.then_some(one));
         member.candidate.group = *group;
+        // What tells streams apart is a part of their path.
+        member.lineage.stream.take_if(|_| !keep.group_by.paths);
         member.candidate.locked_until_ms = locked_until_ms(&one.snapshot, settings, keep.bypass);
         member.hold = dropped.get(&one.snapshot.id).cloned().or(member.hold.take());
     }
@@ -127,6 +129,7 @@ fn members(
         let mut lineage = one.scope.lineage();
         lineage.job = one.job_key();
         lineage.recovered_ms = known.map_or(0, |(_, last_ms)| recovered_ms.max(*last_ms));
+        lineage.stream = one.scope.stream(&one.snapshot.info.paths);
         let mut member = Member::new(candidate(keys, one), lineage);
         member.owner = one.owner;
         member.is_selected = is_selected(one);

@@ -2,10 +2,14 @@
 
 use super::*;
 use crate::crypto::MasterKey;
+use crate::format::scope::Scope;
 use crate::format::{SnapshotInfo, SnapshotStats};
+use farshore_core::__private::Planner;
 use farshore_core::catalogue::{RepoLock, SnapshotKind, SnapshotMarks};
 use farshore_core::host::real::OsEntropy;
 use farshore_core::id::{ChunkId, RepoId};
+use farshore_core::retention::Candidate;
+use std::collections::BTreeSet;
 
 const DAY: u64 = 86_400_000;
 
@@ -45,6 +49,67 @@ fn removed(keep: &Keep, all: &[Snapshot]) -> Vec<u8> {
 fn keep(policy: &str, group_by: &str, tags: &[&str]) -> Keep {
     let tags = tags.iter().map(|list| list.split(',').map(String::from).collect()).collect();
     Keep { policy: policy.parse().unwrap(), tags, group_by: group_by.parse().unwrap(), bypass: false }
+}
+
+/// The snapshots that `last=1` removes of streams with a command's hash and tags, by `forget` and by the leader.
+/// A command of 0 stands for an earlier release.
+fn removed_streams(path: &str, streams: &[(u64, &[&str])]) -> Vec<u8> {
+    let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
+    let mut saved = Vec::new();
+    let mut labelled = Vec::new();
+    for (n, (command, tags)) in (1..).zip(streams) {
+        let mut one = snapshot(n, "h", tags);
+        one.info.paths = vec![path.into()];
+        let scope = Scope { command: (*command > 0).then_some(*command), ..Scope::default() };
+        let mut tags = Vec::from_iter(tags.iter().map(|tag| keys.tag(tag)));
+        if *command > 0 {
+            tags = crate::backup::label_tags(&keys, &one.info, &scope, u32::MAX);
+        }
+        labelled.push(Candidate {
+            id: one.id,
+            group: one.group,
+            committed_ms: one.committed_ms,
+            utc_offset_min: None,
+            label_ms: one.info.time_ms,
+            bytes: 1,
+            tags: tags.into_iter().map(TagHash).collect(),
+            partial: false,
+            verified: false,
+            locked_until_ms: None,
+        });
+        saved.push(Saved::new(one, scope, &Dates::default()));
+    }
+    let index = SnapshotIndex::new(saved);
+    let by = |group_by| {
+        let keep = keep("last=1", group_by, &[]);
+        let plan = plan_selection(
+            &keys,
+            &keep,
+            &index,
+            &Selection::default(),
+            &RepoSettings::default(),
+            1_100 * DAY,
+        );
+        BTreeSet::from_iter(plan.unwrap().removed())
+    };
+    assert_eq!(by("host").len(), streams.len() - 1);
+    let by_leader = Planner::of_labels(labelled, &[]).plan(&"last=1".parse().unwrap(), 1_100 * DAY).leaving();
+    assert_eq!(by("host,paths"), BTreeSet::from_iter(by_leader));
+    by("host,paths").iter().map(|id| id.0[0]).collect()
+}
+
+#[test]
+fn no_stream_displaces_another_of_its_name() {
+    for path in ["/stdin", "/db.sql"] {
+        assert_eq!(removed_streams(path, &[(7, &[]), (8, &[]), (7, &[]), (8, &[])]), [1, 2]);
+    }
+    let tagged: [(u64, &[&str]); 3] = [(7, &["shop"]), (7, &["wiki"]), (7, &["wiki"])];
+    assert_eq!(removed_streams("/stdin", &tagged), [2]);
+    assert_eq!(removed_streams("/db.sql", &tagged), [1, 2]);
+    // The first command continues what an earlier release has saved with its name or its tags.
+    assert_eq!(removed_streams("/db.sql", &[(0, &[]), (7, &[]), (8, &[])]), [1]);
+    assert_eq!(removed_streams("/stdin", &[(0, &["shop"]), (0, &["wiki"]), (7, &["wiki"])]), [2]);
+    assert_eq!(removed_streams("/stdin", &[(0, &[]), (0, &[]), (7, &[])]), [1]);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use super::{BackupResult, Candidate, Group, TagHash, UNCONFIRMED};
 use crate::id::sum_parts;
 use crate::limits::{COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A tag has two zero bytes, a byte for its kind, and a value of 40 bits.
 const VALUE_BITS: u32 = 40;
@@ -15,6 +15,34 @@ const JOB: u64 = 4;
 const CONTINUES: u64 = 5;
 const NEEDS: u64 = 6;
 const CHAIN: u64 = 7;
+/// Marks a `SINCE` value that is a [`Stream`]. Earlier releases would take a new kind for a user's tag.
+const IS_STREAM: u64 = 1 << (VALUE_BITS - 1);
+const IS_UNNAMED: u64 = IS_STREAM >> 1;
+
+/// What tells a stream from others of its name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stream {
+    /// A keyed hash of its command, or 0 if an earlier release saved it.
+    pub command: u64,
+    /// Whether it has the default name, which says nothing about its contents.
+    pub is_unnamed: bool,
+}
+
+impl Stream {
+    /// The part of a hash that a tag holds. It is never 0.
+    pub fn truncate(hash: u128) -> u64 {
+        (hash as u64 % IS_UNNAMED).max(1)
+    }
+
+    fn encode(self) -> u64 {
+        IS_STREAM | if self.is_unnamed { IS_UNNAMED } else { 0 } | self.command
+    }
+
+    fn decode(value: u64) -> Option<Stream> {
+        let stream = Stream { command: value % IS_UNNAMED, is_unnamed: value & IS_UNNAMED != 0 };
+        (value >= IS_STREAM).then_some(stream)
+    }
+}
 
 /// The relations of one snapshot. Those of earlier releases have none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,6 +62,8 @@ pub struct Lineage {
     pub chain: Option<u64>,
     /// The own times of the snapshots that fill its gaps. Unlike ids, they survive a copy or a rewrite.
     pub needs: Vec<u64>,
+    /// `None` unless it is known to be a stream.
+    pub stream: Option<Stream>,
 }
 
 impl Lineage {
@@ -56,6 +86,7 @@ impl Lineage {
             (RECOVERED, seconds(self.recovered_ms)),
             (JOB, self.job),
             (CHAIN, self.chain),
+            (SINCE, self.stream.map(Stream::encode)),
         ];
         let single = single.into_iter().filter_map(|(kind, value)| Some((kind, value?)));
         single
@@ -70,11 +101,12 @@ impl Lineage {
         Lineage {
             installation: values(INSTALLATION).next(),
             continues: values(CONTINUES).collect(),
-            since_ms: values(SINCE).next().unwrap_or(0) * 1_000,
+            since_ms: values(SINCE).find(|value| *value < IS_STREAM).unwrap_or(0) * 1_000,
             recovered_ms: values(RECOVERED).next().unwrap_or(0) * 1_000,
             job: values(JOB).next(),
             chain: values(CHAIN).next(),
             needs: values(NEEDS).collect(),
+            stream: values(SINCE).find_map(Stream::decode),
         }
     }
 }
@@ -124,6 +156,37 @@ pub(crate) fn split_by_owner(candidates: &mut [Candidate], owners: &[Option<u64>
     }
 }
 
+/// Splits the groups that several streams share: by job, or else by command. Under the default name, tags
+/// count too. A snapshot whose command is unknown belongs to the first command with its name and tags, unless
+/// it has neither.
+pub(crate) fn split_by_stream(candidates: &mut [Candidate], lineages: &[Lineage]) {
+    let streams = || candidates.iter().zip(lineages).filter_map(|(one, own)| Some((one, own, own.stream?)));
+    let groups = BTreeSet::from_iter(streams().map(|(one, ..)| one.group));
+    let unnamed = BTreeSet::from_iter(streams().filter(|all| all.2.is_unnamed).map(|(one, ..)| one.group));
+    let tags_of = |one: &Candidate| {
+        let counts = |tag: &&TagHash| unnamed.contains(&one.group) && !tag.is_reserved();
+        BTreeSet::from_iter(one.tags.iter().filter(counts).map(|tag| tag.0))
+    };
+    let mut first = BTreeMap::new();
+    for (one, _, stream) in streams().filter(|(_, own, stream)| own.job.is_none() && stream.command != 0) {
+        let tags = tags_of(one);
+        if !stream.is_unnamed || !tags.is_empty() {
+            let claim = (one.committed_ms, stream.command);
+            let earliest = first.entry((one.group, tags)).or_insert(claim);
+            *earliest = claim.min(*earliest);
+        }
+    }
+    for (one, own) in candidates.iter_mut().zip(lineages).filter(|(one, _)| groups.contains(&one.group)) {
+        let key = (one.group, tags_of(one));
+        let command = own.stream.map(|stream| stream.command).filter(|command| *command != 0);
+        let command = command.or(first.get(&key).map(|claim| claim.1)).unwrap_or(0);
+        let tags = Vec::from_iter(key.1).concat();
+        let offset =
+            own.job.unwrap_or_else(|| u64::from_be_bytes(sum_parts(&[&command.to_be_bytes(), &tags])));
+        one.group = (u128::from_be_bytes(one.group) ^ u128::from(offset)).to_be_bytes();
+    }
+}
+
 impl Candidate {
     /// The time by its machine's clock, unless that was ahead.
     pub(crate) fn own_time_ms(&self) -> u64 {
@@ -153,6 +216,7 @@ impl Succession {
     pub fn new(mut candidates: Vec<Candidate>) -> Self {
         let lineages = Vec::from_iter(candidates.iter().map(|c| Lineage::of(&c.tags)));
         let owners = owners(candidates.iter().map(Candidate::own_time_ms).zip(&lineages));
+        split_by_stream(&mut candidates, &lineages);
         split_by_owner(&mut candidates, &owners);
         Succession { candidates, lineages, owners }
     }
