@@ -627,15 +627,24 @@ def apply_patch(sources: list[bytes], size: int) -> bytes:
         data += cursors[number - 1].take(length, skip) if number else bytes(length)
     return bytes(data)
 
+def patched_data(chunks: Chunks, chunk_id: bytes, length: int, sources: list[tuple[bytes, int]]) -> bytes:
+    try:
+        return chunks.verified(chunk_id, apply_patch([chunks.data(*source) for source in sources], length))
+    except Damage as damage:
+        try:  # Another backup may have stored it whole.
+            return chunks.data(chunk_id, length)
+        except Damage:
+            raise damage from None
+
 def listed_data(chunks: Chunks, items: list[tuple[bytes, int]]) -> Iterator[bytes]:
     """Yields the file's chunks in an inline list, or in one leaf."""
-    sources: list[bytes] = []
+    sources: list[tuple[bytes, int]] = []
     for chunk_id, length in items:
         if length & SOURCE:
             check(len(sources) < SOURCES_MAX, "a chunk has too many sources")
-            sources.append(chunks.data(chunk_id, length & ~(SOURCE | PATCH_HINT)))
+            sources.append((chunk_id, length & ~(SOURCE | PATCH_HINT)))
         elif sources:
-            yield chunks.verified(chunk_id, apply_patch(sources, length))
+            yield patched_data(chunks, chunk_id, length, sources)
             sources = []
         else:
             yield chunks.data(chunk_id, length)

@@ -1,10 +1,12 @@
-//! Goes through the patched chunks of many snapshots in bounded memory, for a check or an erasure.
+//! Goes through the patched chunks of many snapshots in bounded memory, for a check, an erasure or a failed read.
 
+use crate::api::CatalogueApi;
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, Fetched};
 use crate::format::content::{Patched, SourceChunk};
 use crate::format::{ChunkSource, Content, ContentIter, Node};
-use crate::list::Snapshot;
+use crate::keyring::KeyRing;
+use crate::list::{Filter, Snapshot, snapshots};
 use crate::walk::{Step, Walk};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, sum_parts};
@@ -64,6 +66,26 @@ pub(crate) async fn for_each_chunk(
         }
     }
     Ok(())
+}
+
+/// The layouts of the patched chunks, from the newest snapshot on, until a page is full or a tree is damaged.
+pub(crate) async fn find_layouts(
+    api: Arc<dyn CatalogueApi>,
+    ring: Arc<KeyRing>,
+    trees: Arc<dyn ChunkSource>,
+) -> Result<BTreeSet<Patched>> {
+    let mut all = snapshots(&*api, &ring, &Filter::default()).await?.snapshots;
+    all.reverse();
+    let mut layouts = BTreeSet::new();
+    let collect = |_, chunks: &ContentIter| {
+        if layouts.len() < PAGE_CHUNKS_MAX {
+            layouts.extend(chunks.patched().cloned());
+        }
+    };
+    match for_each_chunk(&trees, &all, Err, collect).await {
+        Err(error) if !error.is_of_data() => Err(error),
+        _ => Ok(layouts),
+    }
 }
 
 /// The plaintext of some stored chunks.

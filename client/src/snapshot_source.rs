@@ -10,9 +10,8 @@ use crate::format::{ChunkSource, Content, ContentIter, DirIter, Entry, Node, Pla
 use crate::list::{Snapshot, Spot, find};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, PackNo, SnapshotId};
-use farshore_core::limits::LOOKUP_CHUNKS_MAX;
+use farshore_core::limits::{FALLBACK_CHUNKS_MAX, LOOKUP_CHUNKS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -98,22 +97,27 @@ impl SnapshotSource {
     async fn try_lost_chunks(&self, content: &Content) -> Result<(), Arc<Error>> {
         let mut chunks = ContentIter::new(self.trees.clone(), content);
         loop {
-            let mut ids = Vec::new();
-            while ids.len() < LOOKUP_CHUNKS_MAX && chunks.next().await?.is_some() {
-                ids.extend(chunks.stored().iter().map(|stored| stored.id));
+            // For each stored chunk, one chunk of the file that needs it.
+            let mut users = BTreeMap::new();
+            let mut patches = Patches::default();
+            while users.len() < LOOKUP_CHUNKS_MAX
+                && let Some(placed) = chunks.next().await?
+            {
+                patches.note(&chunks);
+                users.extend(chunks.stored().iter().map(|stored| (stored.id, placed.stored().id)));
             }
-            if ids.is_empty() {
+            if users.is_empty() {
                 return Ok(());
             }
+            let ids = Vec::from_iter(users.keys().copied());
             let mut fetches = self.reader.plan(&ids).await?.fetches;
             fetches.retain(|fetch| self.lost.contains(&fetch.pack));
             for fetch in fetches {
-                let ids: Vec<ChunkId> = fetch.chunks().map(|chunk| chunk.id).collect();
-                self.reader
-                    .read(PackKind::Data, &ids)
-                    .await?
-                    .into_iter()
-                    .try_for_each(|(_, read)| read.map(drop))?;
+                let ids: Vec<ChunkId> = fetch.chunks().map(|chunk| users[&chunk.id]).collect();
+                for some in ids.chunks(FALLBACK_CHUNKS_MAX) {
+                    let read = self.reader.read_data(some, &patches).await?;
+                    read.into_iter().try_for_each(|(_, read)| read.map(drop))?;
+                }
             }
         }
     }

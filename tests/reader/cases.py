@@ -261,6 +261,31 @@ def check_damage(life):
     assert all(latest[name][:5] == entry[:5] for name, entry in found.items())
 
 
+def check_another_form(farshore: str, work: Path) -> None:
+    """A patched file whose base is lost is read from the whole chunks of a later backup."""
+    work.mkdir()
+    home = Home(farshore, work / "home", work / "stores")
+    home.set_up()
+    source = work / "source"
+    source.mkdir()
+    data = bytearray(noise(4 << 20))
+    base = []
+    for night in range(3):
+        data[night::100_000] = noise(len(data[night::100_000]))
+        (source / "db").write_bytes(data)
+        before = set(itertools.chain(*map(shards, home.stores)))
+        home.run("backup", source)
+        new = set(itertools.chain(*map(shards, home.stores))) - before
+        base = [path for path in new if path.stat().st_size > 500_000] or base
+    patched = home.ids()[-1]
+    home.run("backup", source, "--force")
+    home.wait_until_stopped()
+    assert base and new.isdisjoint(base)
+    for path in base:
+        path.unlink()
+    assert_restores(home.stores, f"{patched}:{source}", describe(source))
+
+
 def check_a_later_format(life):
     stores = life.home.stores
     for path in itertools.chain(*map(shards, stores)):
@@ -280,6 +305,8 @@ def main():
             print("ok: the stores of", archive.parent.name, flush=True)
         check_a_later_configuration(sys.argv[1], work / "configuration")
         print("ok: check_a_later_configuration", flush=True)
+        check_another_form(sys.argv[1], work / "forms")
+        print("ok: check_another_form", flush=True)
         life = Life(sys.argv[1], work)
         for check in [check_each_pair, check_secrets, check_rescue_files, check_damage, check_a_later_format]:
             check(life)

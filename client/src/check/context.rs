@@ -1,6 +1,7 @@
 //! What the stages of a check share.
 
 use crate::api::CatalogueApi;
+use crate::fetch::ChunkReader;
 use crate::format::ChunkSource;
 use crate::keyring::KeyRing;
 use farshore_core::host::Host;
@@ -20,4 +21,6 @@ pub struct Context {
     pub ring: Arc<KeyRing>,
     /// Source of tree chunks.
     pub trees: Arc<dyn ChunkSource>,
+    /// Knows the other forms of a damaged chunk.
+    pub reader: Arc<ChunkReader>,
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Returns those that fail, each with the cause. The other stages report damaged trees.
 pub(super) async fn check(context: &Context) -> Result<BTreeMap<Patched, String>> {
-    let Context { host, api, shards, ring, trees } = context.clone();
+    let Context { host, api, shards, ring, trees, .. } = context.clone();
     let listing = snapshots(&*api, &ring, &Filter::default()).await?;
     let reader = ChunkReader::new(host, api, shards, ring.keys().clone(), Arc::default());
     let reader = Arc::new(reader.with_key_ring(ring));

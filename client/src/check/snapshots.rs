@@ -5,6 +5,7 @@ use super::packs::PackFacts;
 use super::report::{BrokenSnapshot, Report};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
+use crate::format::content::Patched;
 use crate::format::{ContentChunk, ContentIter, Node};
 use crate::list::{Filter, Snapshot, Unreadable, absolute, records, snapshots};
 use crate::progress::{Event, Progress};
@@ -18,13 +19,15 @@ use std::sync::Arc;
 pub(super) const PROBLEMS_MAX: usize = 100;
 
 /// Walks every snapshot. Directories of an intact snapshot are not walked again, at the cost of one
-/// id in memory per directory.
+/// id in memory per directory. Returns whether a chunk is readable only in another form than its file lists.
+/// The snapshot does not keep that form from garbage collection, so it still needs a repair.
 pub(super) async fn check(
     context: &Context,
     facts: &PackFacts,
     report: &mut Report,
     progress: &dyn Progress,
-) -> Result<()> {
+) -> Result<bool> {
+    let mut needs_repair = false;
     let mut intact = BTreeSet::new();
     let mut reported = BTreeSet::new();
     let listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
@@ -37,7 +40,8 @@ pub(super) async fn check(
         report.snapshots += 1;
         let mut first = SnapshotWalk::new(context, facts, &intact);
         first.snapshot(&snapshot, report).await?;
-        let SnapshotWalk { visited, found, count, .. } = first;
+        let SnapshotWalk { visited, found, count, uses_other_form, .. } = first;
+        needs_repair |= uses_other_form;
         if count == 0 {
             intact.extend(visited);
             continue;
@@ -65,7 +69,26 @@ pub(super) async fn check(
         }
         report.broken.push(BrokenSnapshot { id: snapshot.id, problems: found, count });
     }
-    Ok(())
+    if needs_repair {
+        let text = "some lost data can be read from another stored copy of it; run `farshore repair snapshots \
+                    --forget` before you forget a snapshot, which may remove that copy";
+        progress.event(Event::Notice { text });
+    }
+    Ok(needs_repair)
+}
+
+/// One way to read a chunk of a file.
+struct Form {
+    chunk: ContentChunk,
+    /// `None` for the whole form.
+    layout: Option<Patched>,
+}
+
+impl Form {
+    fn stored(&self) -> Vec<ContentChunk> {
+        let Some(layout) = &self.layout else { return vec![self.chunk] };
+        layout.sources.iter().map(|source| ContentChunk { id: source.id, len: source.len }).collect()
+    }
 }
 
 /// The walk of one snapshot.
@@ -75,7 +98,8 @@ struct SnapshotWalk<'a> {
     intact: &'a BTreeSet<ChunkId>,
     visited: BTreeSet<ChunkId>,
     /// Chunks pending lookup, each with the file that needs it.
-    pending: Vec<(ContentChunk, Arc<RelPath>)>,
+    pending: Vec<(Form, Arc<RelPath>)>,
+    uses_other_form: bool,
     found: Vec<(Vec<u8>, String)>,
     count: u64,
     /// The last path with a problem.
@@ -92,6 +116,7 @@ impl<'a> SnapshotWalk<'a> {
             intact,
             visited: BTreeSet::new(),
             pending: vec![],
+            uses_other_form: false,
             found: vec![],
             count: 0,
             last: vec![],
@@ -133,8 +158,9 @@ impl<'a> SnapshotWalk<'a> {
     async fn file(&mut self, path: Arc<RelPath>, size: u64, mut chunks: ContentIter) -> Result<()> {
         loop {
             match chunks.next_within(size).await {
-                Ok(Some(_)) => {
-                    self.pending.extend(chunks.stored().into_iter().map(|used| (used, path.clone())))
+                Ok(Some(placed)) => {
+                    let form = Form { chunk: placed.stored(), layout: chunks.patched().cloned() };
+                    self.pending.push((form, path.clone()));
                 }
                 Ok(None) => break,
                 Err(error) => {
@@ -142,27 +168,51 @@ impl<'a> SnapshotWalk<'a> {
                     break;
                 }
             }
-            let failure = chunks.patched().and_then(|patched| self.facts.failed_patches.get(patched));
-            if self.pending.len() >= LOOKUP_CHUNKS_MAX || failure.is_some() {
+            if self.pending.len() >= LOOKUP_CHUNKS_MAX {
                 self.look_up().await?;
             }
-            failure.into_iter().for_each(|why| self.problem(&path, why.clone()));
         }
         Ok(())
     }
 
     async fn look_up(&mut self) -> Result<()> {
-        let pending = std::mem::take(&mut self.pending);
-        for batch in pending.chunks(LOOKUP_CHUNKS_MAX) {
-            let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
-            let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
-            for ((used, path), place) in batch.iter().zip(&located.places) {
-                if let Some(why) = self.facts.problem(used, *place)? {
-                    self.problem(path, why);
-                }
+        let (forms, paths): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending).into_iter().unzip();
+        let faults = self.faults(&forms).await?;
+        for ((form, path), fault) in forms.into_iter().zip(paths).zip(faults) {
+            let Some(why) = fault else { continue };
+            if self.last != absolute(&RelPath::root(), &path) && self.has_other_form(form).await? {
+                self.uses_other_form = true;
+            } else {
+                self.problem(&path, why);
             }
         }
         Ok(())
+    }
+
+    /// For each form, why it cannot be read.
+    async fn faults(&self, forms: &[Form]) -> Result<Vec<Option<String>>> {
+        let mut stored = Vec::new();
+        for (at, form) in forms.iter().enumerate() {
+            stored.extend(form.stored().into_iter().map(|used| (at, used)));
+        }
+        let mut faults = vec![None; forms.len()];
+        for batch in stored.chunks(LOOKUP_CHUNKS_MAX) {
+            let ids: Vec<_> = batch.iter().map(|(_, used)| used.id).collect();
+            let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
+            for ((at, used), place) in batch.iter().zip(&located.places) {
+                faults[*at] = faults[*at].take().or(self.facts.problem(used, *place)?);
+            }
+        }
+        let failure = |form: &Form| self.facts.failed_patches.get(form.layout.as_ref()?).cloned();
+        Ok(forms.iter().zip(faults).map(|(form, fault)| fault.or_else(|| failure(form))).collect())
+    }
+
+    async fn has_other_form(&self, Form { chunk, layout }: Form) -> Result<bool> {
+        let layouts = self.context.reader.other_layouts(chunk.id, layout.as_ref()).await?;
+        let patched = layouts.into_iter().filter(|other| other.len == chunk.len).map(Some);
+        let whole = layout.is_some().then_some(None);
+        let others = Vec::from_iter(patched.chain(whole).map(|layout| Form { chunk, layout }));
+        Ok(self.faults(&others).await?.contains(&None))
     }
 
     /// Records damage as a problem. Other errors, such as an unreachable cluster, abort the check.

@@ -20,8 +20,9 @@ pub(super) async fn check(
     progress: &dyn Progress,
 ) -> Result<()> {
     let trees = Arc::new(Recorder { trees: context.trees.clone(), read: Mutex::default() });
-    snapshots::check(&Context { trees: trees.clone(), ..context.clone() }, facts, report, progress).await?;
-    if report.unreadable == 0 || !report.broken.is_empty() {
+    let recording = Context { trees: trees.clone(), ..context.clone() };
+    let needs_repair = snapshots::check(&recording, facts, report, progress).await?;
+    if needs_repair || report.unreadable == 0 || !report.broken.is_empty() {
         return Ok(());
     }
     // A tree chunk in a lost pack may be readable, but has no redundancy.

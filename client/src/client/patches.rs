@@ -1,10 +1,13 @@
-//! Turns patches on for a repository, and finds the cache that they need.
+//! Turns patches on for a repository, and finds the cache and the layouts that they need.
 
 use super::{Client, Parts, Repository};
 use crate::cache::{Cache, IndexStore};
 use crate::error::Result;
+use crate::fetch::{ChunkReader, LayoutSearch, TreeReader};
 use crate::format::config::Settings;
-use farshore_core::catalogue::RepoChange;
+use crate::keyring::KeyRing;
+use crate::patched::find_layouts;
+use farshore_core::catalogue::{RepoChange, RepoRecord};
 use farshore_core::id::RepoId;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,6 +39,26 @@ impl Repository {
 }
 
 impl Client {
+    /// Reads trees through the local cache.
+    pub(super) fn tree_reader(&self, reader: Arc<ChunkReader>) -> Arc<TreeReader> {
+        let Parts { cache, host, notices, .. } = &*self.0;
+        let repo = reader.keys().repo();
+        let local = cache.as_ref().map(|cache| cache.chunks(repo, host.clock.clone(), notices.clone()));
+        Arc::new(TreeReader::new(reader).with_local_cache(local))
+    }
+
+    /// Lets a reader find the patched forms of chunks in the repository's snapshots, if it has patches.
+    pub(super) fn layout_search(&self, record: &RepoRecord, ring: Arc<KeyRing>) -> Option<LayoutSearch> {
+        if Settings::open(ring.keys(), &record.sealed_config).is_ok_and(|settings| !settings.has_patches) {
+            return None;
+        }
+        let client = self.clone();
+        Some(Box::new(move |reader: Arc<ChunkReader>| {
+            let trees = client.tree_reader(reader.clone());
+            Box::pin(find_layouts(reader.api.clone(), ring.clone(), trees))
+        }))
+    }
+
     /// Where the block hashes of a repository are, unless it has no patches. `dir` serves if the client has no cache.
     pub(super) fn indexes(
         &self,

@@ -83,13 +83,10 @@ impl Repository {
             reader
                 .with_costs(parts.costs.clone())
                 .with_rate_limiter(parts.down.clone())
-                .with_key_ring(ring.clone()),
+                .with_key_ring(ring.clone())
+                .with_layout_search(client.layout_search(&record, ring.clone())),
         );
-        let local = parts
-            .cache
-            .as_ref()
-            .map(|cache| cache.chunks(record.id, parts.host.clock.clone(), parts.notices.clone()));
-        let trees = Arc::new(TreeReader::new(reader.clone()).with_local_cache(local));
+        let trees = client.tree_reader(reader.clone());
         let client = client.clone();
         Repository(Arc::new(Opened { client, record, ring, config, watch, reader, trees, merged: None }))
     }
@@ -386,6 +383,7 @@ impl Repository {
         let policy = keep.map(|keep| keep.hashed(self.keys_of()));
         if let Some(policy) = &policy {
             policy.check().map_err(|e| Error::Invalid(e.to_string()))?;
+            self.label_streams().await?;
         }
         self.set_retention(policy.map(|policy| policy.to_string())).await
     }
@@ -667,6 +665,7 @@ impl Repository {
             shards: self.0.watch.clone(),
             ring: self.0.ring.clone(),
             trees: self.uncached().trees(),
+            reader: self.reader(),
         };
         // Reload the keys, so that data from a newer epoch is not reported as damaged.
         context.ring.reload().await?;

@@ -1,7 +1,8 @@
 //! Reads data chunks of which some are patched. Their sources join the plan, and each chunk is put together once
 //! its last source has arrived. So to its reader it is a chunk like any other.
 
-use super::{ChunkReader, FetchPlan, Fetched, Reading, Turn, unknown};
+use super::fallback::Fallback;
+use super::{ChunkReader, FetchPlan, Fetched, Reading, Turn};
 use crate::budget::Budget;
 use crate::error::{Error, Result};
 use crate::format::ContentIter;
@@ -35,7 +36,7 @@ impl Patches {
 pub(crate) struct DataPlan {
     /// A chunk counts as missing if one of its sources is.
     pub fetch: FetchPlan,
-    patched: Vec<Patched>,
+    patched: BTreeMap<ChunkId, Patched>,
     /// The wanted chunks that are stored whole, if any is not.
     whole: BTreeSet<ChunkId>,
 }
@@ -46,7 +47,7 @@ impl ChunkReader {
         if patches.0.is_empty() {
             return Ok(DataPlan {
                 fetch: self.plan(ids).await?,
-                patched: Vec::new(),
+                patched: BTreeMap::new(),
                 whole: BTreeSet::new(),
             });
         }
@@ -69,20 +70,25 @@ impl ChunkReader {
         let mut fetch = self.plan(&[first, rest].concat()).await?;
         let whole = BTreeSet::from_iter(ids.iter().copied().filter(|id| !patched.contains_key(id)));
         let missing = BTreeSet::from_iter(std::mem::take(&mut fetch.missing));
-        let (lost, patched): (Vec<Patched>, _) = (patched.into_values().cloned())
-            .partition(|one| one.sources.iter().any(|source| missing.contains(&source.id)));
-        fetch.missing = missing.intersection(&whole).copied().chain(lost.iter().map(|one| one.id)).collect();
+        let patched = BTreeMap::from_iter(patched.into_values().map(|one| (one.id, one.clone())));
+        let lost =
+            patched.values().filter(|one| one.sources.iter().any(|source| missing.contains(&source.id)));
+        fetch.missing = missing.intersection(&whole).copied().chain(lost.map(|one| one.id)).collect();
         Ok(DataPlan { fetch, patched, whole })
     }
 
-    /// Like [`Self::start`], or like [`Self::start_after`] if there is an `earlier` fetch.
+    /// Like [`Self::start`], or like [`Self::start_after`] if there is an `earlier` fetch. A chunk that is missing
+    /// or damaged is tried in its other forms, and is reported in any case.
     pub(crate) fn start_data(self: &Arc<Self>, plan: DataPlan, earlier: Option<Turn>) -> Reading {
         let DataPlan { fetch, patched, whole } = plan;
+        let layouts = Vec::from_iter(patched.values().cloned());
+        let fallback = Fallback::new(self.clone(), patched, &fetch.missing);
         let mut reading = match earlier {
             Some(earlier) => self.start_after(PackKind::Data, fetch, earlier),
             None => self.start(PackKind::Data, fetch),
         };
-        *reading.assembler = (!patched.is_empty()).then(|| Assembler::new(self.clone(), patched, whole));
+        *reading.assembler = (!layouts.is_empty()).then(|| Assembler::new(self.clone(), layouts, whole));
+        *reading.fallback = Some(fallback);
         reading
     }
 
@@ -93,7 +99,7 @@ impl ChunkReader {
         patches: &Patches,
     ) -> Result<Vec<Fetched>> {
         let plan = self.plan_data(ids, patches).await?;
-        let mut all = Vec::from_iter(plan.fetch.missing.iter().map(|id| (*id, Err(Arc::new(unknown(id))))));
+        let mut all = Vec::new();
         let mut reading = self.start_data(plan, None);
         while let Some(mut fetched) = reading.next().await {
             all.append(&mut fetched);

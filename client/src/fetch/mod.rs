@@ -15,6 +15,7 @@ mod assemble;
 pub mod avoid;
 pub mod cost;
 pub mod estimate;
+mod fallback;
 mod locate;
 mod open;
 pub mod plan;
@@ -29,6 +30,7 @@ pub use crate::aliases::pipeline::fetch::*;
 pub(crate) use assemble::{DataPlan, Patches};
 pub use avoid::Avoid;
 pub use cost::Costs;
+pub(crate) use fallback::LayoutSearch;
 pub use plan::{FetchPlan, PackFetch};
 pub use rate_limit::RateLimiter;
 pub use schedule::Reading;
@@ -78,6 +80,7 @@ pub struct ChunkReader {
     locates_fast: AtomicBool,
     /// The nodes as of the last failed read, for its message.
     nodes: Mutex<Vec<NodeRecord>>,
+    layouts: fallback::Layouts,
 }
 
 impl ChunkReader {
@@ -103,6 +106,7 @@ impl ChunkReader {
             openers,
             locates_fast,
             nodes: Mutex::default(),
+            layouts: fallback::Layouts::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Runs the batches of a fetch plan concurrently, as many as the link needs and memory allows.
 
 use super::assemble::Assembler;
+use super::fallback::Fallback;
 use super::{ChunkReader, FetchPlan, Fetched, Sink};
 use crate::budget::Budget;
 use farshore_core::catalogue::PackKind;
@@ -24,15 +25,27 @@ pub struct Reading {
     turn: Turn,
     /// Wrapped, because the released type is unwind-safe.
     pub(super) assembler: AssertUnwindSafe<Option<Assembler>>,
+    /// Only for the chunks of files.
+    pub(super) fallback: AssertUnwindSafe<Option<Fallback>>,
     _task: Owned,
 }
 
 impl Reading {
     /// Waits for the next chunks. Returns `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Vec<Fetched>> {
-        match &mut *self.assembler {
-            Some(assembler) => assembler.next(&mut self.receive).await,
-            None => self.receive.recv().await,
+        let Some(fallback) = &mut *self.fallback else { return self.receive.recv().await };
+        loop {
+            if let Some(retried) = fallback.next().await {
+                return Some(retried);
+            }
+            let mut fetched = match &mut *self.assembler {
+                Some(assembler) => assembler.next(&mut self.receive).await?,
+                None => self.receive.recv().await?,
+            };
+            fallback.take(&mut fetched);
+            if !fetched.is_empty() {
+                return Some(fetched);
+            }
         }
     }
 
@@ -69,7 +82,13 @@ impl ChunkReader {
         let reader = self.clone();
         let turn = Turn(turn, earlier.1.clone());
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
-        Reading { receive, turn, assembler: AssertUnwindSafe(None), _task: task }
+        Reading {
+            receive,
+            turn,
+            assembler: AssertUnwindSafe(None),
+            fallback: AssertUnwindSafe(None),
+            _task: task,
+        }
     }
 
     async fn fetch_all(

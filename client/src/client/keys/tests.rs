@@ -251,6 +251,7 @@ async fn a_check_goes_on_when_the_keys_are_rotated_meanwhile() {
         shards: checking.0.watch.clone(),
         ring: checking.0.ring.clone(),
         trees: checking.0.trees.clone(),
+        reader: checking.reader(),
     };
     let report = check::run(&context, check::Options::default(), &Silent).await.unwrap();
     assert_eq!((report.snapshots, report.verdict().is_ok()), (1, true));

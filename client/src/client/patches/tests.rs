@@ -13,9 +13,10 @@ use crate::list::{Filter, Snapshot};
 use crate::progress::Silent;
 use crate::testing::{MemoryCluster, Planter, entry, host};
 use crate::{Backup, KdfParams, Secret, check, restore, vfs};
-use farshore_core::catalogue::PackKind;
+use farshore_core::catalogue::{PackKind, SnapshotKind};
 use farshore_core::host::task::splitmix;
 use farshore_core::host::{Entropy, Host};
+use farshore_core::id::ChunkId;
 use farshore_core::policy::Policy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -214,6 +215,95 @@ async fn a_patched_file_is_restored_mounted_checked_counted_and_copied() {
         let other = owner.client().create_repository("o", POLICY, "x", KdfParams::CHEAPEST).await.unwrap();
         Box::pin(other.copy(owner, &snapshot, Arc::new(Silent))).await.unwrap();
         assert!(bench.dump(&other, &other.latest().await.unwrap()).await.unwrap() == bench.file);
+    }
+}
+
+/// Takes enough shards from the packs of these chunks to make them unreadable.
+fn lose(bench: &Bench, ids: &[ChunkId]) {
+    let mut state = bench.cluster.state();
+    let lost = BTreeSet::from_iter(
+        ids.iter().map(|id| state.chunks.iter().find(|(key, _)| key.1 == *id).unwrap().1.pack),
+    );
+    for pack in state.packs.values_mut().filter(|pack| lost.contains(&pack.no)) {
+        pack.stripe.shards.iter_mut().for_each(|shard| shard.node = None);
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_is_readable_if_any_form_of_it_is() {
+    for (chunks, loses_whole) in [(20, false), (80, false), (20, true)] {
+        let mut bench = Bench::new(chunks, false).await;
+        let patched = bench.third_night().await;
+        bench.indexes().iter().for_each(|index| fs::remove_file(index).unwrap());
+        let whole = bench.back_up().await;
+        let mut layouts = Vec::new();
+        let mut list = bench.chunks(&patched).await;
+        while list.next().await.unwrap().is_some() {
+            layouts.extend(list.patched().cloned());
+        }
+        assert!(!layouts.is_empty());
+        let lost = layouts.iter().map(|one| if loses_whole { one.id } else { one.sources[0].id });
+        lose(&bench, &Vec::from_iter(lost));
+        let snapshot = if loses_whole { &whole } else { &patched };
+        let owner = &bench.owner;
+        assert!(bench.dump(owner, snapshot).await.unwrap() == bench.file);
+
+        fs::create_dir(bench.path("back")).unwrap();
+        let target = RealTarget::open(&host(), &bench.path("back"), WriteMode::default()).await.unwrap();
+        let restored = owner.restore(snapshot, &restore::Options::default(), &target, &Silent).await;
+        assert_eq!(restored.unwrap().problems, 0);
+        let restored = bench.path("back").join(bench.path("file").strip_prefix("/").unwrap());
+        assert!(fs::read(&restored).unwrap() == bench.file);
+
+        let view = owner.view(vfs::Options::default());
+        let mut ino = vfs::ROOT;
+        for name in format!("ids/{}{}", snapshot.id.short(), bench.path("file").display()).split('/') {
+            ino = view.lookup(ino, name.as_bytes()).await.unwrap().expect(name).ino;
+        }
+        for at in (0..bench.file.len() - 30_000).step_by(30_000) {
+            let read = view.read(ino, at as u64, 30_000, true).await.unwrap();
+            assert!(read.concat() == bench.file[at..][..30_000]);
+        }
+
+        for read in [check::Subset::Nothing, check::Subset::All] {
+            let report = owner.check(check::Options { read }, &Silent).await.unwrap();
+            assert!(report.broken.is_empty(), "{:?}", report.broken);
+            assert!(report.unreadable > 0, "a repair must follow, or a forget could remove the other form");
+        }
+        let other = owner.client().create_repository("o", POLICY, "x", KdfParams::CHEAPEST).await.unwrap();
+        Box::pin(other.copy(owner, snapshot, Arc::new(Silent))).await.unwrap();
+        assert!(bench.dump(&other, &other.latest().await.unwrap()).await.unwrap() == bench.file);
+    }
+}
+
+#[tokio::test]
+async fn no_patch_builds_on_what_a_full_backup_has_replaced() {
+    for (is_put_only, misses_cache) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut bench = Bench::new(20, is_put_only).await;
+        bench.third_night().await;
+        let index = bench.indexes().pop().unwrap();
+        let stale = fs::read(&index).unwrap();
+        bench.edit();
+        fs::write(bench.path("file"), &bench.file).unwrap();
+        let full = Backup::with_access(&bench.access, [bench.path("file")]).kind(SnapshotKind::Full);
+        full.force(true).run().await.unwrap();
+        if misses_cache {
+            fs::write(&index, stale).unwrap();
+        }
+        let mut list = bench.chunks(&bench.owner.latest().await.unwrap()).await;
+        let mut allowed = BTreeSet::new();
+        while list.next().await.unwrap().is_some() {
+            assert!(list.patched().is_none());
+            allowed.extend(list.stored().iter().map(|stored| stored.id));
+        }
+        let before = BTreeSet::from_iter(bench.cluster.state().chunks.keys().map(|key| key.1));
+        bench.edit();
+        let next = bench.back_up().await;
+        assert_eq!(bench.is_cheap(&next), !misses_cache);
+        let mut list = bench.chunks(&next).await;
+        while list.next().await.unwrap().is_some() {
+            assert!(list.stored().iter().all(|one| allowed.contains(&one.id) || !before.contains(&one.id)));
+        }
     }
 }
 
