@@ -39,6 +39,8 @@ pub struct ParentChoice {
     pub base: Option<ParentSnapshot>,
     /// Checkpoints of interrupted backups.
     pub checkpoints: Vec<SnapshotId>,
+    /// When the last full backup of this host and these paths began, in Unix milliseconds, or 0.
+    pub full_ms: u64,
 }
 
 /// Chooses the parent snapshot, and finds the checkpoints left for this host and these paths.
@@ -61,7 +63,9 @@ pub(super) async fn choose_as_of(
 ) -> Result<(ParentChoice, Scope)> {
     if let Some(own_list) = &ctx.own_list {
         let base = if options.kind != SnapshotKind::Full { own_list.base() } else { None };
-        return Ok((ParentChoice { base, checkpoints: Vec::new() }, own_list.scope()));
+        let full = base.as_ref().filter(|base| base.info.kind == SnapshotKind::Full);
+        let full_ms = full.map_or(0, |full| full.info.scan_start_ms);
+        return Ok((ParentChoice { base, checkpoints: Vec::new(), full_ms }, own_list.scope()));
     }
     let fits = |s: &SnapshotRecord| match (options.kind, options.parent) {
         _ if s.label.partial => false,
@@ -75,6 +79,7 @@ pub(super) async fn choose_as_of(
         }
     };
     let mut checkpoints = Vec::new();
+    let mut full = None::<SnapshotRecord>;
     let mut scope = Scope::default();
     let mut newest = None::<(Rank, ParentSnapshot)>;
     let mut broken = None::<(Rank, Error)>;
@@ -92,6 +97,11 @@ pub(super) async fn choose_as_of(
         for snapshot in page.snapshots {
             if snapshot.label.partial && snapshot.group == group {
                 checkpoints.push(snapshot.id);
+            } else if snapshot.group == group
+                && snapshot.kind == SnapshotKind::Full
+                && full.as_ref().is_none_or(|last| last.committed_ms < snapshot.committed_ms)
+            {
+                full = Some(snapshot.clone());
             }
             let own_ms = dates.of(snapshot.id, snapshot.committed_ms);
             let id = snapshot.id;
@@ -120,11 +130,13 @@ pub(super) async fn choose_as_of(
         ctx.progress
             .event(Event::Notice { text: &format!("skipped an unreadable parent snapshot: {error}") });
     }
+    let full = full.and_then(|full| SnapshotInfo::open(&ctx.keys, &full.id, &full.sealed).ok());
+    let full_ms = full.map_or(0, |full| full.scan_start_ms);
     match (newest, options.parent) {
         (None, Parent::Snapshot(id)) if options.kind != SnapshotKind::Full && broken.is_none() => {
             Err(Error::SnapshotMissing(id.to_string()))
         }
-        (newest, _) => Ok((ParentChoice { base: newest.map(|(_, base)| base), checkpoints }, scope)),
+        (newest, _) => Ok((ParentChoice { base: newest.map(|(_, base)| base), checkpoints, full_ms }, scope)),
     }
 }
 

@@ -2,10 +2,12 @@
 
 use super::index::{Index, IndexBuilder, ROW_BYTES, SealedRecord};
 use super::layers::History;
+use crate::backup::parent::ParentChoice;
 use crate::backup::{Context, Extras, Options};
 use crate::cache::{IndexName, IndexStore};
 use crate::crypto::BlockKeys;
 use crate::progress::Event;
+use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::compute;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,6 +22,10 @@ pub(in crate::backup) struct IndexCache<'a> {
     host: &'a str,
     /// The job of a stream. Unrelated streams often have one name.
     job: Option<&'a str>,
+    /// Whether every chunk is stored whole, and the indexes that exist are replaced.
+    pub(super) renews: bool,
+    /// When the last full backup began. An older index describes data which that one has replaced.
+    full_ms: u64,
     state: Mutex<State>,
 }
 
@@ -41,14 +47,25 @@ pub(super) struct Draft {
 }
 
 impl<'a> IndexCache<'a> {
-    /// `None` if the repository has no patches, or the client no cache.
-    pub fn new(ctx: &'a Context, options: &'a Options, extras: Extras<'a>) -> Option<Self> {
+    /// `None` if the repository has no patches, the client has no cache, or this is a first backup of files.
+    pub fn new(
+        ctx: &'a Context,
+        options: &'a Options,
+        extras: Extras<'a>,
+        parent: &ParentChoice,
+    ) -> Option<Self> {
+        let renews = extras.force || options.kind == SnapshotKind::Full && extras.disks.is_none();
+        if !renews && extras.disks.is_none() && parent.base.is_none() {
+            return None;
+        }
+        // A clock that was ahead must not prevent patches until that time comes.
+        let full_ms = if parent.full_ms <= ctx.host.clock.now_ms() { parent.full_ms } else { 0 };
         let store = extras.indexes?.clone();
         let origin = if ctx.source.is_stream() { extras.origin } else { None };
         let job = origin.and_then(|origin| origin.job.as_ref()).map(|(id, _)| id.as_str());
         let state = Mutex::new(State { is_writing: !options.dry_run, ..State::default() });
         let keys = Arc::new(BlockKeys::of(&ctx.keys));
-        Some(IndexCache { ctx, store, keys, host: &options.host_name, job, state })
+        Some(IndexCache { ctx, store, keys, host: &options.host_name, job, renews, full_ms, state })
     }
 
     pub(super) fn name_of(&self, path: Vec<u8>) -> IndexName {
@@ -65,7 +82,8 @@ impl<'a> IndexCache<'a> {
         let keys = self.keys.clone();
         let open =
             move || store.open(&name).map_or((None, 0), |(file, len)| (Index::open(&keys, file, len), len));
-        compute(&*self.ctx.host.compute, open).await
+        let (index, len) = compute(&*self.ctx.host.compute, open).await;
+        (index.filter(|index| !self.renews && index.history.written_ms >= self.full_ms), len)
     }
 
     /// The new index may use the space of the old one, which has `old_bytes`.
@@ -105,8 +123,9 @@ impl<'a> IndexCache<'a> {
         free_bytes >= bytes
     }
 
-    pub(super) async fn finish(&self, Draft { name, builder }: Draft, history: History) {
+    pub(super) async fn finish(&self, Draft { name, builder }: Draft, mut history: History) {
         let keys = self.keys.clone();
+        history.written_ms = self.ctx.host.clock.now_ms();
         if self.write(move |store| store.append(&name, &builder.finish(&keys, &history))).await.is_some() {
             self.state().finished.push(name);
         }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const RECORD_PURPOSE: &[u8] = b"record 1";
-const TAIL_PURPOSE: &[u8] = b"rows 1";
+const TAIL_PURPOSE: &[u8] = b"rows 2";
 /// That is enough for some terabytes of a file.
 const ROWS_MAX: usize = 2 << 20;
 /// Most that a row takes in the file.

@@ -51,6 +51,8 @@ pub(super) struct History {
     /// Oldest first.
     layers: Vec<Layer>,
     last: Totals,
+    /// When the index was written, in Unix milliseconds.
+    pub written_ms: u64,
 }
 
 /// What one backup does to a file's patches.
@@ -100,7 +102,7 @@ impl Plan {
     pub fn conclude(&self, last: Totals) -> History {
         let Plan { generation, merges, .. } = *self;
         let new = (last.written > 0).then_some(Layer { generation, merges, bytes: last.written });
-        History { generation, layers: self.kept.iter().copied().chain(new).collect(), last }
+        History { generation, layers: self.kept.iter().copied().chain(new).collect(), last, written_ms: 0 }
     }
 }
 

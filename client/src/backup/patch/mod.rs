@@ -5,6 +5,8 @@
 //!   machine's disk gets one at once, because its bitmap will hide the unchanged chunks later.
 //! - **The cache is trusted for no stored data.** A source is used only if the catalogue still offers it, and
 //!   then joins the live set like any chunk. Otherwise the chunk is stored whole.
+//! - **No patch builds on what a full or forced backup has replaced.** Such a backup renews the indexes, and
+//!   one that it has missed is not used again.
 //! - **A chunk keeps its id** however it is stored. Files therefore compare as before, and a reader verifies
 //!   what it has put together.
 //! - **Reading stays cheap.** No part of a file needs much more than its size in sources, and `layers` bounds
@@ -68,7 +70,8 @@ impl<'a> Patch<'a> {
         let Some(cache) = &run.indexes else { return (out, None, ready(Ok(())).boxed()) };
         let (announced, files) = mpsc::unbounded_channel();
         let (pieces_in, pieces) = mpsc::channel(super::STEPS_WAITING);
-        let announcer = Announcer { files: announced, bytes_min: u64::from(run.ctx.config.chunks.mean / 2) };
+        let bytes_min = u64::from(run.ctx.config.chunks.mean / 2);
+        let announcer = Announcer { files: announced, bytes_min, renews: cache.renews };
         let stage = Patch { run, cache, tracker, files, pieces, chunks: chunks.clone(), out };
         (pieces_in, Some(announcer), stage.run().boxed())
     }
@@ -139,6 +142,9 @@ impl<'a> Locate<'a> {
         let Some(path) = path else { return Item::Other(Piece::Begin, Vec::new()) };
         let name = self.cache.name_of(path);
         let (index, old_bytes) = self.cache.open(name).await;
+        if self.cache.renews && old_bytes == 0 && !self.run.options.image {
+            return Item::Other(Piece::Begin, Vec::new());
+        }
         let plan =
             Arc::new(index.as_ref().map_or_else(|| History::default().plan(), |old| old.history.plan()));
         self.file = Some(Position { plan: plan.clone(), cursor: index.map(Cursor::new), offset: 0 });
