@@ -18,7 +18,7 @@ use farshore_client::crypto::{
 };
 use farshore_client::fetch::FetchPlan;
 use farshore_client::fetch::rate_limit::Limits;
-use farshore_client::files::ReadAt;
+use farshore_client::files::{FileKind, ReadAt};
 use farshore_client::format::nodes::{Form, Link, Nodes, decode, encode};
 use farshore_client::format::{
     ChunkSource, Content, ContentChunk, ContentIter, DirIter, Entry, Opener, RepoConfig, SnapshotInfo,
@@ -58,6 +58,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "fetch-plan", run: fetch_plan, seeds: fetch_plan_seeds, memory: 0 },
     Target { name: "pattern", run: pattern, seeds: pattern_seeds, memory: 0 },
     // The patterns compile to one regular expression, which the regex crate limits to 10 MiB.
+    Target { name: "git-index", run: git_index, seeds: git_index_seeds, memory: 32 << 20 },
     Target { name: "ignore-file", run: ignore_file, seeds: ignore_file_seeds, memory: 32 << 20 },
     Target { name: "typed", run: typed, seeds: typed_seeds, memory: 0 },
 ];
@@ -409,6 +410,24 @@ fn ignore_file_seeds() -> Vec<Vec<u8>> {
         b"[!a-c]?/\n{a,b}\\ \n".into(),
         [[b'{'; 300], [b'}'; 300]].concat(),
     ]
+}
+
+/// Reads the index of a git repository, which any user can put there too.
+fn git_index(bytes: &[u8]) {
+    let mut dir = file(b"");
+    dir.stat.kind = FileKind::Dir;
+    let tree = [("d/.git", dir), ("d/.git/HEAD", file(b"ref")), ("d/.git/index", file(bytes))];
+    let source = SimSource::new(tree.map(|(path, entry)| (Vec::from(path), entry)).into());
+    let rules = Rules { ignore_files: vec![b".gitignore".into()], ..Rules::default() };
+    let inherited = rules.inherit(&source, b"/d", &Default::default()).now_or_never();
+    drop(inherited.expect("an in-memory source never blocks"));
+}
+
+fn git_index_seeds() -> Vec<Vec<u8>> {
+    let index = |version, name: &[u8]| {
+        [&b"DIRC\0\0\0"[..], &[version], b"\0\0\0\x01", &[0; 61], b"\x01", name, b"TREE", &[0; 24]].concat()
+    };
+    vec![index(2, b"a\0"), index(4, b"\0a\0")]
 }
 
 /// Parses values from arguments and files.

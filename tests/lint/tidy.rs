@@ -85,7 +85,6 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("argon2", &["client/src/crypto/"]),
     ("x25519_dalek", &["client/src/crypto/exchange.rs"]),
     ("zstd", &["client/src/backup/seal.rs", "client/src/format/", "src/commands/import/format.rs"]),
-    ("ignore", &["client/src/backup/rules.rs"]),
     ("tar", &["client/src/dump/as_tar.rs"]),
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/commands/mount/"]),

@@ -1,22 +1,16 @@
 //! Exclusion rules: patterns, file size, marker files, gitignore-style files and file system
 //! boundaries. Excluded paths are not reported as problems. Requested paths are never excluded.
 
-use crate::error::{Error, Result};
+pub use super::ignores::Inherited;
+use super::ignores::read_start;
+use crate::error::Result;
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
 use crate::format::scope::Rule;
 use crate::pattern::{BadPattern, Case, Pattern, PatternList, names};
-use farshore_core::__private::os;
 use farshore_core::id::sum_parts;
-use farshore_core::text;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::sync::Arc;
 
-/// Maximum size of a gitignore-style file. A longer one is an error, because applying only some of
-/// its rules would select the wrong files.
-const IGNORE_FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a marker file's header.
 pub const MARKER_BYTES_MAX: usize = 4 << 10;
 
@@ -66,17 +60,11 @@ pub struct Rules {
     /// Exclude the siblings of these marker files. The marker itself is saved, so that a restore
     /// shows why the rest is missing.
     pub markers: Vec<Marker>,
-    /// Names of gitignore-style files, whose rules apply to their directory and below.
+    /// Names of gitignore-style files, whose rules apply to their directory and below. With `.gitignore`,
+    /// what git ignores is left out.
     pub ignore_files: Vec<Vec<u8>>,
     /// Do not cross file system boundaries. A mount point is saved as an empty directory.
     pub one_file_system: bool,
-}
-
-/// The rules that a directory inherits and passes to its subdirectories.
-#[derive(Clone, Default)]
-pub struct Inherited {
-    /// Parsed gitignore-style files, outermost first.
-    ignores: Vec<Arc<Gitignore>>,
 }
 
 impl Rules {
@@ -112,14 +100,7 @@ impl Rules {
     /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
     #[doc(hidden)]
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
-        if self.is_too_large(stat) {
-            return true;
-        }
-        let path = &os::from_bytes(path);
-        let is_dir = stat.kind == FileKind::Dir;
-        // The innermost file with a matching rule wins.
-        let verdicts = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
-        verdicts.into_iter().find(|verdict| !verdict.is_none()).is_some_and(|verdict| verdict.is_ignore())
+        self.is_too_large(stat) || inherited.ignores(path, stat.kind == FileKind::Dir)
     }
 
     /// The name of a directory's marker file, if it has one.
@@ -135,7 +116,7 @@ impl Rules {
             let found = match marker.header.len() {
                 // Any entry of that name counts, such as the directory `.git`.
                 0 => Ok(source.stat(&path).await.is_ok()),
-                len => read_rules(source, &path, len).await.map(|head| head.starts_with(&marker.header)),
+                len => read_start(source, &path, len).await.map(|head| head.starts_with(&marker.header)),
             };
             match found {
                 Ok(true) => return Ok(Some(marker.name.clone())),
@@ -151,39 +132,10 @@ impl Rules {
     pub async fn inherit(&self, source: &dyn Source, dir: &[u8], outer: &Inherited) -> Result<Inherited> {
         let mut inherited = outer.clone();
         for name in &self.ignore_files {
-            let path = join(dir, name);
-            let bytes = read_rules(source, &path, IGNORE_FILE_BYTES_MAX + 1).await?;
-            if !bytes.is_empty() {
-                let invalid = |why| Error::Invalid(format!("{}: {why}", String::from_utf8_lossy(&path)));
-                inherited.ignores.push(Arc::new(parse_ignore_file(dir, &bytes).map_err(invalid)?));
-            }
+            inherited.enter(source, dir, name).await?;
         }
         Ok(inherited)
     }
-}
-
-/// The start of a marker or ignore file; empty if there is no such file.
-async fn read_rules(source: &dyn Source, path: &[u8], len: usize) -> Result<bytes::Bytes> {
-    match source.open_following(path, len).await {
-        Ok(opened) => Ok(opened.head),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(bytes::Bytes::new()),
-        Err(_) if source.stat(path).await.is_ok_and(|stat| stat.kind == FileKind::Dir) => {
-            Ok(bytes::Bytes::new())
-        }
-        Err(error) => Err(Error::local(format!("read {}", String::from_utf8_lossy(path)), error)),
-    }
-}
-
-fn parse_ignore_file(dir: &[u8], bytes: &[u8]) -> std::result::Result<Gitignore, String> {
-    if bytes.len() > IGNORE_FILE_BYTES_MAX {
-        return Err("it is too long to be a list of patterns".into());
-    }
-    let mut builder = GitignoreBuilder::new(os::from_bytes(dir));
-    builder.case_insensitive(os::IGNORES_CASE).map_err(|why| why.to_string())?;
-    for line in text::lines(&text::decode(bytes).map_err(|why| why.to_string())?) {
-        builder.add_line(None, &String::from_utf8_lossy(line)).map_err(|why| why.to_string())?;
-    }
-    builder.build().map_err(|why| why.to_string())
 }
 
 #[cfg(test)]

@@ -225,7 +225,10 @@ impl<'a> Lister<'a> {
         if whole {
             match self.rules.inherit(&*self.source, &dir.path, &dir.inherited).await {
                 Ok(inherited) => dir.inherited = inherited,
-                Err(error) => draft.unusable_rules(&error),
+                Err(error) => {
+                    dir.inherited.stop_git();
+                    draft.unusable_rules(&error);
+                }
             }
         }
         self.page(dir, Names { listing, asked }, draft).await
@@ -369,7 +372,7 @@ impl<'a> Lister<'a> {
         if is_dir {
             let position = dir.next_position();
             let dev = stat.meta.dev;
-            let inherited = if is_target { Inherited::default() } else { dir.inherited.clone() };
+            let inherited = if is_target { dir.inherited.restart() } else { dir.inherited.clone() };
             let target_depth = if is_target { depth } else { dir.target_depth };
             let inner = Dir { path: path.clone(), position, numbered: 0, inherited, dev, target_depth };
             draft.following.push((inner.position.clone(), Work::Open(inner, Wanted { whole, below })));
