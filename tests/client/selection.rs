@@ -225,16 +225,7 @@ fn a_path_through_a_link_is_saved_where_it_was_asked_for() {
     let shop = dir.join("data/shop");
     let saved = backup(repo, &[shop.to_str().unwrap()]);
     assert_eq!(names(repo, &saved, &shop), BTreeSet::from(["file".into()]), "where it was asked for");
-    // The warning is for typed paths, not for generated lists.
-    let link = dir.join("data");
-    let list = dir.with_extension("list");
-    fs::write(&list, link.to_str().unwrap()).unwrap();
-    let warns = |args: &[&str]| {
-        let said = repo.run(&[&["backup", "--dry-run"], args].concat());
-        String::from_utf8_lossy(&said.stderr).contains("is a symbolic link")
-    };
-    assert!(warns(&[link.to_str().unwrap()]) && !warns(&["--files-from-verbatim", list.to_str().unwrap()]));
-    assert!(!warns(&[link.to_str().unwrap(), shop.to_str().unwrap()]), "it is followed");
+    repo.ok(&["backup", dir.join("data").to_str().unwrap(), shop.to_str().unwrap()]);
     // One path cannot be saved as both a symlink and a directory.
     repo.fails(&["backup", whole, shop.to_str().unwrap()], 3, "leads through it");
 }

@@ -28,6 +28,39 @@ fn a_backup_has_everything_or_says_what_it_lacks() {
     }
 }
 
+#[test]
+fn a_path_of_which_only_the_name_is_saved_is_no_success() {
+    let s = Scratch::start();
+    s.write("disk/thesis", "1");
+    s.write("home/notes", "1");
+    for (link, target) in [("documents", "../disk"), ("dangling", "../away"), ("shortcut", "../disk/thesis")]
+    {
+        std::os::unix::fs::symlink(target, s.path("home").join(link)).unwrap();
+    }
+    for (path, says) in [
+        ("home/documents/", "give its target"),
+        ("home/shortcut", "give its target"),
+        ("home/dangling", "target is missing"),
+        ("/dev/null", "no data"),
+    ] {
+        s.run(&format!("backup --quiet {path}")).ends(1, says);
+        s.run(&format!("backup --quiet home/notes {path}")).ends(3, says);
+        assert!(s.ok("ls latest").contains("notes"), "the other paths are saved");
+    }
+    s.ok("backup home/documents disk");
+    s.ok("backup home/documents home/notes --accept documents");
+    s.run("backup home/documents . --exclude disk").ends(3, "give its target");
+    for (list, code) in [
+        ("home/documents", 1),
+        ("home/notes home/documents", 3),
+        ("home home/documents", 0),
+        ("home/notes home/shortcut home/dangling", 0),
+    ] {
+        s.write("list", list.replace(' ', "\n"));
+        s.run("backup --files-from list").ends(code, "");
+    }
+}
+
 fn a_source_that_gives_nothing_ends_with_3(s: &Scratch) {
     s.run("backup --stdin --stdin-filename db.sql").ends(3, "db.sql");
     s.run("backup --stdin-from-command --stdin-filename db.sql -- true").ends(3, "db.sql");

@@ -32,9 +32,12 @@ mod cutter;
 pub mod dedup;
 pub(crate) mod disks;
 mod encryption;
+mod git_index;
+mod gitignore;
 mod growth;
 #[doc(hidden)]
 pub mod hardlinks;
+mod ignores;
 pub(crate) mod incomplete;
 mod label;
 mod large_file;
@@ -210,6 +213,10 @@ pub(crate) struct Extras<'a> {
     pub is_incomplete: bool,
     /// See [`Backup::accept`](crate::Backup::accept).
     pub accepted: &'a [Pattern],
+    /// See [`Backup::command`](crate::Backup::command).
+    pub command: &'a [u8],
+    /// The paths of which only the name is saved. They are gaps.
+    pub without_data: &'a [UnreadablePath],
     /// The system whose files are the source.
     pub system: Option<&'a System>,
     /// The scope of the snapshot that is being copied.
@@ -326,9 +333,7 @@ async fn attempt(
     let choose = parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX));
     let ((mut run, lease), parent) = tokio::try_join!(open, choose.map(Ok))?;
     run.keys_confirmed = extras.keys_confirmed;
-    if extras.disks.is_some() || parent.as_ref().is_ok_and(|(choice, _)| choice.base.is_some()) {
-        run.indexes = IndexCache::new(ctx, options, extras);
-    }
+    run.indexes = parent.as_ref().ok().and_then(|(choice, _)| IndexCache::new(ctx, options, extras, choice));
     let report = Arc::get_mut(&mut run.report).expect("no stage has started");
     extras.incomplete.into_iter().for_each(|paths| report.collect_into(paths));
     let done = async { run.snapshot(group, parent?, extras, started.pages).await }.await;
@@ -405,9 +410,12 @@ impl<'a> Run<'a> {
         extras: Extras<'_>,
         pages: Option<Pages>,
     ) -> Result<Summary> {
-        let ParentChoice { base, checkpoints: earlier } = parent;
+        let ParentChoice { base, checkpoints: earlier, .. } = parent;
         let mut coverage =
             Coverage::begin(self, group, base.as_ref().zip(Some(parent_scope)), extras).await?;
+        for UnreadablePath { path, why } in extras.without_data {
+            self.report.unreadable(path, &std::io::Error::other(why.clone()));
+        }
         let tracker = ChunkTracker::new(extras.force);
         let scan_start_ms =
             pages.as_ref().map_or_else(|| self.ctx.host.clock.now_ms(), |pages| pages.began_ms);

@@ -1,6 +1,7 @@
 //! The [`Backup`] builder.
 
 use super::rename::Rename;
+use super::source_kinds::paths_without_data;
 use crate::backup::JobRun;
 use crate::backup::incomplete::{IncompletePath, IncompletePaths};
 use crate::backup::listing::Pages;
@@ -25,8 +26,10 @@ use crate::system::System;
 use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
+use farshore_core::host::{Compute, compute};
 use farshore_core::retention::BackupResult;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -39,7 +42,8 @@ use tokio::io::AsyncRead;
 /// affecting the others.
 ///
 /// The stores and the state of any Farshore cluster below the paths are left out, and so are kernel file
-/// systems such as `/proc`.
+/// systems such as `/proc`. A path that gives no data, such as a link to a place that is not saved, is a gap.
+/// If all paths are such, the backup fails.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -59,6 +63,9 @@ pub struct Backup {
     client: Client,
     key: Key,
     paths: Vec<PathBuf>,
+    /// The number of paths that do not come from a list. They are the first.
+    typed: usize,
+    command: Vec<u8>,
     exclude: Vec<String>,
     accepted: Vec<Pattern>,
     options: Options,
@@ -152,6 +159,8 @@ impl Backup {
             client: client.clone(),
             key,
             paths: paths.into_iter().map(Into::into).collect(),
+            typed: usize::MAX,
+            command: Vec::new(),
             exclude: Vec::new(),
             accepted: Vec::new(),
             options,
@@ -195,6 +204,21 @@ impl Backup {
         {
             *verdict = Box::pin(confirmation);
         }
+        self
+    }
+
+    /// Names the command that writes a stream. Retention keeps the streams of different commands apart, even
+    /// if they have one path. Only a keyed hash of the command is stored.
+    pub fn command<W: AsRef<OsStr>>(mut self, words: impl IntoIterator<Item = W>) -> Self {
+        let words = words.into_iter().map(|word| word.as_ref().as_encoded_bytes().to_vec());
+        self.command = Vec::from_iter(words).join(&0);
+        self
+    }
+
+    /// Says that the paths after the first `typed` come from a list, in which a link is a file like any other.
+    #[doc(hidden)]
+    pub fn listed_after(mut self, typed: usize) -> Self {
+        self.typed = typed;
         self
     }
 
@@ -371,6 +395,7 @@ impl Backup {
             origin: Some(&self.origin),
             job_run: Some(&self.job_run),
             accepted: &self.accepted,
+            command: &self.command,
             ..Extras::default()
         };
         let report = |access: &Access, summary: Summary| {
@@ -415,10 +440,15 @@ impl Backup {
         let buckets = Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?);
         let rename = self.recorded_as.as_ref().map(|path| Rename::new(&options.paths, path)).transpose()?;
         let mut system = System::default();
+        let mut without_data = Vec::new();
         let mut source = match self.open_stream(&options)?.or(self.source.clone()) {
             Some(source) => source,
             None if urls.is_empty() => {
-                let files = Arc::new(self.file_system(&options));
+                let threads = self.file_threads();
+                let asked = options.clone();
+                let typed = self.typed;
+                without_data = compute(&*threads, move || paths_without_data(&asked, typed)).await?;
+                let files = Arc::new(self.file_system(threads, &options));
                 let sources = self.sources(&options, rename.as_ref());
                 system =
                     Box::pin(System::prepare(self.client.host(), files.clone(), sources, progress.clone()))
@@ -427,7 +457,7 @@ impl Backup {
             }
             None => buckets.clone(),
         };
-        let extras = Extras { system: is_local.then_some(&system), ..extras };
+        let extras = Extras { system: is_local.then_some(&system), without_data: &without_data, ..extras };
         if let Some(rename) = rename {
             (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
         }
@@ -522,11 +552,12 @@ impl Backup {
         Ok(Some(Arc::new(StreamSource::new(path.clone(), now_ms, stream, verdict))))
     }
 
-    fn file_system(&self, options: &Options) -> RealSource {
-        let source = RealSource::new(match self.shares_threads {
-            true => self.client.host().compute.clone(),
-            false => Arc::new(Processors::new()),
-        });
+    fn file_threads(&self) -> Arc<dyn Compute> {
+        if self.shares_threads { self.client.host().compute.clone() } else { Arc::new(Processors::new()) }
+    }
+
+    fn file_system(&self, threads: Arc<dyn Compute>, options: &Options) -> RealSource {
+        let source = RealSource::new(threads);
         if self.saves_atime { source.with_atime() } else { source }.for_backup(&options.paths, options.image)
     }
 }

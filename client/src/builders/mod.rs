@@ -10,6 +10,7 @@ mod open_restore;
 mod preview;
 mod rename;
 mod restore;
+mod source_kinds;
 mod warnings;
 
 pub use backup::{Backup, BackupReport};
@@ -17,3 +18,4 @@ pub use machine::{MachinePlan, MachineReport, MachineRestore, RestoreStep, saved
 pub use open_restore::OpenRestore;
 pub use preview::{LeftOut, Portion, Preview, preview};
 pub use restore::{Restore, RestorePlan, RestoreSource};
+pub use source_kinds::{describe_gap, paths_without_data};

@@ -5,7 +5,8 @@
 use super::config::Job;
 use super::state::{Gap, Store};
 use crate::input::path_lists::named_dirs;
-use farshore_client::__private::MountTable;
+use farshore_client::__private::{MountTable, describe_gap, paths_without_data};
+use farshore_client::backup::Options;
 use farshore_client::files::real_source::list_names;
 use farshore_core::__private::os;
 use farshore_core::id::SnapshotId;
@@ -126,30 +127,10 @@ pub(crate) fn check_kinds(job: &Job) -> Result<(), String> {
     let Some(args) = job.backup().filter(|args| !args.input.stdin_from_command) else {
         return Ok(());
     };
-    for path in &job.paths {
-        // A backup drops a trailing slash, which would follow a link here.
-        let path = &PathBuf::from_iter(path.components());
-        let (Ok(own), target, name) = (path.symlink_metadata(), path.canonicalize(), path.display()) else {
-            continue;
-        };
-        // Another path may cover the target, as /usr does for /bin, or lead through the link.
-        let is_covered = |other: &PathBuf| {
-            other != path
-                && (other.starts_with(path) || target.as_ref().is_ok_and(|to| to.starts_with(other)))
-        };
-        match (path.metadata().map(|file| file.file_type()), &target) {
-            (Ok(kind), _) if args.image && !kind.is_dir() => {}
-            (Ok(kind), _) if os::is_block_device(kind) => {
-                return Err(format!("{name} is a block device, whose contents need --image"));
-            }
-            _ if own.is_file() || own.is_dir() || own.is_symlink() && job.paths.iter().any(is_covered) => {}
-            (_, Ok(target)) if own.is_symlink() => {
-                return Err(format!("{name} is a symbolic link; give its target, {}", target.display()));
-            }
-            _ => return Err(format!("{name} is neither a file nor a directory, so it has no data")),
-        }
-    }
-    Ok(())
+    let paths = job.paths.iter().filter_map(|path| os::absolute(path).ok()).collect();
+    let options = Options { paths, image: args.image, ..Options::default() };
+    let gaps = paths_without_data(&options, usize::MAX).map_err(|error| error.to_string())?;
+    gaps.first().map_or(Ok(()), |gap| Err(describe_gap(gap)))
 }
 
 /// Returns the names in a directory.

@@ -119,7 +119,7 @@ fn job_run(args: &BackupArgs, global: &Global) -> Result<JobRun, Exit> {
 
 /// Applies the flags for files, buckets or a stream.
 fn for_paths(backup: Backup, args: &BackupArgs) -> Backup {
-    let backup = backup.atime(args.with_atime).share_threads();
+    let backup = backup.atime(args.with_atime).share_threads().listed_after(args.paths.len());
     match &args.recorded_as {
         Some(path) => backup.recorded_as(path),
         None => backup,
@@ -281,43 +281,17 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<OsString>, Gaps)
         return Err(Exit::failure("nothing to back up: no path in the lists exists"));
     }
     if ObjectUrl::parse_all(&all)?.is_empty() {
-        warn_of_links_and_devices(
-            &all.iter().map(|path| absolute(path)).collect::<Result<Vec<_>, _>>()?,
-            args,
-            global,
-        );
+        warn_of_wildcards(&args.paths, global);
     }
     Ok((all, gaps))
 }
 
-fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Global) {
-    let paths = Vec::from_iter(paths.iter().map(|path| os::local_path(path)));
-    let asked = || paths.iter().map(|path| &**path);
-    // A symlink that is an ancestor of another source path is followed.
-    let is_ancestor = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
-    // Warns only about typed paths: a user usually means the link's target, while a generated list
-    // contains links as a matter of course.
-    let typed = asked().take(args.paths.len());
-    for link in typed.filter(|path| !args.image && !global.quiet && path.is_symlink() && !is_ancestor(path)) {
-        let link = link.display();
-        let text = format!(
-            "{link} is a symbolic link and is saved as a link; give its target to back up the contents"
-        );
-        terminal::warn(global, &text);
-    }
+fn warn_of_wildcards(typed: &[OsString], global: &Global) {
     let has_wildcard =
         |path: &&Path| path.to_string_lossy().contains(['*', '?']) && path.symlink_metadata().is_err();
-    if let Some(path) = asked().take(args.paths.len()).find(has_wildcard) {
+    if let Some(path) = typed.iter().map(Path::new).find(has_wildcard) {
         let advice = "leave it unquoted for the shell, or put it into a list for --files-from";
         terminal::warn(global, &format!("the wildcard in {} is not expanded; {advice}", path.display()));
-    }
-    let is_device =
-        |path: &&Path| path.symlink_metadata().is_ok_and(|file| os::is_block_device(file.file_type()));
-    for device in asked().take(args.paths.len()).filter(|_| !args.image).filter(is_device) {
-        terminal::warn(
-            global,
-            &format!("{} is a block device; give --image to back up its contents", device.display()),
-        );
     }
 }
 
@@ -348,7 +322,9 @@ fn of_stream(opened: &Access, args: &BackupArgs) -> Result<Option<Backup>, Exit>
             }
             Err(std::io::Error::other(format!("{name} failed ({status}); no snapshot was saved")))
         };
-        return Ok(Some(Backup::of_stream(opened.clone(), path, output).confirm_with(verdict)));
+        return Ok(Some(
+            Backup::of_stream(opened.clone(), path, output).command(&args.paths).confirm_with(verdict),
+        ));
     }
     Ok(None)
 }
