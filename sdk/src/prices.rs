@@ -76,8 +76,13 @@ const AZURE: Prices = standard("Azure", [0.0208, 0.005, 0.0004, 0.087]);
 const GOOGLE: Prices = standard("GCS", [0.020, 0.005, 0.0004, 0.12]);
 const B2: Prices = Prices { free_egress: 3.0, ..standard("B2", [0.00695, 0.0, 0.0, 0.01]) };
 const R2: Prices = standard("R2", [0.015, 0.0045, 0.00036, 0.0]);
-const WASABI: Prices =
-    Prices { min_days: 90.0, min_gib: 1024.0, ..standard("Wasabi", [0.0078, 0.0, 0.0, 0.0]) };
+/// Its terms limit the free downloads, and have no price for more.
+const WASABI: Prices = Prices {
+    min_days: 90.0,
+    min_gib: 1024.0,
+    free_egress: 1.0,
+    ..standard("Wasabi", [0.0078, 0.0, 0.0, 0.0])
+};
 const DIRECTORY: Prices = standard("directory", [0.0; 4]);
 /// Most of rclone's remotes have a flat rate.
 pub(crate) const UNKNOWN: Prices = standard("unknown", [0.0; 4]);
@@ -165,6 +170,11 @@ impl Prices {
     pub fn egress(&self, stored: f64, downloaded: f64) -> f64 {
         let billed = (downloaded - stored * self.free_egress).max(0.0);
         (billed * self.egress + downloaded * self.retrieval) / GIB
+    }
+
+    /// Whether any amount may be downloaded for nothing. The price of the requests is negligible.
+    pub(crate) fn is_free_to_read(&self) -> bool {
+        self.egress + self.retrieval == 0.0 && self.free_egress == 0.0
     }
 
     /// The price of a GiB of a restore, in millionths of a dollar.

@@ -25,9 +25,10 @@ use farshore_sdk::process::release_free_memory;
 use farshore_sdk::provision::directory::{self, POLL, shell_quoted};
 use farshore_sdk::provision::setup::node_dir;
 use farshore_sdk::store::Store;
+use farshore_sdk::up::label::{bills_reads, is_billed};
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};
-use farshore_sdk::up::{label, layout, line, local, note, plan, update};
+use farshore_sdk::up::{layout, line, local, note, plan, update};
 use futures_util::future::LocalBoxFuture;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -418,7 +419,10 @@ fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
         let price =
             |store: &Store| if is_billed(store) || store.url().is_none() { store.prices() } else { free };
         let prices: Vec<_> = state.staying().map(|member| price(&member.store)).collect();
-        match cost::estimate_at(&stores, &prices, &layout::settings(state, true)?, cost::Usage::default()) {
+        // The estimate has one timing, so it takes that of a store whose scrub costs money.
+        let billed = state.staying().map(|member| &member.store).filter(|store| is_billed(store));
+        let settings = layout::settings(state, billed.max_by_key(|store| bills_reads(store)))?;
+        match cost::estimate_at(&stores, &prices, &settings, cost::Usage::default()) {
             Ok(estimate) => {
                 let estimate = if mode == Mode::Setup { estimate.on_demand() } else { estimate };
                 let locks = state.staying().map(|member| member.store.lock);
@@ -428,12 +432,6 @@ fn describe(state: &State, mode: Mode, global: &Global) -> Result<(), Exit> {
         }
     }
     Ok(())
-}
-
-/// An S3 server at no known provider is taken for the user's own, unless the store states prices.
-fn is_billed(store: &Store) -> bool {
-    let is_own_server = store.prices().is_borrowed() && label::of_bucket(store).is_none();
-    !store.prices.is_empty() || store.url().is_some() && !is_own_server
 }
 
 /// Warns of stores that would fail together, and of saved keys that will expire.

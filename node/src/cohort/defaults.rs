@@ -15,14 +15,16 @@ store_poll = "15m"
 "#;
 
 /// The tables of a node's configuration. The leader's timing applies to all stores, so only scrubbing
-/// and polling differ: they are free in a directory.
-pub fn default_settings(has_bucket: bool) -> toml::Table {
+/// and polling differ, by what the node's own store charges for them.
+pub fn default_settings(is_remote: bool, bills_reads: bool) -> toml::Table {
     let mut tables: toml::Table = REMOTE_TIMING.parse().expect("it is valid TOML");
-    if let Some(toml::Value::Table(timing)) = tables.get_mut("timing")
-        && !has_bucket
-    {
-        timing.remove("scrub_period");
-        timing.remove("store_poll");
+    if let Some(toml::Value::Table(timing)) = tables.get_mut("timing") {
+        if !bills_reads {
+            timing.remove("scrub_period");
+        }
+        if !is_remote {
+            timing.remove("store_poll");
+        }
     }
     tables
 }

@@ -223,8 +223,32 @@ mod tests {
         let mut state = State::new();
         for (store, percent) in [("a/x=/a", 80), ("b/x=/b", 80), ("c/x=s3://bucket", 30)] {
             apply(&mut state, &[store], &[]).unwrap();
-            let tables: toml::Table = crate::up::layout::settings(&state, false).unwrap().parse().unwrap();
+            let tables: toml::Table = crate::up::layout::settings(&state, None).unwrap().parse().unwrap();
             assert_eq!(tables["timing"]["compact_below"].as_integer(), Some(percent));
+        }
+    }
+
+    #[test]
+    fn only_a_store_that_bills_reads_is_scrubbed_slowly() {
+        for (address, days) in [
+            ("/a", 14),
+            ("sftp:ann@nas:/srv", 14),
+            ("rclone:dav:x", 14),
+            ("s3://b?endpoint=https://nas:9000", 14),
+            ("s3://b?endpoint=https://x.r2.cloudflarestorage.com", 14),
+            ("gs://b?egress_price=0", 14),
+            ("gs://b", 730),
+            ("gs://b?egress_price=0&class=coldline", 730),
+            ("s3://b?endpoint=https://s3.eu-central-003.backblazeb2.com", 730),
+            ("s3://b?endpoint=https://s3.wasabisys.com", 730),
+            ("s3://b?endpoint=https://s3.fr-par.scw.cloud", 730),
+            ("s3://b?endpoint=https://nas:9000&egress_price=0.01", 730),
+            ("rclone:aws:x?egress_price=0.09", 730),
+        ] {
+            let (_, store) = crate::store::parse(address).unwrap();
+            let settings = crate::up::layout::settings(&State::new(), Some(&store)).unwrap();
+            let (timing, _) = farshore_node::config::parse_timing(&settings).unwrap();
+            assert_eq!(timing.scrub_period.as_secs(), days * 86_400, "{address}");
         }
     }
 

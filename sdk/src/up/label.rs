@@ -1,4 +1,4 @@
-//! Tells a bucket's provider and region from its address.
+//! Tells a bucket's provider and region from its address, and so whether it sends a bill.
 
 use crate::store::Store;
 use farshore_core::topology::Region;
@@ -35,6 +35,17 @@ pub fn of_bucket(store: &Store) -> Option<Region> {
         _ => return None,
     };
     format!("{provider}/{}", region.unwrap_or(UNKNOWN_REGION)).parse().ok()
+}
+
+/// An S3 server at no known provider is taken for the user's own, unless the store states prices.
+pub fn is_billed(store: &Store) -> bool {
+    let is_own_server = store.prices().is_borrowed() && of_bucket(store).is_none();
+    !store.prices.is_empty() || store.url().is_some() && !is_own_server
+}
+
+/// Whether reading all of the store every week would cost money.
+pub fn bills_reads(store: &Store) -> bool {
+    is_billed(store) && !store.prices().is_free_to_read()
 }
 
 /// The provider, and the region that the host's name has. At R2, that part is the account.

@@ -1,11 +1,13 @@
 //! Generates the cluster's files from its state: keys, each `node.toml` and the profile.
 
+use super::label::bills_reads;
 use super::state::{Member, Node, State};
 use crate::error::Error;
 use crate::files::{self, make_dir};
 use crate::provision::local_node::move_away;
 use crate::provision::node_config::NodeConfig;
 use crate::provision::setup::{self, Layout, NewNode, Storage, node_dir};
+use crate::store::Store;
 use farshore_core::__private::os;
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
@@ -25,17 +27,17 @@ pub const CLUSTER_FILES: [&str; 3] = ["pki", "nodes", "profile.toml"];
 /// Checks that the state gives valid node configurations.
 pub fn check(dir: &Path, state: &State) -> Result<(), Error> {
     let place = |name: &Name| node_dir(dir, name);
-    for node in new_nodes(state)? {
-        let layout =
-            Layout { config_dir: &place, data_dir: &place, extra: &settings(state, has_bucket(&node))? };
+    for (node, store) in new_nodes(state)?.into_iter().zip(stores_of_nodes(state)) {
+        let layout = Layout { config_dir: &place, data_dir: &place, extra: &settings(state, store)? };
         let text = setup::configuration(ClusterId([0; 16]), &node, &[], &[], &layout);
         Config::parse(&text).map_err(|why| Error::failure(format!("--set: {why}")))?;
     }
     Ok(())
 }
 
-fn has_bucket(node: &NewNode) -> bool {
-    matches!(node.storage, Storage::Shards { bucket: Some(_), .. })
+/// The store of each node, in the order of [`State::nodes`]. A witness has none.
+fn stores_of_nodes(state: &State) -> impl Iterator<Item = Option<&Store>> {
+    state.nodes().map(|(member, _)| member.map(|member| &member.store))
 }
 
 /// Writes every file that the nodes need, and saves the state. Can be repeated after a crash.
@@ -63,8 +65,8 @@ pub fn write(dir: &Path, state: &mut State) -> Result<(), Error> {
 
     let path = dir.join("profile.toml");
     let profile = farshore_client::local::profile(&path)?;
-    for node in &nodes {
-        let layout = Layout { extra: &settings(state, has_bucket(node))?, ..layout };
+    for (node, store) in nodes.iter().zip(stores_of_nodes(state)) {
+        let layout = Layout { extra: &settings(state, store)?, ..layout };
         let text = setup::configuration(profile.cluster, node, &nodes, &ids, &layout);
         let text = format!("# `farshore up` rewrites this file. Change it with --set.\n{text}");
         files::update(&config_dir(&node.name).join("node.toml"), &text, false)?;
@@ -216,9 +218,10 @@ fn storage(member: &Member, node: &Node) -> Result<Storage, Error> {
 /// Reading from a directory is free. A compaction then writes at most four times what it frees.
 const COMPACT_BELOW_IN_DIRECTORIES: i64 = 80;
 
-/// A node's tables: the default timing, overridden by `--set`.
-pub fn settings(state: &State, has_bucket: bool) -> Result<String, Error> {
-    let mut tables = default_settings(has_bucket);
+/// The tables of a node with this store: the default timing, overridden by `--set`.
+pub fn settings(state: &State, store: Option<&Store>) -> Result<String, Error> {
+    let is_remote = store.is_some_and(|store| !store.is_directory());
+    let mut tables = default_settings(is_remote, store.is_some_and(bills_reads));
     // The leader's value applies to all stores, so one that bills downloads decides for the others.
     if state.stores.iter().all(|member| member.store.is_directory())
         && let Some(Value::Table(timing)) = tables.get_mut("timing")
