@@ -551,6 +551,10 @@ pub const LISTED_AT_ONCE_MAX: u64 = 500_000;
 pub const FUTILE_READ_PAUSE_MAX_MS: u64 = 3_600_000;
 /// Timeout for re-reading a whole shard on the leader's disk after it was moved.
 pub const MOVED_SHARD_VERIFY_MS: u64 = 300_000;
+/// If a shard that the cluster has written this recently is corrupt, its store is tested for garbling writes.
+pub const FRESH_SHARD_MS: u64 = 3_600_000;
+/// Garbage collection reports an error once failing exports have kept it from dropping packs for this long.
+pub const DROP_EXPORT_WAIT_MS: u64 = 60_000;
 /// Regions that may be moved at the same time.
 pub const MIGRATIONS_MAX: usize = 8;
 /// Verification records kept. The stripe lists of older ones are deleted.

@@ -240,6 +240,8 @@ defects! {
         "The chunk that a patch changes is left out of the snapshot's live set.";
     CompactUnpaid, "compact-unpaid", "budgeted",
         "Compaction starts without asking the budgets.";
+    DropUnverified, "drop-unverified", "copy-before-condemn",
+        "A copy is given up although its replacement has not been read back.";
 }
 
 impl Defect {

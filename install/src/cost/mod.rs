@@ -252,7 +252,7 @@ mod tests {
         let cheap = estimate(&three(), REMOTE_TIMING, Usage::default()).unwrap();
         let [aws, _, nas] = &cheap.stores[..] else { panic!("{cheap}") };
         // Half a TiB at $0.023 per GiB.
-        assert!((aws.storage - 11.78).abs() < 0.02 && aws.requests < 0.25 && aws.egress < 5.0, "{cheap}");
+        assert!((aws.storage - 11.78).abs() < 0.02 && aws.requests < 0.25 && aws.egress < 6.0, "{cheap}");
         assert_eq!(nas.amounts(), [0.0; 5]);
         assert!(cheap.to_string().lines().all(|line| line.len() <= 80), "{cheap}");
         let usual = estimate(&three(), "", Usage::default()).unwrap();
@@ -275,8 +275,9 @@ mod tests {
             let egress = |timing| estimate(&three(), timing, usage).unwrap().stores[0].egress;
             egress("") - egress("[timing]\nexport_every = \"0s\"")
         };
-        // 120 MiB a month at $0.09 per GiB.
-        assert!(added(1 << 38) < 0.001 && (added(1 << 40) - 0.0107).abs() < 0.001, "{}", added(1 << 40));
+        // At $0.09 per GiB: 1 MiB a day, or 120 MiB once a month and after each of 4.8 full exports.
+        assert!((added(1 << 38) - 0.0027).abs() < 0.001, "{}", added(1 << 38));
+        assert!((added(1 << 40) - 0.0613).abs() < 0.001, "{}", added(1 << 40));
     }
 
     #[test]
@@ -300,7 +301,7 @@ mod tests {
             Usage { stored: 10 << 20, backup: 1 << 20, duration: Duration::from_secs(2), ..Usage::default() };
         let month = estimate(&three(), REMOTE_TIMING, usage).unwrap().on_demand().stores[0].counts.month;
         let requests = (month.reads + month.writes + month.deletes) * 3.0 / 30.4;
-        assert!((130.0..160.0).contains(&requests), "{requests}");
+        assert!((160.0..190.0).contains(&requests), "{requests}");
     }
 
     #[test]

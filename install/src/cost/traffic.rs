@@ -212,7 +212,8 @@ impl Model {
     /// replaced after a number of increments.
     fn daily_exports(&self) -> Traffic {
         let stored = self.usage.stored as f64;
-        let replacement = self.export(stored) + self.export_deletion(stored);
+        let replacement =
+            self.export(stored) + self.each_export_shard(stored, download) + self.export_deletion(stored);
         let rows = index_bytes(stored, CHUNK_BYTES, ROW_BYTES);
         if rows < CATALOGUE_LARGE_BYTES as f64 {
             return replacement * (EXPORT_BASE_DAILY_BYTES as f64 / rows).min(1.0);
@@ -258,19 +259,20 @@ impl Model {
     }
 
     /// Removing one backup's worth of garbage, in the worst case: all of it is in packs that are
-    /// just sparse enough for compaction, which downloads and uploads their live chunks.
+    /// just sparse enough for compaction, which downloads and uploads their live chunks, and reads them back.
     fn collection(&self) -> Traffic {
         let Layout { k, n, .. } = self.layout;
         let garbage = self.usage.backup as f64;
         let percent = f64::from(self.timing.compact_below);
         let live = (garbage * percent / (100.0 - percent)).min(self.usage.stored as f64);
         self.each_shard(live, download) * (k as f64 / n as f64)
-            + self.each_shard(live, upload)
+            + self.each_shard(live, |shard| upload(shard) + download(shard))
             + self.each_shard(garbage + live, |_| DELETION)
             // The tree pack goes too, and the drop waits for an export of its own.
             + DELETION * n as f64
             + self.export(0.0)
-            + self.export_deletion(0.0) * (self.exports_per_backup() + 1.0)
+            // The drop also has the increments read back.
+            + (self.export_deletion(0.0) + self.each_export_shard(0.0, download)) * (self.exports_per_backup() + 1.0)
     }
 
     /// Each node checks that its store is present and its own, and lists it.

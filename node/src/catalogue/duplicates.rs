@@ -9,7 +9,7 @@ use super::error::CatalogueError;
 use super::read::Read;
 use super::tables::*;
 use farshore_core::catalogue::{ChunkRecord, PackRecord};
-use farshore_core::id::{ChunkId, NodeId, RepoId};
+use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -26,20 +26,20 @@ pub(super) fn locations(
     Ok(all)
 }
 
-/// The chunks that a pack need not hold, because a complete pack does.
+/// The chunks that a pack need not hold, each with the complete pack that does.
 pub(super) fn surplus(
     rows: &impl Read,
     state: &State,
     pack: &PackRecord,
-) -> Result<Vec<ChunkId>, CatalogueError> {
+) -> Result<Vec<(ChunkId, PackNo)>, CatalogueError> {
     let is_lost = !has_enough_shards(rows, pack, NodeState::counts)?;
     let mut is_complete = by_pack(rows, |other| is_complete(rows, other));
     let mut surplus = Vec::new();
     for id in rows.get::<PackChunks>(&pack.no)?.unwrap_or_default() {
         let all = locations(rows, state, (pack.repo, id))?;
         let Some(own) = all.iter().position(|chunk| chunk.pack == pack.no) else { continue };
-        if position(if is_lost { &all } else { &all[..own] }, &mut is_complete)?.is_some() {
-            surplus.push(id);
+        if let Some(keeper) = position(if is_lost { &all } else { &all[..own] }, &mut is_complete)? {
+            surplus.push((id, all[keeper].pack));
         }
     }
     Ok(surplus)

@@ -132,6 +132,12 @@ impl View {
         Ok(found)
     }
 
+    /// The packs to which `DropDuplicates` would leave chunks of this one.
+    pub(crate) fn keepers_of_surplus(&self, no: PackNo) -> Result<BTreeSet<PackNo>, CatalogueError> {
+        let Some(pack) = self.pack(no)? else { return Ok(BTreeSet::new()) };
+        Ok(duplicates::surplus(self, &self.state, &pack)?.into_iter().map(|(_, keeper)| keeper).collect())
+    }
+
     /// Whether any chunk is in more than one pack.
     pub(crate) fn has_duplicates(&self) -> bool {
         self.state.rows_of(Duplicates::TABLE) > 0

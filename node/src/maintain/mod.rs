@@ -15,6 +15,7 @@ pub mod membership;
 mod metered;
 pub(crate) mod object_lock;
 mod old_versions;
+mod read_back;
 pub mod redundancy;
 pub mod repair;
 pub mod scrub;

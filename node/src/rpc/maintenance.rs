@@ -126,7 +126,7 @@ const STRIPES_PER_PAGE: usize = 64;
 /// retired.
 async fn good(ctx: &NodeContext, view: &View, pack: &PackRecord, read: bool) -> Result<u64, CatalogueError> {
     if read {
-        return Ok(verify_shards(ctx, view, pack).await?.count_ones().into());
+        return Ok(verify_shards(ctx, pack).await?.count_ones().into());
     }
     let mut good = 0;
     for node in pack.stripe.shards.iter().filter_map(|shard| shard.node) {

@@ -13,8 +13,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The bytes of packs that may be copied in vain before the attempts back off.
 const BUDGET_BYTES: u64 = 8 << 20;
 
-/// A repository, and whether its packs are widened. The failures of one such task delay no other.
-pub(crate) type Task = (RepoId, bool);
+/// The failures of one task delay no other.
+pub(crate) type Task = (RepoId, Purpose);
+
+/// Why a repository's packs are replaced. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    Compaction = 0,
+    Widening = 1,
+    Deduplication = 2,
+}
 
 /// The attempts at a task since its last success.
 #[derive(Default, Serialize, Deserialize)]
@@ -87,6 +95,6 @@ impl Compactions {
     }
 }
 
-fn key((repo, is_widening): Task) -> Vec<u8> {
-    [b"compaction/".as_slice(), repo.as_bytes(), &[is_widening.into()]].concat()
+fn key((repo, purpose): Task) -> Vec<u8> {
+    [b"compaction/".as_slice(), repo.as_bytes(), &[purpose as u8]].concat()
 }

@@ -4,7 +4,8 @@ use super::index::Entry;
 use super::refusals::Operation;
 use super::{ShardStore, StoreError, file_name, is_damage};
 use bytes::Bytes;
-use farshore_core::id::{RepoId, ShardHash, ShardId};
+use farshore_core::__private::os;
+use farshore_core::id::{ExportId, RepoId, ShardHash, ShardId};
 use farshore_core::limits::{FRAME_BYTES, SHARD_BLOCK_BYTES, SHARD_RANGES_MAX};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::shard::{
@@ -25,6 +26,8 @@ const _: () = assert!(BLOCKS_PER_PIECE > 0);
 
 /// A shard with more whole strides than this is read stride by stride.
 const WHOLE_READ_STRIDES_MAX: u64 = 2;
+
+const VERIFIED_EXPORT_KEY: &[u8] = b"verified export";
 
 /// Streams the verified blocks of one shard in ascending order, each block once.
 pub struct Reader {
@@ -91,9 +94,23 @@ impl ShardStore {
     /// in the index.
     pub async fn verify(self: &Arc<Self>, id: ShardId, hash: ShardHash) -> Result<(), StoreError> {
         let entry = self.find_entry(id, hash).await?;
+        // The page cache would answer with what was sent, not with what the disk holds.
+        if !self.is_in_bucket()
+            && let Ok(Some(file)) = self.host.disk.descriptor(&file_name(id)).await
+        {
+            let _ = os::drop_cache(&file);
+        }
         let whole = std::iter::once(0..block_count(entry.payload_len)).collect();
-        let mut reader = self.open_reader(id, hash, entry.payload_len, whole).await?;
-        while reader.next().await?.is_some() {}
+        let read = async {
+            let mut reader = self.open_reader(id, hash, entry.payload_len, whole).await?;
+            while reader.next().await?.is_some() {}
+            Ok::<_, StoreError>(())
+        };
+        let read = read.await;
+        if let Err(StoreError::Corrupt(..)) = read {
+            self.suspect_garbling(&entry);
+        }
+        read?;
         self.mark(id, hash, false).await
     }
 
@@ -119,6 +136,15 @@ impl ShardStore {
     pub(crate) async fn save_scrub_progress(&self, after: Option<ShardId>) -> Result<(), StoreError> {
         self.index.set_scrub_cursor(after)?;
         Ok(self.index.flush().await?)
+    }
+
+    /// The last export of its chain that this node has had read back as the leader.
+    pub(crate) fn verified_export(&self) -> Result<Option<ExportId>, StoreError> {
+        Ok(self.index.load(VERIFIED_EXPORT_KEY)?)
+    }
+
+    pub(crate) fn set_verified_export(&self, export: ExportId) -> Result<(), StoreError> {
+        Ok(self.index.save(VERIFIED_EXPORT_KEY, &export)?)
     }
 
     async fn open_reader(

@@ -2,7 +2,7 @@
 //! its final name only once its hash matches and its data is durable.
 
 use super::index::{self, Entry};
-use super::refusals::{Operation, is_final};
+use super::refusals::{Garbled, Operation, is_final};
 use super::space::Reservation;
 use super::{ShardStore, StoreError, TEMP_DIR, file_name, run_to_completion};
 use bytes::Bytes;
@@ -111,7 +111,8 @@ impl ShardStore {
         self.intact_entry(header)?;
         match finish_duplicate(self, header.clone(), None).await {
             Ok(hash) => Ok(Some(hash)),
-            Err(StoreError::Raced(_)) => Ok(None),
+            // A copy that merely cannot be read would not be replaced, so a rebuild would be in vain.
+            Err(StoreError::Raced(_)) if self.intact_entry(header)?.is_none() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -206,7 +207,7 @@ impl Put {
 }
 
 async fn finish_upload(
-    store: &ShardStore,
+    store: &Arc<ShardStore>,
     header: ShardHeader,
     session: Option<SessionId>,
     upload: Upload,
@@ -221,7 +222,7 @@ async fn finish_upload(
     file.append(sums.encode().into()).await.map_err(full)?;
 
     let lock = store.lock_of(id);
-    let _held = lock.lock().await;
+    let held = lock.lock().await;
     if store.is_uploaded(&header, session)? {
         return Ok(hash);
     }
@@ -240,6 +241,13 @@ async fn finish_upload(
     drop(reservation);
     store.index.write(vec![index::set(id, &entry)])?;
     store.index.flush().await?;
+    drop(held);
+    // A store that garbles writes acknowledges them all.
+    if store.refused().writes.is_some()
+        && matches!(store.verify(id, hash).await, Err(StoreError::Corrupt(..)))
+    {
+        return Err(StoreError::Refused(Garbled.to_string()));
+    }
     store.note_stored(entry.file_len).await?;
     Ok(hash)
 }

@@ -10,6 +10,8 @@
 //! A directory refuses if it denies permission, or reports no space although its file system has some. A
 //! read-only file system counts as down, because the kernel makes a failing one so.
 //!
+//! A store that garbles writes counts as refusing them. A probe tests that once a new shard has read back corrupt.
+//!
 //! A store that refuses writes still serves its shards, so nothing is rebuilt elsewhere. Backups and
 //! catalogue exports are coded for the other stores, unless the policy needs this one. It keeps its last
 //! exports, since it gets no newer ones.
@@ -18,15 +20,16 @@
 //! time, so they span the runs of a cluster that starts on demand.
 
 use super::backoff::{Backoff, CHEAP_PAUSE_MS, COSTLY_PAUSE_MS};
-use super::index::{Index, Note};
+use super::index::{Entry, Index, Note};
 use super::{ShardStore, StoreError, TEMP_DIR, file_name, is_damage};
+use bytes::Bytes;
 use farshore_core::host::{DiskFull, KvError};
 use farshore_core::id::ShardId;
-use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_READ_BYTES, SMALL_TRANSFER_BYTES};
+use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_READ_BYTES, FRESH_SHARD_MS, SMALL_TRANSFER_BYTES};
 use farshore_core::mutant::{Defect, defect};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::RwLock;
@@ -44,6 +47,11 @@ pub(super) enum Operation {
     Read(ShardId),
     Delete,
 }
+
+/// A write was acknowledged, but reads back wrong.
+#[derive(Debug, thiserror::Error)]
+#[error("it stores other bytes than it is sent; check its disks")]
+pub(super) struct Garbled;
 
 /// The store's message for each operation that it refuses.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -85,6 +93,8 @@ struct WriteProbe {
 pub(super) struct Refusals {
     record: Mutex<Record>,
     is_retry_requested: AtomicBool,
+    /// The length of a write that the store may have garbled, or 0.
+    suspect_len: AtomicU64,
     /// Shared by the requests of maintenance that may show a new refusal.
     undecided: RwLock<()>,
 }
@@ -193,6 +203,7 @@ impl ShardStore {
     async fn is_refusal(&self, operation: Operation, error: &io::Error) -> bool {
         let disk = &self.host.disk;
         match operation {
+            Operation::Write(_) if error.get_ref().is_some_and(|cause| cause.is::<Garbled>()) => true,
             Operation::Write(_) if DiskFull::is(error) && self.is_in_bucket() => true,
             // The free space of a directory may not show its quota.
             Operation::Write(len) if DiskFull::is(error) => {
@@ -274,6 +285,14 @@ impl ShardStore {
         Ok(self.index.flush().await?)
     }
 
+    /// Schedules a probe if the cluster has only just written this shard, which has turned out corrupt.
+    pub(super) fn suspect_garbling(&self, entry: &Entry) {
+        let is_fresh = self.host.clock.now_ms().abs_diff(entry.last_verified_ms) < FRESH_SHARD_MS;
+        if is_fresh && entry.session.is_none() && !entry.bad {
+            self.refusals.suspect_len.fetch_max(entry.file_len, Ordering::Relaxed);
+        }
+    }
+
     /// Ends the pause before the next probes, because the user may have removed the cause.
     pub(crate) fn request_retry(&self) {
         self.refusals.is_retry_requested.store(true, Ordering::Relaxed);
@@ -290,7 +309,9 @@ impl ShardStore {
         {
             self.probe_read(shard).await?;
         }
+        let suspect_len = self.refusals.suspect_len.swap(0, Ordering::Relaxed);
         match write.filter(|_| refused.writes.is_some()) {
+            None if suspect_len > 0 => self.probe_write(suspect_len).await,
             Some(probe) if is_requested || self.is_write_probe_due(probe) => {
                 self.probe_write(probe.len).await
             }
@@ -348,7 +369,7 @@ impl ShardStore {
             if !self.is_in_bucket() {
                 self.probe_temp_dir().await?;
             }
-            Ok(self.write_probe_file(1).await?)
+            Ok(self.write_probe_file(1).await.map(drop)?)
         };
         match short.await {
             Err(StoreError::Io(why)) => return self.require_refusal(Operation::Write(0), why).await,
@@ -361,10 +382,15 @@ impl ShardStore {
         })
         .await?;
         let written = async {
-            for len in [len / 64, len / 8, len] {
+            for len in [len / 64, len / 8] {
                 self.write_probe_file(len).await?;
             }
-            Ok(())
+            let sent = self.write_probe_file(len).await?;
+            // A failed read says nothing about writes.
+            match self.host.disk.read(PROBE_FILE, 0, sent.len()).await {
+                Ok(stored) if stored != sent => Err(io::Error::other(Garbled)),
+                _ => Ok(()),
+            }
         };
         let written = written.await;
         if let Err(why) = self.host.disk.remove(PROBE_FILE).await {
@@ -382,13 +408,14 @@ impl ShardStore {
         self.host.disk.remove(&name).await
     }
 
-    async fn write_probe_file(&self, len: u64) -> io::Result<()> {
+    async fn write_probe_file(&self, len: u64) -> io::Result<Bytes> {
         // A file system that compresses would take any number of zeros.
         let mut bytes = vec![0; len as usize];
         self.host.entropy.fill(&mut bytes);
         let mut file = self.host.disk.create(PROBE_FILE).await?;
-        file.append(bytes.into()).await?;
-        file.sync().await
+        let bytes = Bytes::from(bytes);
+        file.append(bytes.clone()).await?;
+        file.sync().await.map(|()| bytes)
     }
 
     /// Records a refusal, and passes on any other failure. A full disk must go on deleting.

@@ -11,5 +11,5 @@ pub use crate::maintain::export::export_timeout as time_to_make;
 
 #[doc(hidden)]
 pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFailed> {
-    write_export(&shared.context(), &shared.reached, &Default::default(), what).await
+    write_export(&shared.context(), &shared.reached, &Default::default(), what, true).await
 }

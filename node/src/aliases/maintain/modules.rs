@@ -224,7 +224,7 @@ pub mod verify {
     pub use crate::maintain::repair::verify::MoveVerifier as VerifyMoved;
     pub use crate::maintain::repair::verify::*;
 
-    pub async fn good_shards(shared: &Shared, view: &View, pack: &PackRecord) -> Result<u32, CatalogueError> {
-        crate::maintain::repair::verify::verify_shards(&shared.context(), view, pack).await
+    pub async fn good_shards(shared: &Shared, _: &View, pack: &PackRecord) -> Result<u32, CatalogueError> {
+        crate::maintain::repair::verify::verify_shards(&shared.context(), pack).await
     }
 }

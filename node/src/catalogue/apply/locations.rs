@@ -36,7 +36,7 @@ pub(super) fn position_of_upload(
 
 pub(super) fn drop_duplicates(tx: &mut Tx, no: PackNo) -> Result<(), CatalogueError> {
     let Some(pack) = tx.get::<Packs>(&no)? else { return Ok(()) };
-    let ids = surplus(tx, &tx.state, &pack)?;
+    let ids = Vec::from_iter(surplus(tx, &tx.state, &pack)?.into_iter().map(|(id, _)| id));
     let elsewhere = remove(tx, &pack, &ids)?;
     let rest = ordinals::of_pack(tx, &pack)?.without(&elsewhere);
     ordinals::set_of_pack(tx, &pack, &rest)

@@ -27,10 +27,11 @@ use crate::maintain::budgets::Traffic;
 use crate::maintain::claim::Claims;
 use crate::maintain::context::NodeContext;
 use crate::maintain::metered::Metered;
-use crate::plan::export::{Export, export_layout_for, without_unwritable};
+use crate::maintain::read_back::read_back;
+use crate::plan::export::{Export, export_layout_for, newest_chain, without_unwritable};
 use crate::raft::types::seal_entry;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
+use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord, StripeRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::{compute, random};
@@ -81,15 +82,19 @@ fn targets(ctx: &NodeContext, view: &View) -> Result<Vec<NodeRecord>, WorkFailed
     Ok(without_unwritable(view.nodes()?, &ctx.is_unwritable))
 }
 
-/// Writes an export and records it in the catalogue.
+/// Writes an export and records it in the catalogue. One that `replaces` others is read back first.
 pub(crate) async fn write_export(
     ctx: &NodeContext,
     peer_health: &NodeHealth,
     claims: &Claims,
     what: Export,
+    replaces: bool,
 ) -> Result<ExportRecord, WorkFailed> {
-    let export = write_unrecorded(ctx, peer_health, claims, what).await?;
+    let export = write_unrecorded(ctx, peer_health, claims, what, replaces).await?;
     ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
+    if export.base && replaces {
+        ctx.store.set_verified_export(export.id)?;
+    }
     tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
     Ok(export)
 }
@@ -100,15 +105,49 @@ async fn write_unrecorded(
     peer_health: &NodeHealth,
     claims: &Claims,
     what: Export,
+    reads_back: bool,
 ) -> Result<ExportRecord, WorkFailed> {
     let made = async {
-        match what {
-            Export::Base => base(ctx, peer_health, claims).await,
-            Export::Increment { from } => increment(ctx, peer_health, claims, from).await,
+        let export = match what {
+            Export::Base => base(ctx, peer_health, claims).await?,
+            Export::Increment { from } => increment(ctx, peer_health, claims, from).await?,
+        };
+        if reads_back {
+            read_back_export(ctx, &export).await?;
         }
+        Ok::<_, WorkFailed>(export)
     };
     let term = if what == Export::Base { recorded_within(&ctx.view()?) } else { export_timeout(0) };
     claims.hold(ctx, term, made).await?
+}
+
+/// Reads back those exports of the newest chain that this node has not had read yet. Most increments wait for
+/// this until packs are dropped, so that they delay no backup.
+pub(crate) async fn read_back_chain(ctx: &NodeContext) -> Result<(), WorkFailed> {
+    if ctx.timing.export_every.is_zero() {
+        return Ok(());
+    }
+    let exports = ctx.view()?.exports()?;
+    let chain = newest_chain(&exports);
+    let verified = ctx.store.verified_export()?;
+    let first = chain.iter().position(|export| Some(export.id) == verified).map_or(0, |at| at + 1);
+    for export in &chain[first..] {
+        read_back_export(ctx, export).await?;
+        ctx.store.set_verified_export(export.id)?;
+    }
+    Ok(())
+}
+
+/// Stores may be away for weeks, so the others must merely suffice to read each part.
+async fn read_back_export(ctx: &NodeContext, export: &ExportRecord) -> Result<(), WorkFailed> {
+    for part in &export.parts {
+        let scheme = part.scheme;
+        let shard_len = scheme.shard_len(part.len);
+        let stripe =
+            StripeRecord { id: part.stripe(), scheme, shard_len, generation: 0, shards: part.shards.clone() };
+        read_back(ctx, EXPORT_REPO, &stripe, scheme.k()).await?;
+    }
+    Ok(())
 }
 
 async fn base(

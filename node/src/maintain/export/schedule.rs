@@ -375,9 +375,9 @@ impl Exporter {
     }
 
     async fn write_interim(&mut self, from: u64) -> Result<(), WorkFailed> {
-        let made =
-            write_unrecorded(&self.ctx, &self.peer_health, &Claims::default(), Export::Increment { from })
-                .await;
+        // Packs are dropped on the strength of it, and no record of it remains to read it by later.
+        let what = Export::Increment { from };
+        let made = write_unrecorded(&self.ctx, &self.peer_health, &Claims::default(), what, true).await;
         self.note(&made);
         let ExportRecord { to, made_ms, bytes, .. } = made?;
         let after = self.unrecorded.since;
@@ -400,7 +400,7 @@ impl Exporter {
         let claims = Arc::new(Claims::default());
         exports.state().running_base = Arc::downgrade(&claims);
         let task = Owned::spawn(async move {
-            let made = write_export(&ctx, &peer_health, &claims, Export::Base).await;
+            let made = write_export(&ctx, &peer_health, &claims, Export::Base, true).await;
             // The receiver is gone if this node has lost leadership.
             let _ = send.send(made);
             exports.wake.notify_one();
@@ -522,7 +522,9 @@ impl Worker for Exporter {
             Some(Step::Recorded(Export::Base)) => self.begin_base(),
             Some(Step::Interim { from }) => self.write_interim(from).await?,
             Some(Step::Recorded(increment)) => {
-                let made = write_export(&ctx, &self.peer_health, &Claims::default(), increment).await;
+                let replaces = self.interim_after(self.unrecorded.since).is_some();
+                let made =
+                    write_export(&ctx, &self.peer_health, &Claims::default(), increment, replaces).await;
                 self.note(&made);
                 made?;
             }

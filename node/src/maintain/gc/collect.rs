@@ -8,6 +8,8 @@ use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::compact::{Compactor, drop_at_once};
 use crate::maintain::gc::dispatch::Running;
+use crate::maintain::gc::duplicates::drop_duplicates;
+use crate::maintain::gc::exported::ExportGate;
 use crate::maintain::gc::hold::is_held;
 use crate::maintain::gc::merge::{RemoteStores, is_small, worth_merging};
 use crate::maintain::gc::report::GcReport;
@@ -20,18 +22,18 @@ use std::collections::BTreeSet;
 use crate::maintain::gc::retention::forget;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{GarbagePlan, Totals, plan_garbage};
+use crate::store::compactions::Purpose;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, CondemnedPack, Operation, Reply, RepoChange, SnapshotRecord};
-use farshore_core::host::waiting;
+use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange, SnapshotRecord};
 use farshore_core::id::{PackNo, RepoId, SnapshotId};
 use farshore_core::limits::{
-    CHECKPOINT_KEEP_MS, COLLECT_CALL_MS, EXPORT_MAKE_MS, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX,
-    PAGE_ROWS_MAX, SNAPSHOTS_PER_COMMAND_MAX,
+    CHECKPOINT_KEEP_MS, COLLECT_CALL_MS, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, PAGE_ROWS_MAX,
+    SNAPSHOTS_PER_COMMAND_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// Packs scanned between yields.
 const PACKS_PER_PAGE: usize = 256;
@@ -63,8 +65,8 @@ pub(crate) async fn request_collection(
 /// What one round leaves to the next.
 #[derive(Default)]
 pub(super) struct Pending {
-    /// Since when drops have waited for an export.
-    waiting: Option<Instant>,
+    /// Since when failing exports have held up all drops.
+    exports_failing: Option<Instant>,
     pub compactions: Running,
     remote_stores: RemoteStores,
 }
@@ -103,7 +105,7 @@ impl Collector {
         let mut purged = false;
         if may_delete {
             forget_stale(ctx, &view, repo).await?;
-            purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?;
+            purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo, is_requested).await?;
         }
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
@@ -124,17 +126,11 @@ impl Collector {
             plan.drop.clear();
         }
         let until = Instant::now() + work_time(looking).max(Duration::from_millis(COLLECT_CALL_MS));
-        // Live chunks were copied out of these packs before the packs were condemned.
-        let may_drop = match plan.drop.iter().filter_map(|pack| pack.condemned).max() {
-            // A wait would idle the nodes whose compactions end meanwhile, and each condemns a newer pack.
-            Some(condemned) if was_copying => {
-                let exported = self.exports.request(ctx, condemned)?;
-                plan.drop.retain(|pack| pack.condemned <= exported);
-                true
-            }
-            Some(condemned) => self.export_before_drop(condemned, &mut pending.waiting).await,
-            None => true,
-        };
+        // A wait would idle the nodes whose compactions end meanwhile, and each condemns a newer pack.
+        let gate = ExportGate { ctx, exports: &self.exports, may_wait: !was_copying, is_requested };
+        let droppable = plan.drop.len();
+        let stuck = gate.retain(&of, &mut plan.drop, &mut pending.exports_failing).await?;
+        let awaits_export = plan.drop.len() < droppable;
         let in_time = || Instant::now() < until;
         let mut done = GcReport { totals, sessions: of.sessions, looking, ..GcReport::default() };
         on_progress(GcReport { busy: true, ..done });
@@ -151,7 +147,7 @@ impl Collector {
                 drop_at_once(ctx, repo, packs).await?;
             }
         }
-        for packs in batches(&plan.drop).into_iter().take_while(|_| may_drop && in_time()) {
+        for packs in batches(&plan.drop).into_iter().take_while(|_| in_time()) {
             let reply = ctx.propose_leading(Command::DropPacks { packs, looked: of.looked }).await?;
             done.dropped += changed_count(&reply);
         }
@@ -182,13 +178,14 @@ impl Collector {
                 widener.run(&mut pending.compactions, &of, &narrow, extended_until, until).await?;
             done.copying = began.elapsed();
         }
-        done.busy = purged || !may_drop || !in_time() || done.condemned + done.dropped + done.compacted > 0;
+        done.busy =
+            purged || awaits_export || !in_time() || done.condemned + done.dropped + done.compacted > 0;
         // The scan has not seen the packs of those compactions.
         done.busy |= was_copying || pending.compactions.has_any_of(repo);
         if done.busy {
             tracing::info!(%repo, ?done, "garbage collected");
         }
-        Ok(done)
+        stuck.map_or(Ok(done), Err)
     }
 
     /// The narrow packs that are not `due` for compaction anyway.
@@ -206,7 +203,7 @@ impl Collector {
         let mut narrow = narrow_packs(view, of, &free).await?;
         if !narrow.is_empty() && !is_whole(view, of.repo, &free, &narrow)? {
             let why = describe_shortage(view, &free, &narrow)?;
-            self.ctx.store.compactions.held().insert((of.repo, true), why);
+            self.ctx.store.compactions.held().insert((of.repo, Purpose::Widening), why);
             return Ok(Vec::new());
         }
         let due = BTreeSet::from_iter(due.iter().map(|pack| pack.no));
@@ -234,29 +231,6 @@ impl Collector {
             && is_whole(view, repo, &self.health.free_space(&self.ctx, Instant::now())?, &small)?
             && pending.remote_stores.exist(&self.ctx, view).await?;
         Ok(if is_due { small } else { Vec::new() })
-    }
-
-    /// Whether packs condemned up to `index` may be dropped. An export must first record where
-    /// compaction moved their chunks, or a recovered catalogue would point to deleted packs.
-    ///
-    /// Waits for half of a call's time. Once drops have waited as long as an increment may take,
-    /// they proceed without it: the export may need the space that they free.
-    async fn export_before_drop(&self, index: u64, waiting: &mut Option<Instant>) -> bool {
-        let reached = timeout(
-            Duration::from_millis(COLLECT_CALL_MS / 2),
-            self.exports.wait_for_index(&self.ctx, index),
-        )
-        .await;
-        if matches!(reached, Ok(Ok(()))) {
-            *waiting = None;
-            return true;
-        }
-        let since = *waiting.get_or_insert_with(Instant::now);
-        let waited = since.elapsed() >= Duration::from_millis(EXPORT_MAKE_MS);
-        if waited {
-            tracing::warn!("dropping packs although no export records their replacements yet");
-        }
-        waited
     }
 }
 
@@ -380,18 +354,4 @@ async fn purge_due(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<bool,
         purged += changed_count(&ctx.propose_leading(Command::ChangeRepository { repo, change }).await?);
     }
     Ok(purged > 0)
-}
-
-/// Leaves the chunks that several packs hold to a complete one. Returns whether there were any.
-async fn drop_duplicates(ctx: &NodeContext, repo: RepoId) -> Result<bool, WorkFailed> {
-    let view = ctx.view()?;
-    if !view.has_duplicates() {
-        return Ok(false);
-    }
-    let packs =
-        waiting(ctx.host.compute.as_ref(), move || view.packs_with_surplus(repo, PACKS_PER_PAGE)).await?;
-    for pack in &packs {
-        ctx.consensus.operate_leading(Operation::DropDuplicates { pack: *pack }).await?;
-    }
-    Ok(!packs.is_empty())
 }

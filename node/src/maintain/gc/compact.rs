@@ -17,7 +17,7 @@ use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
 use crate::plan::concurrency::compactions_at_once;
 use crate::plan::recoding::{Recoder, cheapest};
-use crate::store::compactions::Task;
+use crate::store::compactions::{Purpose, Task};
 use crate::worker::WorkFailed;
 use farshore_core::__private::{Handicap, Layout};
 use farshore_core::catalogue::{ChunkRecord, ChunkSpan, Command, PackKind, PackRecord, Upkeep};
@@ -81,7 +81,7 @@ impl Compactor<'_> {
         extended_until: Instant,
         until: Instant,
     ) -> Result<u64, WorkFailed> {
-        let task = (of.repo, self.is_widening);
+        let task = (of.repo, if self.is_widening { Purpose::Widening } else { Purpose::Compaction });
         let attempts = &self.ctx.store.compactions;
         attempts.unfinished().remove(&task);
         let waiting = Vec::from_iter(sparse.iter().filter(|pack| !running.is_copying(pack.no)).cloned());

@@ -1,16 +1,17 @@
-//! Runs the leader's compactions: sends each order to its node, claims and commits the new pack, and settles
-//! its traffic. They run beside each other and beside the scans of further repositories.
+//! Runs the leader's compactions: sends each order to its node, claims, verifies and commits the new pack, and
+//! settles its traffic. They run beside each other and beside the scans of further repositories.
 
 use super::copy::{self, Order, REPORT_EVERY};
 use crate::maintain::budgets::Traffic;
 use crate::maintain::claim::{self, Claims};
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::read_back::read_back_all;
 use crate::maintain::repair::status::Repairs;
 use crate::plan::recoding::Links;
-use crate::store::compactions::Task;
+use crate::store::compactions::{Purpose, Task};
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, PackCommit, Reply};
+use farshore_core::catalogue::{Command, PackCommit, Reply, StripeRecord};
 use farshore_core::host::task::Owned;
 use farshore_core::id::{NodeId, PackNo, RepoId, StripeId};
 use farshore_core::limits::SHARD_STALL_MS;
@@ -146,17 +147,12 @@ impl Job {
             Ok(stripe) = encoded => StripeId::from_slice(&stripe).map_err(ApiError::from)?,
             copied = &mut copied => return copied.and(Err(failure(&state.borrow()))),
         };
-        Claims::hold_one(ctx, stripe, ctx.timing.collect_every * STORE_TIMEOUT_PASSES, copied).await??;
-        let last = state.borrow().clone();
-        let pack = PackCommit::try_from(last.pack.clone().ok_or_else(|| failure(&last))?)?;
-        if let Some(why) = self.find_weakness(&pack, &last) {
-            claim::abandon(ctx, stripe, &pack.shards).await?;
-            if self.is_due_to_refusal(&last).await {
-                return Ok(0);
-            }
-            let cause = last.error.map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(WorkFailed(format!("{why}{cause}")));
-        }
+        let stored = async {
+            copied.await?;
+            self.accept(stripe, state).await
+        };
+        let term = ctx.timing.collect_every * STORE_TIMEOUT_PASSES;
+        let Some(pack) = Claims::hold_one(ctx, stripe, term, stored).await?? else { return Ok(0) };
         let from = Vec::from_iter(self.order.sources.iter().map(|(pack, _)| pack.no));
         let emptied = from.len() as u64;
         let (repo, _) = self.task;
@@ -164,6 +160,33 @@ impl Job {
             Reply::PacksCommitted { .. } => Ok(emptied),
             reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
         }
+    }
+
+    /// Returns the new pack if it is strong enough and reads back, and otherwise abandons it. `None` if stores have
+    /// refused it. The leader has it read, because the worker may run a release that does not.
+    async fn accept(
+        &self,
+        id: StripeId,
+        state: &watch::Sender<CopyState>,
+    ) -> Result<Option<PackCommit>, WorkFailed> {
+        let last = state.borrow().clone();
+        let pack = PackCommit::try_from(last.pack.clone().ok_or_else(|| failure(&last))?)?;
+        if let Some(why) = self.find_weakness(&pack, &last) {
+            claim::abandon(&self.ctx, id, &pack.shards).await?;
+            if self.is_due_to_refusal(&last).await {
+                return Ok(None);
+            }
+            let cause = last.error.map(|error| format!(": {error}")).unwrap_or_default();
+            return Err(WorkFailed(format!("{why}{cause}")));
+        }
+        let PackCommit { scheme, shard_len, .. } = pack;
+        let stripe = StripeRecord { id, scheme, shard_len, generation: 0, shards: pack.shards.clone() };
+        let (repo, _) = self.task;
+        if let Err(why) = read_back_all(&self.ctx, repo, &stripe).await {
+            claim::abandon(&self.ctx, id, &pack.shards).await?;
+            return Err(why);
+        }
+        Ok(Some(pack))
     }
 
     /// Has the worker run the order, and keeps its `state` current.
@@ -210,10 +233,10 @@ impl Job {
         let holders = Option::<Vec<NodeId>>::from_iter(pack.shards.iter().map(|shard| shard.node));
         let level = holders.map_or(Level::Doubled, |holders| level_of(pack.scheme, holders, region));
         let is_unreachable = |id: NodeId| state.unreachable.contains(&id.0);
-        let (_, is_widening) = self.task;
+        let (_, purpose) = self.task;
         // A full node is no reason to wait: compaction frees space on it.
         let is_selective = self.order.candidates.len() < candidates(&self.nodes).len();
-        let needs_space = state.has_full_nodes && !is_widening && !is_selective;
+        let needs_space = state.has_full_nodes && purpose != Purpose::Widening && !is_selective;
         if !floor_holds(&pack.shards, pack.scheme, self.policy.floor_nodes) {
             Some("too few nodes took shards of the new pack")
         } else if level > Level::Full && lacks_unreachable_nodes(&self.policy, &self.nodes, is_unreachable) {

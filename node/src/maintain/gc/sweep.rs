@@ -286,9 +286,11 @@ impl Classifier {
     }
 }
 
-/// A store that refuses writes gets no new export. Without its old ones, it could restore nothing by itself.
+/// A store that refuses writes or reads gets no verified export. Without its old ones, it could restore nothing by
+/// itself.
 fn is_last_export(ctx: &NodeContext, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
-    Ok(ctx.store.refused().writes.is_some()
+    let refused = ctx.store.refused();
+    Ok((refused.writes.is_some() || refused.reads.is_some())
         && ctx.store.entry(shard)?.is_some_and(|entry| entry.repo == EXPORT_REPO)
         && view.node(ctx.own.id)?.is_some_and(|own| own.state != NodeState::Draining))
 }

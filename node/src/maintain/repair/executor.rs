@@ -1,14 +1,15 @@
-//! Executes repair tasks. The target node rebuilds the shard and stores it; only then does the
-//! leader record the new placement. Shard data passes through the leader only if the target runs a
-//! release that cannot rebuild.
+//! Executes repair tasks. The target node rebuilds the shard, stores it and reads it back; only then
+//! does the leader record the new placement. Shard data passes through the leader only if the target
+//! runs a release that cannot rebuild.
 //!
 //! The old placement stays valid until the record changes, so a failure at any step loses nothing.
 
 use crate::maintain::budgets::Traffic;
 use crate::maintain::context::NodeContext;
+use crate::maintain::read_back::read_back_all;
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, Condemned, Orphan, PackRecord, Upkeep};
+use farshore_core::catalogue::{Command, Condemned, Orphan, PackRecord, StripeRecord, Upkeep};
 use farshore_core::gather::{BuildOrder, gather_shard, plan_sums};
 use farshore_core::health::NodeHealth;
 use farshore_core::id::{NodeId, ShardId};
@@ -81,10 +82,16 @@ pub(crate) async fn execute(
     if mutant(Mutant::RecordFirst) {
         ctx.propose_leading(place.clone()).await?;
     }
-    if !task.reclaims {
+    let build_and_place = async {
         let moved = build(ctx, peer_health, orders, &pack, task, made).await?;
-        ctx.propose_leading(place).await?;
-        return Ok(moved);
+        // The target has just read a copy that it has kept.
+        if !moved.kept {
+            read_back_all(ctx, pack.repo, &rebuilt_part(&pack, task)).await?;
+        }
+        ctx.propose_leading(place).await.map(|_| moved)
+    };
+    if !task.reclaims {
+        return build_and_place.await;
     }
     // A suspect copy is verified or replaced while it is still condemned, because that is how
     // readers find it.
@@ -98,8 +105,7 @@ pub(crate) async fn execute(
     let shard = ShardId { stripe: pack.stripe.id, index };
     let placed = async {
         ctx.propose_leading(Command::Swept { copies: vec![Condemned { node, shard }] }).await?;
-        let moved = build(ctx, peer_health, orders, &pack, task, made).await?;
-        ctx.propose_leading(place).await.map(|_| first.unwrap_or(moved))
+        build_and_place.await.map(|moved| first.unwrap_or(moved))
     };
     let placed = placed.await;
     if placed.is_err() {
@@ -108,6 +114,15 @@ pub(crate) async fn execute(
         ctx.propose_leading(Command::CondemnOrphans { node, copies }).await?;
     }
     placed
+}
+
+/// The pack's stripe, with only the task's shard placed.
+fn rebuilt_part(pack: &PackRecord, task: &Rebuild) -> StripeRecord {
+    let mut stripe = pack.stripe.clone();
+    for (index, shard) in (0u8..).zip(&mut stripe.shards) {
+        shard.node = (index == task.index).then_some(task.to);
+    }
+    stripe
 }
 
 /// Whether the task's shard has no holder, as after it was reported bad.

@@ -4,20 +4,18 @@
 
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
+use crate::maintain::read_back::verify_stripe;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, PackRecord, StripeRead, Subject};
 use farshore_core::id::PackNo;
 use farshore_core::level::LEVEL_MIGRATE;
-use farshore_core::limits::{
-    MOVED_SHARD_VERIFY_MS, PAGE_ROWS_MAX, REBUILDS_IN_FLIGHT_MAX, VERIFIED_STRIPES_MAX,
-};
+use farshore_core::limits::{PAGE_ROWS_MAX, REBUILDS_IN_FLIGHT_MAX, VERIFIED_STRIPES_MAX};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::NodeState;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// Stripes read per step, with the same concurrency as rebuilds.
@@ -81,7 +79,7 @@ impl MoveVerifier {
         let good = if mutant(Mutant::RecordUnread) {
             all_of(&pack)
         } else {
-            verify_shards(&self.ctx, view, &pack).await?
+            verify_shards(&self.ctx, &pack).await?
         };
         Ok(Some((pack, good)))
     }
@@ -125,39 +123,12 @@ fn all_of(pack: &PackRecord) -> u32 {
 
 /// Asks each reachable holder to verify its shard, and returns the bitmask of good shards. A holder
 /// marks a bad shard as a suspect itself.
-pub(crate) async fn verify_shards(
-    ctx: &NodeContext,
-    view: &View,
-    pack: &PackRecord,
-) -> Result<u32, CatalogueError> {
-    let mut checks = Vec::new();
-    for (index, shard) in (0u8..).zip(&pack.stripe.shards) {
-        let Some(node) = shard.node else { continue };
-        let answers = view.node(node)?.is_some_and(|node| node.state.answers());
-        if let Some(wanted) = pack.stripe.shard(pack.repo, index)
-            && answers
-        {
-            checks.push(async move {
-                let check = ctx.shards.verify(node, wanted);
-                // Only this node's own disk has nothing that notices a lack of progress.
-                let is_own_disk = node == ctx.own.id && !ctx.store.is_in_bucket();
-                let limit =
-                    if is_own_disk { Duration::from_millis(MOVED_SHARD_VERIFY_MS) } else { Duration::MAX };
-                match tokio::time::timeout(limit, check).await {
-                    Ok(Ok(())) => 1 << index,
-                    Ok(Err(error)) => {
-                        tracing::warn!(pack = pack.no.0, index, %node, %error, "shard verification failed");
-                        0
-                    }
-                    Err(_) => {
-                        tracing::warn!(pack = pack.no.0, index, %node, "shard verification timed out");
-                        0
-                    }
-                }
-            });
-        }
-    }
-    Ok(join_all(checks).await.into_iter().fold(0, |good, bit: u32| good | bit))
+pub(crate) async fn verify_shards(ctx: &NodeContext, pack: &PackRecord) -> Result<u32, CatalogueError> {
+    let results = verify_stripe(ctx, pack.repo, &pack.stripe).await?;
+    Ok(results
+        .iter()
+        .filter(|(_, result)| result.is_ok())
+        .fold(0u32, |good, (index, _)| good | 1u32 << *index))
 }
 
 /// The worker's name.
