@@ -128,7 +128,7 @@ impl Rewrite<'_> {
         };
         let (mut source, failures) = SnapshotSource::new(self.repository, self.original);
         source.lost = self.lost.cloned().unwrap_or_default();
-        let ctx = self.repository.backup_context(Arc::new(source), progress).await?;
+        let ctx = self.repository.backup_context(Arc::new(source), progress).await?.reading_back();
         let replay = Replay::open(&ctx, &options).await?;
         let done = failures.watch(self.save(&ctx, &replay, lock_ms)).await;
         replay.close().await;

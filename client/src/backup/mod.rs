@@ -58,6 +58,7 @@ mod patch;
 pub mod prefetch;
 #[doc(hidden)]
 pub mod read;
+mod read_back;
 pub(crate) mod replay;
 #[doc(hidden)]
 pub mod report;

@@ -40,6 +40,7 @@ pub(super) async fn run(
 ) -> Result<u64> {
     let Some(first) = snapshots.first() else { return Ok(0) };
     let ctx = repository.backup_context(Arc::new(SnapshotSource::new(repository, first).0), progress).await?;
+    let ctx = ctx.reading_back();
     let options = Options::default();
     // This session protects the new chunks until the snapshots do.
     let session = Replay::open(&ctx, &options).await?;
