@@ -86,12 +86,14 @@ impl Oracle {
         self.known_durable.remove(&copy);
         // The file was removed again after the rename.
         let Some(bytes) = machine.disk.visible(&path) else { return Ok(()) };
-        if self.dropping_syncs.contains(&at) {
+        let sent = machine.disk.before_garbling(&path);
+        if self.dropping_syncs.contains(&at) || sent.is_some() {
             self.damaged.insert(copy.clone());
         } else if self.damaged.remove(&copy) {
             self.replaced.insert(copy.clone(), path.clone());
             self.follow_replaced(cluster);
         }
+        let bytes = sent.unwrap_or(bytes);
         // A power cut tore the file before this observation. The `whole` invariant checks that
         // case.
         if self.power_losses.contains(&at) && !is_whole(&bytes) {
@@ -176,6 +178,13 @@ impl Oracle {
         self.damaged.contains(&(at, file.to_string()))
     }
 
+    /// Whether this copy was wrong from the moment at which it was written.
+    pub(crate) fn is_garbled(&self, cluster: &Cluster, at: usize, file: &str) -> bool {
+        let is_garbled =
+            |(_, path): &(u64, String)| cluster.machines[at].disk.before_garbling(path).is_some();
+        self.is_damaged(at, file) && self.published.get(file).is_some_and(is_garbled)
+    }
+
     /// Whether a copy would survive a power cut now, with its original contents.
     pub fn is_durable(&mut self, cluster: &Cluster, at: usize, file: &str) -> bool {
         let copy = (at, file.to_string());
@@ -227,8 +236,8 @@ impl Oracle {
     }
 
     /// Counts the shards of a pack that a further fault can rely on: good ones on machines that
-    /// pass `admit` and neither drop syncs nor return errors. A shard that repeatedly fails to read
-    /// is lost too.
+    /// pass `admit` and neither lose new writes nor return errors. A shard that repeatedly fails to
+    /// read is lost too.
     pub fn count_reliable(
         &mut self,
         cluster: &Cluster,
@@ -237,7 +246,8 @@ impl Oracle {
     ) -> usize {
         let failing = self.failing.keys().copied().filter(|at| self.may_err(*at));
         let unreliable: BTreeSet<usize> = failing.chain(self.dropping_syncs.iter().copied()).collect();
-        self.count_good(cluster, pack, |at| admit(at) && !unreliable.contains(&at))
+        let is_reliable = |at: usize| !unreliable.contains(&at) && !cluster.machines[at].disk.is_garbling();
+        self.count_good(cluster, pack, |at| admit(at) && is_reliable(at))
     }
 
     /// Counts the good shards of a pack on machines that pass `admit`. A copy that was durable

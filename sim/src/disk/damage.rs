@@ -1,15 +1,46 @@
-//! Disk fault injection: power loss, dropped syncs, bit rot, wiping, truncation, swapped files, and
-//! a separate shard volume that is detached for a while.
+//! Disk fault injection: power loss, dropped syncs, garbled writes, bit rot, wiping, truncation,
+//! swapped files, and a separate shard volume that is detached for a while.
 
 use super::{Ops, SHARDS_DIR, SimDisk, State};
 use crate::event;
 use crate::medium::{DISK_BYTES, EIO};
+use bytes::Bytes;
+use farshore_core::shard::SHARD_HEADER_BYTES;
 use std::collections::BTreeSet;
 
 /// Linux's ENOENT: no such file or directory.
 const ENOENT: i32 = 2;
 
+impl State {
+    /// Flips the first byte after a shard's header in a shard or probe that has just been written, if the disk garbles.
+    pub(super) fn garble(&mut self, name: &str) {
+        self.garbled.remove(name);
+        if !self.is_garbling || !(name.ends_with(".shard") || name == "shards/probe") {
+            return;
+        }
+        let Ok(inode) = self.files.find(name) else { return };
+        if inode.bytes.len() > SHARD_HEADER_BYTES {
+            self.garbled.insert(name.into(), Bytes::copy_from_slice(&inode.bytes));
+            for bytes in [&mut inode.bytes, &mut inode.synced] {
+                bytes.get_mut(SHARD_HEADER_BYTES).into_iter().for_each(|byte| *byte ^= 0xff);
+            }
+        }
+    }
+}
+
 impl SimDisk {
+    /// Starts or ends the garbling of new files on the shard volume.
+    pub(crate) fn set_garbling(&self, is_garbling: bool) {
+        self.lock().is_garbling = is_garbling;
+        event!(self.world, self.label, "disk garbles new files: {is_garbling}");
+    }
+    pub(crate) fn is_garbling(&self) -> bool {
+        self.lock().is_garbling
+    }
+    /// What was last written under this name, if the disk has garbled it.
+    pub(crate) fn before_garbling(&self, name: &str) -> Option<Bytes> {
+        self.lock().garbled.get(name).cloned()
+    }
     /// Simulates a power loss.
     pub fn crash(&self) {
         let mut guard = self.lock();

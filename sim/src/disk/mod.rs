@@ -24,6 +24,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, Space};
 use farshore_node::disk::SHARDS_DIR;
+use farshore_node::store::TEMP_DIR;
 use files::Files;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -50,6 +51,10 @@ struct State {
     files: Files,
     /// Syncs of names with these prefixes succeed without effect.
     drops_syncs: Vec<String>,
+    /// Whether new files of the shard volume get a wrong byte.
+    is_garbling: bool,
+    /// What was written to each file that got one.
+    garbled: BTreeMap<String, Bytes>,
     /// While the shard volume is detached, the errno of every call on it.
     detached: Option<i32>,
     /// Files that processes do not find for the moment.
@@ -71,6 +76,8 @@ impl SimDisk {
         let state = State {
             files: Files::default(),
             drops_syncs: Vec::new(),
+            is_garbling: false,
+            garbled: BTreeMap::new(),
             detached: None,
             hidden: BTreeSet::new(),
             blocked: BTreeSet::new(),
@@ -246,6 +253,7 @@ impl Disk for SimDisk {
             };
             if renamed.is_ok() {
                 state.hidden.remove(to);
+                state.garble(to);
                 remember(&mut state.named, to);
                 event!(self.world, self.label, "disk names {to}");
             }
@@ -364,6 +372,10 @@ impl DiskFile for SimFile {
         let ticket = self.disk.world.enter(self.disk.label, Call::Sync).await;
         tokio::time::sleep(self.disk.medium.time(SYNC_US)).await;
         let synced = self.disk.sync_inode(&self.name, Some(self.inode));
+        // A temp file is garbled when it gets its name.
+        if synced.is_ok() && !self.name.starts_with(TEMP_DIR) {
+            self.disk.lock().garble(&self.name);
+        }
         self.disk.end(ticket, synced).await
     }
 }

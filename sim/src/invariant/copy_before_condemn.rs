@@ -3,7 +3,10 @@
 //! A shard that had a good copy must have one a second later, on any node, unless a fault destroyed
 //! it. A node therefore must not report a good copy as corrupt. Copies on a retired node count as
 //! gone, because its machine is powered off.
+//!
+//! A garbled write is no copy: neither a rebuilt shard nor a pack that replaces others may be recorded with one.
 
+use super::durable::made_by_nodes;
 use super::{Invariant, Moment, Scene};
 use crate::oracle::{Copy, Oracle};
 use farshore_core::id::PackNo;
@@ -16,6 +19,31 @@ pub struct CopyBeforeCondemn {
     /// The good copies at the last check, by pack and index, with the id of the node that held
     /// each.
     good: BTreeMap<(PackNo, usize), (Copy, u64)>,
+    /// The places of each pack's shards at the last check. `None` before the first, as after a recovery, which
+    /// adopts shards unread.
+    places: Option<BTreeMap<PackNo, Vec<Option<Copy>>>>,
+}
+
+impl CopyBeforeCondemn {
+    /// Checks the shards that nodes have recorded since the last check.
+    fn check_replacements(&mut self, scene: &Scene<'_>) -> Result<(), String> {
+        let now = scene.packs.iter().map(|pack| (pack.no, Oracle::places(scene.cluster, pack)));
+        let Some(before) = self.places.replace(now.collect()) else { return Ok(()) };
+        for pack in scene.packs {
+            for (index, place) in Oracle::places(scene.cluster, pack).iter().enumerate() {
+                let Some((at, file)) = place else { continue };
+                let is_replacement = || match before.get(&pack.no) {
+                    Some(places) => places[index] != *place,
+                    None => made_by_nodes(scene, pack),
+                };
+                if scene.truth.is_garbled(scene.cluster, *at, file) && is_replacement() {
+                    let label = scene.cluster.machines[*at].label;
+                    return Err(format!("{file} replaces another copy, but p{label} has garbled it"));
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Invariant for CopyBeforeCondemn {
@@ -33,6 +61,7 @@ impl Invariant for CopyBeforeCondemn {
             return Ok(0);
         }
         self.applied = scene.view.applied();
+        self.check_replacements(scene)?;
         let cluster = scene.cluster;
         let before = std::mem::take(&mut self.good);
         for pack in scene.packs {

@@ -84,7 +84,7 @@ fn is_unreachable(node: &NodeRecord) -> bool {
 }
 
 /// Whether every shard of the pack was stored without a write session.
-fn made_by_nodes(scene: &Scene<'_>, pack: &PackRecord) -> bool {
+pub(super) fn made_by_nodes(scene: &Scene<'_>, pack: &PackRecord) -> bool {
     let has_no_session = |(index, node): (u8, NodeId)| {
         let node = scene.cluster.node(scene.cluster.machine_of(node)?)?;
         let entry = node.shared().store.entry(ShardId { stripe: pack.stripe.id, index }).ok()??;

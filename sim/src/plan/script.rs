@@ -64,6 +64,8 @@ pub enum Accident {
     RareScrub,
     /// The links from the clients to a node carry few bytes, although it answers at once.
     SlowNode { node: usize, bytes_per_ms: u64, for_ms: u64 },
+    /// A store acknowledges new shards, but holds other bytes. Its old files stay good.
+    Garble { node: usize, for_ms: u64 },
 }
 
 impl Accident {
@@ -79,6 +81,7 @@ impl Accident {
         "clock-jump",
         "rare-scrub",
         "slow-node",
+        "garble",
     ];
 
     pub(crate) fn kind(self) -> &'static str {
@@ -93,6 +96,7 @@ impl Accident {
             Accident::ClockJump { .. } => "clock-jump",
             Accident::RareScrub => "rare-scrub",
             Accident::SlowNode { .. } => "slow-node",
+            Accident::Garble { .. } => "garble",
         }
     }
 }
@@ -144,7 +148,20 @@ impl Script {
                 script.add_weak_parts(rng);
             }
         }
+        if matches!(profile, Profile::Storm | Profile::Swarm | Profile::Bitrot) {
+            script.add_garbling(rng);
+        }
         script
+    }
+
+    fn add_garbling(&mut self, rng: &mut Rng) {
+        let length = self.plan.steps.last().map_or(0, |step| step.at_ms).max(20_000);
+        for _ in 0..rng.below(3) {
+            let node = rng.below(self.plan.layout.nodes() as u64) as usize;
+            let garble = Accident::Garble { node, for_ms: rng.range(3_000, 30_000) };
+            self.accidents.push((rng.range(500, length), garble));
+        }
+        self.accidents.sort_by_key(|(at_ms, _)| *at_ms);
     }
 
     /// Draws unequal disks, a slow node and a daily budget.

@@ -59,6 +59,10 @@ impl Run<'_> {
                 lasts_ms = for_ms;
                 Some(self.slow_down(node % count, bytes_per_ms))
             }
+            Accident::Garble { node, for_ms } => {
+                lasts_ms = for_ms;
+                self.garble(node % count)
+            }
         };
         self.record_fault(accident.kind(), format!("{accident:?}"), lasts_ms, begun);
         Ok(())

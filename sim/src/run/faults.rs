@@ -23,7 +23,8 @@ const COOLDOWN_US: u64 = 8_000_000;
 const TOLERATED_ERROR_ONE_IN: u64 = 90;
 
 /// Faults that corrupt shards or can make a good shard appear corrupt.
-const CORRUPTING: [&str; 10] = [
+const CORRUPTING: [&str; 11] = [
+    "garble",
     "files-away",
     "files-deleted",
     "store-rollback",
@@ -55,8 +56,8 @@ pub struct Faults {
     /// Machines that lost data permanently during a backup. There is at most one, because the write
     /// floor covers no more.
     lost_during_backup: BTreeSet<usize>,
-    /// Machines whose disks acknowledge syncs without performing them.
-    dropping_syncs: BTreeSet<usize>,
+    /// Machines whose disks acknowledge syncs without performing them, or garble new shards.
+    losing_writes: BTreeSet<usize>,
 }
 
 struct Active {
@@ -117,7 +118,7 @@ impl Run<'_> {
         self.check(Moment::Step)?;
         self.faults.now_us = self.world.now_us();
         if !self.backing_up() {
-            self.faults.lost_during_backup = self.faults.dropping_syncs.clone();
+            self.faults.lost_during_backup = self.faults.losing_writes.clone();
         }
         Ok(())
     }
@@ -426,6 +427,7 @@ impl Run<'_> {
             Undo::CancelIoError(at) => self.cluster.machines[at].disk.medium().fail_no_call(),
             Undo::Loss => self.cluster.hub.set_loss(self.plan.knobs.loss_ppm),
             Undo::CutPower(at) => self.cut_power_after_lost_syncs(at),
+            Undo::StopGarbling(at) => self.stop_garbling(at),
             Undo::StopCorruptingParity(id) => self.cluster.relays.end(id),
             Undo::Lift(limit) => self.lift(limit),
             Undo::Reveal(at, names) => self.cluster.machines[at].disk.reveal(&names),
@@ -512,7 +514,7 @@ impl Run<'_> {
     /// Wipes the disks of these machines at once. Operators replace them with new nodes.
     fn wipe_all(&mut self, inside: Vec<usize>) -> Result<Option<Injected>, Violation> {
         let away = |at: &usize| {
-            self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.dropping_syncs.contains(at)
+            self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.losing_writes.contains(at)
         };
         // A running backup may be accepted degraded, which tolerates the loss of one node but not
         // of a region.
@@ -574,16 +576,15 @@ impl Run<'_> {
             .lost_during_backup
             .iter()
             .any(|lost_during_backup| !lost.contains(lost_during_backup));
-        // New writes are lost on every disk that drops syncs. The write floor tolerates one such
-        // disk.
-        let drops_syncs = self.faults.dropping_syncs.iter().any(|at| !lost.contains(at));
-        enough && !drops_syncs && !(others && self.backing_up())
+        // New writes are lost on every such disk. The write floor tolerates one.
+        let loses_writes = self.faults.losing_writes.iter().any(|at| !lost.contains(at));
+        enough && !loses_writes && !(others && self.backing_up())
     }
 
     fn wipe(&mut self, at: usize) -> Result<Option<Injected>, Violation> {
         if !self.can_lose(&[at])
             || self.faults.holds.contains_key(&Hold::Down(at))
-            || self.faults.dropping_syncs.contains(&at)
+            || self.faults.losing_writes.contains(&at)
         {
             return Ok(None);
         }
@@ -592,21 +593,37 @@ impl Run<'_> {
 
     fn drop_syncs(&mut self, at: usize) -> Option<Injected> {
         if !self.can_lose(&[at])
-            || self.faults.dropping_syncs.contains(&at)
+            || self.faults.losing_writes.contains(&at)
             || self.faults.holds.contains_key(&Hold::Down(at))
         {
             return None;
         }
         self.faults.lost_during_backup.insert(at);
-        self.faults.dropping_syncs.insert(at);
+        self.faults.losing_writes.insert(at);
         self.oracle.start_dropping_syncs(&self.cluster, at);
         self.cluster.machines[at].disk.set_lying(&["shards/"]);
         Some(Injected::at([at]).undo([Undo::CutPower(at)]))
     }
 
+    pub(super) fn garble(&mut self, at: usize) -> Option<Injected> {
+        if self.faults.losing_writes.contains(&at) || !self.take_shard_loss(at) {
+            return None;
+        }
+        self.faults.losing_writes.insert(at);
+        self.cluster.machines[at].disk.set_garbling(true);
+        Some(Injected::at([at]).undo([Undo::StopGarbling(at)]))
+    }
+
+    /// The repair of the machine restarts its node, which ends the pause before it tests its store again.
+    fn stop_garbling(&mut self, at: usize) {
+        self.faults.losing_writes.remove(&at);
+        self.cluster.machines[at].disk.set_garbling(false);
+        self.cluster.stop_in_order(at);
+    }
+
     /// Cuts power to a machine that dropped syncs.
     fn cut_power_after_lost_syncs(&mut self, at: usize) {
-        self.faults.dropping_syncs.remove(&at);
+        self.faults.losing_writes.remove(&at);
         let was_down = self.faults.holds.contains_key(&Hold::Down(at));
         // Do so even if the process is already dead. Its unsynced files would otherwise stay at
         // risk, and a later power cut would lose more than `can_lose` allowed.

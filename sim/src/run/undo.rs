@@ -47,6 +47,8 @@ pub(super) enum Undo {
     CancelIoError(usize),
     /// Cut power to a machine that lost syncs, then restart it.
     CutPower(usize),
+    /// A machine's store holds what it is sent again.
+    StopGarbling(usize),
     /// Start a new client process in the slot.
     RestartClient(usize),
     /// The node sends correct partial parity again.

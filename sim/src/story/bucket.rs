@@ -30,6 +30,15 @@ pub enum Refusal {
     /// Downloads of shards.
     Reads,
     Deletes,
+    /// Writes of the catalogue's exports.
+    #[cfg(test)]
+    Exports,
+    /// It acknowledges shards and probes of at least this many bytes, but stores a wrong byte.
+    #[cfg(test)]
+    Garbles(usize),
+    /// It does so only with exports.
+    #[cfg(test)]
+    GarblesExports,
 }
 
 /// Clones share its state.
@@ -88,6 +97,24 @@ impl SimBucket {
         Err(failure("ask your account manager"))
     }
 
+    /// What is stored of a write.
+    #[cfg(test)]
+    async fn mistreat(&self, key: &Path, payload: PutPayload) -> Result<PutPayload> {
+        let is_shard = key.extension() == Some("shard");
+        let refusal = *self.refusal.lock().unwrap();
+        if refusal.is_none() || !(is_shard || key.filename() == Some("probe")) {
+            return Ok(payload);
+        }
+        let mut bytes = bytes::Bytes::from(payload).to_vec();
+        let is_export = is_shard && super::is_export(&bytes);
+        self.refuse_if(|refusal| refusal == Refusal::Exports && is_export).await?;
+        let is_large = matches!(refusal, Some(Refusal::Garbles(min)) if bytes.len() >= min);
+        if is_large || (is_export && refusal == Some(Refusal::GarblesExports)) {
+            bytes.last_mut().into_iter().for_each(|byte| *byte ^= 0xff);
+        }
+        Ok(bytes.into())
+    }
+
     /// Its objects without the line, for checks and for damage.
     pub fn direct(&self) -> BucketDisk {
         BucketDisk::over(self.objects.clone(), Arc::<Scheduler>::default().queue("", usize::MAX))
@@ -131,6 +158,8 @@ impl ObjectStore for SimBucket {
         self.request(payload.content_length() as u64).await?;
         self.refuse_if(|refusal| matches!(refusal, Refusal::Writes(min) if payload.content_length() >= min))
             .await?;
+        #[cfg(test)]
+        let payload = self.mistreat(key, payload).await?;
         self.objects.put_opts(key, payload, options).await
     }
 

@@ -25,6 +25,8 @@ mod pace_test;
 #[cfg(test)]
 mod patches_test;
 #[cfg(test)]
+mod read_back_test;
+#[cfg(test)]
 mod refusals_test;
 #[cfg(test)]
 mod repair_test;
@@ -140,7 +142,8 @@ impl Home {
 
     fn before_first_start(world: World, stores: usize, line: Option<Arc<Line>>) -> Self {
         let mut rng = Rng::new(world.seed(), 1);
-        let (timing, options) = parse_timing(&default_settings(line.is_some()).to_string()).unwrap();
+        let (timing, options) =
+            parse_timing(&default_settings(line.is_some(), line.is_some()).to_string()).unwrap();
         let files = tree::grow(&mut rng, 0, now_secs(&world));
         let layout = Layout { regions: vec![NODES_PER_STORE; stores], providers: (0..STORES_MAX).collect() };
         let settings = Settings { timing, ..Settings::default() };
