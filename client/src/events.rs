@@ -96,6 +96,7 @@ impl Counts {
             Event::Problem { .. } => self.problems += 1,
             Event::Notice { .. }
             | Event::Gone { .. }
+            | Event::Replaced { .. }
             | Event::Uploading { .. }
             | Event::Unavailable { .. } => {}
         }

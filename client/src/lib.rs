@@ -224,7 +224,7 @@ pub use crate::aliases::repository::root::*;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::backup::options::JobRun;
-    pub use crate::builders::{LeftOut, MachinePlan, Portion, Preview, RestoreStep, preview};
+    pub use crate::builders::{LeftOut, MachinePlan, NO_MATCH, Portion, Preview, RestoreStep, preview};
     pub use crate::builders::{describe_gap, paths_without_data, saved_layout};
     pub use crate::cache::blocks::{IndexName, IndexStore};
     pub use crate::client::last_good::GoodBackups;

@@ -95,6 +95,12 @@ impl Pattern {
         Some(Pattern { text: rest.join(&b'/').into(), ..self.clone() })
     }
 
+    /// Whether it names one path, or one name at any depth.
+    pub(crate) fn is_literal(&self) -> bool {
+        let mut own = names(&self.text).skip_while(|name| *name == b"**");
+        own.all(|name| Glob::parse(name).is_ok_and(|glob| glob.literal().is_some()))
+    }
+
     /// Whether it spells out the last name of this path.
     pub(crate) fn ends_like(&self, path: &[u8]) -> bool {
         names(&self.text).last() == names(path).last()

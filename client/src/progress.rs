@@ -56,6 +56,11 @@ pub enum Event<'a> {
         /// Length in bytes; 0 if it is not a file.
         bytes: u64,
     },
+    /// An existing entry in the target differs from the snapshot, and is about to be overwritten.
+    Replaced {
+        /// Path below the target.
+        path: &'a [u8],
+    },
     /// An entry that is not in the snapshot was deleted from the target, or a rewrite left one out.
     Removed {
         /// Path below the target.

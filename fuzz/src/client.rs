@@ -241,7 +241,7 @@ fn description_seeds() -> Vec<Vec<u8>> {
 /// Decodes a mount table and an ACL.
 fn system(bytes: &[u8]) {
     drop(MountTable::parse(bytes));
-    renumber_acl(&mut bytes.to_vec(), |(_, number)| !number);
+    renumber_acl(bytes, |(_, number)| number.checked_sub(1));
 }
 
 fn system_seeds() -> Vec<Vec<u8>> {

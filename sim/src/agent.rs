@@ -283,7 +283,11 @@ impl Agent {
         let repository = self.repositories[promise.repository].clone();
         let id = promise.id.clone();
         let target = SimTarget::with(existing.clone());
-        let options = restore::Options { delete: !existing.is_empty(), ..restore::Options::default() };
+        let options = restore::Options {
+            delete: !existing.is_empty(),
+            discard_unsaved: true,
+            ..restore::Options::default()
+        };
         let into = target.clone();
         let progress = self.progress();
         let world = self.world.clone();

@@ -366,7 +366,16 @@ impl Target for SimTarget {
             let stat = &tree.get(path.as_bytes())?.stat;
             let file = if let FileKind::File { size } = stat.kind { Some(size) } else { None };
             let is_dir = stat.kind == FileKind::Dir;
-            Some(ExistingEntry { file, is_dir, shared: false, mtime: stat.meta.mtime, this_boot: true })
+            Some(ExistingEntry {
+                file,
+                is_dir,
+                is_symlink: matches!(stat.kind, FileKind::Symlink { .. }),
+                mode: stat.meta.mode,
+                inode: stat.meta.ino,
+                shared: false,
+                mtime: stat.meta.mtime,
+                this_boot: true,
+            })
         };
         paths.iter().map(|path| Ok(look(path))).collect()
     }

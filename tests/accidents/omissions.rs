@@ -19,10 +19,11 @@ fn a_tilde_is_the_home_directory_in_every_pattern() {
     assert!(found.contains("kept.txt") && found.matches(".txt").count() == 1, "{found}");
 
     let source = format!("latest:{}", home.path("source").display());
+    ["source/flag.new", "source/other.new"].iter().for_each(|name| home.write(name, "new"));
     let restore = |pattern| home.run(&["restore", &source, "--target=source", "--delete", pattern]);
     failed(restore("--exclude=~/elsewhere"), 1, "cannot match");
-    failed(restore("--exclude=~/s*/flag.txt"), 0, "");
-    assert!(home.path("source/flag.txt").exists() && !home.path("source/listed.txt").exists());
+    failed(restore("--exclude=~/s*/flag.new"), 0, "");
+    assert!(home.path("source/flag.new").exists() && !home.path("source/other.new").exists());
 }
 
 #[test]

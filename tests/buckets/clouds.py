@@ -104,7 +104,7 @@ def round_trips(farshore, s3):
         emptied = [farshore, "restore", "--json", "--tag", "one", f"latest:/s3/{BUCKET}/one", "--target", away]
         s3.put_object(Bucket=BUCKET, Key="one/file", Body=b"")
         run(farshore, "backup", "--tag", "one", f"s3://{BUCKET}/one")
-        deleted = json.loads(run(*emptied, "--delete")[2].splitlines()[-1])["files_deleted"]
+        deleted = json.loads(run(*emptied, "--delete", "--overwrite=always")[2].splitlines()[-1])["files_deleted"]
         left = json.loads(run(farshore, "backup", "--json", away)[2].splitlines()[-1])["total_files_processed"]
         assert (deleted, left) == (len(found) - 1, 2), (deleted, left)
         print(f"{scheme}: {len(found)} objects came back equal")

@@ -165,7 +165,8 @@ fn files_are_restored_into_a_bucket_that_is_in_use() {
         setup.put(key, Object::of(bytes));
     }
     let before = setup.server.below("");
-    passed(restore(&["--dry-run", "--delete", "--exclude", "odd*"]));
+    passed(restore(&["--dry-run", "--delete", "--overwrite=always", "--exclude", "odd*"]));
+    failed(restore(&["--dry-run", "--include=differs"]), 1, "newer than the snapshot");
     assert!(setup.server.below("") == before);
 
     setup.server.bucket().refused.insert("t/large".into(), "AccessDenied");
@@ -181,7 +182,7 @@ fn files_are_restored_into_a_bucket_that_is_in_use() {
     setup.server.bucket().refused.clear();
     setup.server.bucket().uploads.insert("t/large".into(), Default::default());
     setup.take_requests(Method::PUT);
-    passed(restore(&["--resume", "--delete", "--verify", "--exclude", "odd*"]));
+    passed(restore(&["--resume", "--overwrite=always", "--delete", "--verify", "--exclude", "odd*"]));
     let mut written = setup.take_requests(Method::PUT);
     written.sort();
     assert_eq!(written, ["t/differs", "t/large", "t/large"]);

@@ -344,11 +344,17 @@ fn flags_choose_what_a_restore_fetches_overwrites_and_deletes() {
     assert!(repaired["bytes_fetched"].as_u64().unwrap() < 5_000_000, "{repaired}");
     assert!(into.join("d1/extra").exists());
     assert_eq!(restore(&["--delete"])["files_deleted"], 1);
+    assert!(into.join("d1/.farshore-newer/extra").exists() && into.join(".farshore-newer/large").exists());
+    let clear = |dir: &str| fs::remove_dir_all(into.join(dir).join(".farshore-newer")).unwrap();
+    ["", "d1"].into_iter().for_each(clear);
+    restore(&[]);
     assert_eq!(tree_differences(&source, &into), "");
     fs::write(into.join("d1/f1"), b"mine").unwrap();
     assert_eq!(restore(&["--overwrite", "never"])["files_restored"].as_u64().unwrap(), 4, "only directories");
     assert_eq!(fs::read(into.join("d1/f1")).unwrap(), b"mine");
     restore(&["--overwrite", "if-changed", "--include", "d1", "--exclude", "f5"]);
+    clear("d1");
+    restore(&["--include", "d1", "--exclude", "f*"]);
     assert_eq!(tree_differences(&source, &into), "");
     repo.fails(&["restore", &spec, "--target", target, "--include", "no [such] file"], 1, "matches");
     repo.fails(&["restore", &spec, "--target", target, "--verify", "--overwrite", "never"], 1, "--verify");

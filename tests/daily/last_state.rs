@@ -200,10 +200,6 @@ fn a_gap_is_shown_and_filled_and_foreign_entries_are_counted() {
 
     failed(restore_all(&home, &[]), 3, "private: from snapshot");
     assert_eq!(tree_differences(&home.path("source"), &back(&home, "source")), "");
-    fs::write(back(&home, "source/file-wal"), "newer").unwrap();
-    for which in ["--all", "latest"] {
-        assert!(home.text(&["restore", which, "--target=back"]).contains("not in the snapshot: 1 entry"));
-    }
     fs::set_permissions(back(&home, "source/private"), Permissions::from_mode(0o755)).unwrap();
 }
 

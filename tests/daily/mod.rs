@@ -3,6 +3,7 @@
 mod away;
 mod disaster;
 mod guide;
+mod in_place;
 mod job_context;
 mod job_results;
 mod last_state;

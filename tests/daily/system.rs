@@ -59,7 +59,7 @@ fn kernel_and_hung_mounts_are_not_read_and_a_new_disk_is_named_once() {
 
 #[test]
 #[ignore = "slow"]
-fn renumbered_users_are_noticed_and_acls_follow_their_names() {
+fn owners_and_acls_follow_their_names() {
     as_root("owners", "command -v setfacl");
 }
 

@@ -110,12 +110,31 @@ owners() {
   getfacl source source/file | sort >before
   ends 0 backup source
   accounts 4002 4001 >passwd
-  ends 0 restore --all --target back --quiet
-  said 'user 4001 was first and is second'
+  ends 0 restore --all --target back
+  env -C "back$PWD" getfacl source source/file | sort | diff before -
   ends 0 restore --all --target back --ownership-by-name
-  not said 'user 4001'
   said 'no name for them: user 4003'
   env -C "back$PWD" getfacl source source/file | sort | diff before -
+  chmod 600 "back$PWD/source/file"
+  ends 0 restore --all --target back --ownership-by-number
+  [ "$(stat -c %u:%a "back$PWD/source/file")" = 4001:600 ]
+
+  mkdir -p mounted/etc
+  accounts 4005 4006 >mounted/etc/passwd
+  ends 0 restore "latest:$PWD/source" --target mounted/home
+  [ "$(stat -c %u mounted/home/file)" = 4005 ]
+
+  chmod u+xs source/file
+  accounts 4001 4002 >passwd
+  install -D passwd source/etc/passwd
+  ends 0 backup source
+  ends 0 backup source --as / --tag system
+  accounts 4001 4002 | sed 's/first/third/; s/second/fourth/' >passwd
+  ends 0 restore "latest:$PWD/source" --path "$PWD/source" --include /file --target strangers
+  said 'others have their numbers: user first, user second'
+  [[ $(stat -c %u strangers/file) = 0 && ! -u strangers/file && $(getfacl -n strangers/file) != *4002* ]]
+  ends 0 restore latest --tag system --target system
+  [ "$(stat -c %u:%a system system/file | xargs)" = '0:700 4001:4744' ]
 }
 
 living_system() {

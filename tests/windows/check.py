@@ -238,7 +238,7 @@ def restore_from_stores(windows, linux, stores, lose_first):
     write(target / "README/extra", b"")
     for _ in range(2):
         write(target / "extra", b"")
-        said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--delete", "--verify", env=keys, codes=(1,))
+        said = windows.run(*flags, "restore", f"latest:{source}", "--target", windows.path(target), "--delete", "--overwrite=always", "--verify", env=keys, codes=(1,))
         assert said.count("renamed to") == 9 and "pipe: make special file: skipped" in said, said
         assert sorted(re.findall(".*renamed to.*", said)) == previewed, previewed
         assert sorted(path.read_bytes() for path in target.parent.rglob("*") if path.is_file()) == sorted(AWKWARD), said

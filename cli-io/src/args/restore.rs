@@ -38,11 +38,11 @@ pub struct RestoreArgs {
     /// A block device or an NBD address takes the image SNAPSHOT:PATH
     #[arg(short, long, value_name = "DIR")]
     pub target: PathBuf,
-    /// When to overwrite existing files [default: always; with --resume, if-changed]. Unless this is given, --all
-    /// keeps newer files in .farshore-newer
+    /// When to overwrite existing files [default: always; with --resume, if-changed]. Unless `always` is given,
+    /// what is newer than the snapshot or in none is kept in .farshore-newer, and nothing becomes less private
     #[arg(long, value_enum, value_name = "WHEN")]
     pub overwrite: Option<OverwriteMode>,
-    /// Delete entries in restored directories that are not in the snapshot
+    /// Delete entries in restored directories that are not in the snapshot, except what its backup left out
     #[arg(long)]
     pub delete: bool,
     /// Continue an interrupted restore: skip files whose size and time match, and keep partial
@@ -62,9 +62,12 @@ pub struct RestoreArgs {
     /// Restore runs of zeros as holes, even if there is space for them
     #[arg(long)]
     pub sparse: bool,
-    /// Set owners and ACL entries by the recorded user and group names instead of the numeric ids
+    /// Set owners and ACL entries by this machine's names, even if the target has or gets its own accounts
     #[arg(long)]
     pub ownership_by_name: bool,
+    /// Set owners and ACL entries by their saved numbers, whoever has those now
+    #[arg(long, conflicts_with = "ownership_by_name")]
+    pub ownership_by_number: bool,
     /// Do not read from the nodes of this region; may be repeated
     #[arg(long, value_name = "REGION")]
     pub avoid_region: Vec<Region>,

@@ -15,8 +15,9 @@ use crate::format::{Entry, Node};
 use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
 use crate::restore::delete::saved_paths;
-use crate::restore::{Context, Options, Overwrite, Summary, Verified};
+use crate::restore::{Context, Options, Overwrite, Summary, Verified, load_index};
 use crate::select::Selector;
+use crate::snapshot_index::SnapshotIndex;
 use crate::walk::{Step, Walk};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::{Bucket, unsaved};
@@ -68,7 +69,10 @@ impl BucketTarget {
         self.abort_upload().await;
         written?;
         if options.delete && is_dir {
-            run.delete_others(&index).await.map_err(|why| Error::local("read the listing", why))?;
+            let snapshots = load_index(context, options).await?;
+            run.delete_others(&index, &snapshots)
+                .await
+                .map_err(|why| Error::local("read the listing", why))?;
         }
         Ok(run.state().summary.clone())
     }
@@ -247,8 +251,22 @@ impl<'a> Run<'a> {
                 self.progress.event(Event::Kept { path: file.path.as_bytes(), bytes: size_of(&file.entry) });
                 return None;
             }
+            if !self.may_destroy(&file.path, &existing) {
+                return None;
+            }
         }
         Some(Step::Entry(file.path, file.entry))
+    }
+
+    /// Reports an object that was written after the backup began. A bucket cannot set it aside, so it stays.
+    fn may_destroy(&self, path: &RelPath, existing: &Record) -> bool {
+        let is_newer = existing.modified >= (self.snapshot.info.scan_start_ms / 1_000) as i64;
+        let stays = is_newer && !self.options.discard_unsaved;
+        if stays {
+            let why = "it stays, because it is newer than the snapshot; choose another prefix, or give --overwrite always";
+            self.problem(path.as_bytes(), why);
+        }
+        !stays
     }
 
     /// An object's time is that of its upload, so only its ETag or its bytes show that it is equal.
@@ -339,13 +357,14 @@ impl<'a> Run<'a> {
     }
 
     /// Deletes the selected objects that the snapshot lacks, below the paths that it saved.
-    async fn delete_others(&self, index: &Index) -> io::Result<()> {
+    async fn delete_others(&self, index: &Index, snapshots: &SnapshotIndex) -> io::Result<()> {
         if self.snapshot.info.stats.unreadable > 0 || self.state().summary.problems > 0 {
             self.notice("nothing is removed: some paths were unreadable or could not be restored");
             return Ok(());
         }
         let known = std::mem::take(&mut self.state().known);
         let saved = saved_paths(self.snapshot);
+        let is_unseen = snapshots.unseen_by(self.snapshot.id);
         let url = &self.target.url;
         let root = RelPath::from_path(self.root()).unwrap_or_default();
         let extra = |record: &Record| {
@@ -353,8 +372,10 @@ impl<'a> Run<'a> {
             let path =
                 RelPath::from_path(whole.strip_prefix(&format!("{}/", url.path()))?.as_bytes()).ok()?;
             let in_snapshot = RelPath::from_path(&absolute(&root, &path)).ok()?;
-            let is_extra =
-                self.selector.admits(&path) && saved.matches(&in_snapshot.parts().collect::<Vec<_>>());
+            let is_extra = self.selector.admits(&path)
+                && saved.matches(&in_snapshot.parts().collect::<Vec<_>>())
+                && !is_unseen(&absolute(&root, &path))
+                && self.may_destroy(&path, record);
             if is_extra { Some((path, key_of(&whole[url.bucket_path().len() + 1..])?)) } else { None }
         };
         let mut reader = index.reader();

@@ -1,20 +1,20 @@
 //! The [`MachineRestore`] builder, and the steps through which it and the command restore a machine.
 
 use super::live_system;
-use super::restore::{Restore, create_target};
+use super::restore::{Restore, brings_accounts, create_target};
 use super::warnings::Warnings;
 use crate::bucket::ObjectUrl;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::Meta;
 use crate::files::RelPath;
-use crate::files::shared::{SAVED_SUFFIX, Shared};
+use crate::files::shared::Shared;
 use crate::files::source::join;
 use crate::format::{ChunkSource, Node};
 use crate::paths::PathMap;
-use crate::pattern::{Case, Pattern};
+use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
-use crate::restore::{NEWER_DIR, Select, Summary};
+use crate::restore::{Select, Summary};
 use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, SnapshotIndex, Wanted};
 use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::host::compute;
@@ -33,7 +33,7 @@ const FALLBACKS_MAX: usize = 32;
 /// Each path comes from the newest readable snapshot that looked at it. What that snapshot could not read
 /// comes from the last one that could.
 ///
-/// A file that is newer than its backup is replaced too, but is kept in `.farshore-newer` beside it.
+/// Existing files are treated as by a [`Restore`].
 ///
 /// A restore to `/` keeps what describes this machine's disks, boot and network, such as `/etc/fstab`. It puts
 /// the saved versions beside them, and names them in a notice.
@@ -61,8 +61,6 @@ pub struct MachineReport {
     pub restored: Vec<(SnapshotId, Summary)>,
     /// What is suspect, missing, older, torn, left out or unused. The most serious come first.
     pub remarks: Vec<Remark>,
-    /// The entries in restored directories that no snapshot has put there. A directory counts once.
-    pub foreign: u64,
 }
 
 impl MachineRestore {
@@ -119,7 +117,6 @@ impl MachineRestore {
             ));
         }
         plan.warnings().iter().for_each(|text| self.progress.event(Event::Notice { text }));
-        report.foreign = plan.foreign(&self.dir).await?.0;
         Ok(MachineReport { remarks: plan.state.remarks, ..report })
     }
 }
@@ -144,8 +141,6 @@ pub struct RestoreStep {
     pub part: Part,
     /// The paths to restore.
     pub select: Select,
-    /// Whether files that are newer than their backup are kept beside the restored ones. They are at first.
-    pub keeps_newer: bool,
     failures: Failures,
     warnings: Option<Arc<Warnings>>,
 }
@@ -155,7 +150,6 @@ impl RestoreStep {
     pub fn restore(&self, target: &Path) -> Restore {
         let mut restore = Restore::new(&self.repository, &self.part.snapshot, target);
         restore.warnings.clone_from(&self.warnings);
-        restore.keeps_newer = self.keeps_newer;
         restore
     }
 
@@ -270,9 +264,14 @@ impl MachinePlan {
 
     /// Creates the machine's directory, and finds what must be kept in it. Call it before the first step.
     pub async fn set_target(&mut self, dir: &Path, is_by_name: bool) -> Result<()> {
+        let brings_accounts = match &self.state.files {
+            Some(files) => brings_accounts(&self.repository(), files, b"/", &self.select, dir).await,
+            None => false,
+        };
         if !self.steps.is_empty() && !ObjectUrl::is_url(dir) {
             let dir = dir.to_owned();
-            compute(&*self.repository.host().compute, move || create_target(&dir, None)).await?;
+            compute(&*self.repository.host().compute, move || create_target(&dir, None, brings_accounts))
+                .await?;
         }
         let bytes = farshore_core::units::total(
             self.state.parts.iter().map(|part| part.snapshot.info.stats.total_bytes),
@@ -292,6 +291,7 @@ impl MachinePlan {
         }
         let mut warnings = Warnings::new(dir, &self.select.include, shared);
         warnings.is_by_name = is_by_name;
+        warnings.brings_accounts = brings_accounts;
         self.warnings = Some(Arc::new(warnings));
         Ok(())
     }
@@ -308,6 +308,11 @@ impl MachinePlan {
     /// Like [`OpenRestore::warnings`](super::OpenRestore::warnings), after the last step.
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.iter().flat_map(|warnings| warnings.texts()).collect()
+    }
+
+    /// The paths that were selected by name and that no snapshot has supplied, after the last step.
+    pub fn absent(&self) -> Vec<String> {
+        self.warnings.iter().flat_map(|warnings| warnings.absent()).collect()
     }
 
     async fn update(&mut self) -> Result<()> {
@@ -366,7 +371,6 @@ impl MachinePlan {
             repository: self.repository(),
             part,
             select,
-            keeps_newer: true,
             failures,
             warnings: None,
         });
@@ -423,20 +427,5 @@ impl MachinePlan {
             }
         }
         Ok(())
-    }
-
-    /// Like [`OpenRestore::foreign`](super::OpenRestore::foreign), for the machine's files in `dir`.
-    pub async fn foreign(&self, dir: &Path) -> Result<(u64, Vec<RelPath>)> {
-        let Some(files) = &self.state.files else { return Ok(Default::default()) };
-        let mut select = self.select.clone();
-        select.exclude.extend(Pattern::parse(NEWER_DIR.as_bytes(), Case::Kept));
-        for kept in self.warnings.iter().flat_map(|warnings| &warnings.shared.kept) {
-            select
-                .exclude
-                .extend(["", SAVED_SUFFIX].map(|end| Pattern::exactly(format!("/{kept}{end}").as_bytes())));
-        }
-        let restore =
-            Restore::new(&self.repository(), files, dir).options(|options, _| options.select = select);
-        restore.open().await?.foreign().await
     }
 }

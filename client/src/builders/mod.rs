@@ -15,7 +15,7 @@ mod warnings;
 
 pub use backup::{Backup, BackupReport};
 pub use machine::{MachinePlan, MachineReport, MachineRestore, RestoreStep, saved_layout};
-pub use open_restore::OpenRestore;
+pub use open_restore::{NO_MATCH, OpenRestore};
 pub use preview::{LeftOut, Portion, Preview, preview};
 pub use restore::{Restore, RestorePlan, RestoreSource};
 pub use source_kinds::{describe_gap, paths_without_data};

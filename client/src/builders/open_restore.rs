@@ -3,13 +3,17 @@
 use super::warnings::Warnings;
 use crate::bucket::BucketTarget;
 use crate::client::Repository;
-use crate::error::Result;
-use crate::files::{RealTarget, RelPath};
+use crate::error::{Error, Result};
+use crate::files::RealTarget;
 use crate::list::Snapshot;
-use crate::progress::Progress;
-use crate::restore::{Newer, Options, Summary, Verified, run_keeping};
+use crate::progress::{Event, Progress};
+use crate::restore::{Options, Summary, Verified};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The error of a restore that selects nothing.
+pub const NO_MATCH: &str = "nothing in the snapshot matches the include patterns: * ? [ and \\ are special characters, and \
+    with SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path";
 
 /// How long an interrupted restore tries to abort its upload.
 const CLEAN_UP_WAIT: Duration = Duration::from_secs(10);
@@ -23,7 +27,6 @@ pub struct OpenRestore {
     pub(super) target: Destination,
     pub(super) progress: Arc<dyn Progress>,
     pub(super) warnings: Option<Arc<Warnings>>,
-    pub(super) newer: Option<Newer>,
 }
 
 pub(super) enum Destination {
@@ -47,26 +50,33 @@ impl OpenRestore {
 
     async fn write(&self) -> Result<Summary> {
         let OpenRestore { repository, snapshot, options, target, progress, .. } = self;
-        match target {
+        let mut summary = match target {
             Destination::Directory(target) => {
-                run_keeping(
-                    &repository.restore_context(),
-                    snapshot,
-                    options,
-                    target,
-                    &**progress,
-                    self.newer.clone(),
-                )
-                .await
+                repository.restore(snapshot, options, target, &**progress).await?
             }
             Destination::Bucket(target) => {
-                repository.restore_to_bucket(snapshot, options, target, &**progress).await
+                repository.restore_to_bucket(snapshot, options, target, &**progress).await?
             }
+        };
+        // One step of a machine's restore need not have what was selected.
+        let Some(warnings) = &self.warnings else { return Ok(summary) };
+        let Summary { files, dirs, others, kept, removed, problems, .. } = summary;
+        // Reporting success here could lead the user to delete the original.
+        if files + dirs + others + kept + removed + problems == 0 && !options.select.include.is_empty() {
+            return Err(Error::Invalid(format!(
+                "{NO_MATCH}. Another snapshot may have them: give --all in place of this one, or see `farshore find`"
+            )));
         }
+        for path in warnings.absent() {
+            summary.problems += 1;
+            let why = "it was selected, but the snapshot does not have it; see `farshore find`";
+            progress.event(Event::Problem { path: path.trim_start_matches('/').as_bytes(), why });
+        }
+        Ok(summary)
     }
 
-    /// What the user should know after the run, such as include patterns that matched nothing, and owners'
-    /// numbers that have other names here. [`Restore::run`](crate::Restore::run) sends them as notices.
+    /// What the user should know after the run, such as wildcards that matched nothing, and owners that do not
+    /// exist here. [`Restore::run`](crate::Restore::run) sends them as notices.
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.iter().flat_map(|warnings| warnings.texts()).collect()
     }
@@ -80,19 +90,6 @@ impl OpenRestore {
                 repository.verify_bucket(snapshot, options, target, &**progress).await
             }
         }
-    }
-
-    /// Counts the entries in restored directories that the snapshot lacks, and names the first few. A directory
-    /// counts once, and a bucket is not examined.
-    pub async fn foreign(&self) -> Result<(u64, Vec<RelPath>)> {
-        let Destination::Directory(target) = &self.target else { return Ok(Default::default()) };
-        crate::restore::foreign::find(
-            &self.repository.restore_context(),
-            &self.snapshot,
-            &self.options,
-            target,
-        )
-        .await
     }
 
     /// Removes what a cancelled run has left in a bucket.

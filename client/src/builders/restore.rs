@@ -7,17 +7,17 @@ use crate::bucket::{BucketTarget, Environment, ObjectUrl};
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
-use crate::files::accounts::AccountNames;
+use crate::files::accounts::{AccountKind, AccountNames};
 use crate::files::shared::Shared;
 use crate::files::source::join;
-use crate::files::{Meta, RealTarget, TargetOptions, WriteMode, trusted_dir};
+use crate::files::{Meta, RealTarget, RelPath, TargetOptions, WriteMode, trusted_dir};
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::paths::is_within;
 use crate::pattern::local::LOCAL_CASE;
 use crate::pattern::{Pattern, names};
 use crate::progress::{Event, Progress, Silent};
-use crate::restore::{Newer, Options, Overwrite, Summary};
+use crate::restore::{Options, Overwrite, Select, Summary};
 use farshore_core::__private::os;
 use farshore_core::catalogue::Upkeep;
 use farshore_core::host::{compute, real};
@@ -31,7 +31,9 @@ use std::sync::{Arc, OnceLock};
 ///
 /// The snapshot's absolute paths are recreated below the directory. Every chunk is verified against
 /// its id. Existing files are updated to match the snapshot, and their matching parts are not
-/// downloaded.
+/// downloaded. What is replaced or deleted although it is newer than the snapshot, or in none, is kept in
+/// `.farshore-newer` beside it; see [`Summary::set_aside`]. So are the later journals of a restored database.
+/// No existing entry becomes less private, and root restores owners by their names.
 ///
 /// The stores and the state of any Farshore cluster in the directory are neither deleted nor
 /// overwritten. Nor are this user's defaults and jobs, unless the path or an include pattern names their file.
@@ -60,7 +62,6 @@ pub struct Restore {
     how: WriteMode,
     target_options: TargetOptions,
     shares_threads: bool,
-    pub(super) keeps_newer: bool,
     /// Those of the machine, if this is one step of its restore.
     pub(super) warnings: Option<Arc<Warnings>>,
     progress: Arc<dyn Progress>,
@@ -80,7 +81,6 @@ impl Restore {
             how: WriteMode::default(),
             target_options: TargetOptions::default(),
             shares_threads: false,
-            keeps_newer: false,
             warnings: None,
             progress: Arc::new(Silent),
         }
@@ -93,7 +93,8 @@ impl Restore {
         self
     }
 
-    /// Restores only paths that match an include pattern, and everything below them.
+    /// Restores only paths that match an include pattern, and everything below them. The restore fails if
+    /// none matches. An absent path that is named without wildcards counts as a problem.
     pub fn include(mut self, pattern: impl Into<String>) -> Self {
         self.include.push(pattern.into());
         self
@@ -208,13 +209,7 @@ impl Restore {
         self.keep_runtime(root, &mut options).await;
         let progress = warnings.watch(self.progress);
         let warnings = self.warnings.is_none().then_some(warnings);
-        let newer = self.keeps_newer.then(|| Newer {
-            dir: self.dir.clone(),
-            since_ms: self.snapshot.info.scan_start_ms,
-            compute: self.repository.host().compute.clone(),
-        });
         Ok(OpenRestore {
-            newer,
             repository: self.repository,
             snapshot: self.snapshot,
             options,
@@ -228,6 +223,8 @@ impl Restore {
         let shared = Shared { bytes_left: self.snapshot.info.stats.total_bytes.into(), ..Shared::default() };
         let mut warnings = Warnings::new(&self.dir, &select.include, shared);
         warnings.is_by_name = self.how.owners_by_name;
+        warnings.brings_accounts =
+            brings_accounts(&self.repository, &self.snapshot, root, select, &self.dir).await;
         if os::resolve(&self.dir).is_ok_and(|dir| dir == os::from_bytes(root)) {
             warnings.replaced =
                 live_system::machine_paths(&self.repository, &self.snapshot, root, select, false).await;
@@ -325,17 +322,13 @@ impl Restore {
         BucketTarget::connect(&ObjectUrl::parse(&self.dir)?, &Environment::of_process()).await
     }
 
-    /// Ownership by name needs them. Root's other restores only check them.
     async fn acl_names(&self) -> Result<AccountNames> {
-        if !self.how.owners_by_name && !os::is_root() {
-            return Ok(AccountNames::default());
-        }
         match self.repository.appended_fields(&self.snapshot).await {
             Ok((_, scope)) => return Ok(scope.system.acl_names),
             Err(Error::SnapshotMissing(_)) => {}
             Err(error) if self.how.owners_by_name => return Err(error),
             Err(error) => {
-                let text = &format!("the users and groups in ACLs are not checked: {error}");
+                let text = &format!("the users and groups in ACLs keep their numbers: {error}");
                 self.progress.event(Event::Notice { text });
             }
         }
@@ -348,25 +341,59 @@ impl Restore {
         if !self.shares_threads {
             host.compute = Arc::new(real::Processors::new());
         }
-        // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is allowed.
-        let owner = self.repository.entry(&self.snapshot, root).await?.map(|entry| entry.meta.uid);
-        compute(&*host.compute, move || create_target(&dir, owner)).await?;
+        let keeps_files = matches!(self.options.overwrite, Overwrite::Never | Overwrite::IfNewer);
+        let brings_accounts = warnings.brings_accounts;
+        let mut how = self.how;
+        let entry = self.repository.entry(&self.snapshot, root).await?;
+        let create = move || {
+            let is_new = dir.metadata().is_err();
+            let keeps_accounts = keeps_files && dir.join(passwd_in(&dir)).metadata().is_ok();
+            how.owners_by_number |= brings_accounts && !keeps_accounts;
+            // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is allowed.
+            let owner = entry.and_then(|entry| {
+                how.accounts(&dir).translate((AccountKind::User, entry.meta.uid), &entry.meta.user)
+            });
+            create_target(&dir, owner, brings_accounts).map(|()| (how, is_new))
+        };
+        let (how, is_new) = compute(&*host.compute, create).await?;
         let options = TargetOptions {
             acl_names: Box::pin(self.acl_names()).await?,
             spec: Some(format!("{}:{}", self.snapshot.id.short(), String::from_utf8_lossy(root)).into()),
+            is_new,
             shared: warnings.shared.clone(),
             ..self.target_options.clone()
         };
-        let target = RealTarget::open_with(&host, &self.dir, self.how, options).await;
+        let target = RealTarget::open_with(&host, &self.dir, how, options).await;
         target.map_err(|e| Error::local(format!("cannot use {}", self.dir.display()), e))
     }
 }
 
-pub(super) fn create_target(dir: &Path, owner: Option<u32>) -> Result<()> {
-    match BlockTarget::is_disk(dir) {
-        true => Err(Error::Invalid(format!("{} names a device, which takes only an image", dir.display()))),
-        false => trusted_dir::create(dir, owner),
+/// A new directory that gets other accounts is private, because its numbers mean other users on this machine.
+pub(super) fn create_target(dir: &Path, owner: Option<u32>, brings_accounts: bool) -> Result<()> {
+    if BlockTarget::is_disk(dir) {
+        return Err(Error::Invalid(format!("{} names a device, which takes only an image", dir.display())));
     }
+    if brings_accounts && os::is_root() && dir.metadata().is_err() {
+        os::create_private_dir(dir).map_err(|e| Error::local(format!("cannot use {}", dir.display()), e))?;
+    }
+    trusted_dir::create(dir, owner)
+}
+
+/// Whether a restore of `root` gives `dir` the list of users of a system.
+pub(super) async fn brings_accounts(
+    repository: &Repository,
+    snapshot: &Snapshot,
+    root: &[u8],
+    select: &Select,
+    dir: &Path,
+) -> bool {
+    let passwd = passwd_in(dir).as_bytes();
+    RelPath::from_path(passwd).is_ok_and(|path| select.admits(&path))
+        && repository.entry(snapshot, &join(root, passwd)).await.is_ok()
+}
+
+fn passwd_in(dir: &Path) -> &'static str {
+    if dir.ends_with("etc") { "passwd" } else { "etc/passwd" }
 }
 
 struct FirstProblem {

@@ -17,6 +17,8 @@ pub(super) struct Warnings {
     /// The paths of this machine's disks, boot and network that the restore replaces.
     pub replaced: Vec<RelPath>,
     pub is_by_name: bool,
+    /// Whether the target gets the saved accounts, which the saved numbers fit.
+    pub brings_accounts: bool,
     target: PathBuf,
     /// This machine's, before the restore.
     accounts: Accounts,
@@ -32,6 +34,7 @@ impl Warnings {
             shared: Arc::new(shared),
             replaced: Vec::new(),
             is_by_name: false,
+            brings_accounts: false,
             target: target.into(),
             accounts: Accounts::read("/"),
             includes: includes.into(),
@@ -67,26 +70,23 @@ impl Warnings {
         let holes = self.shared.has_forced_holes.load(Ordering::Relaxed).then(|| {
             "the target may be too small for the whole snapshot, so runs of zeros became holes, as with --sparse".into()
         });
-        let unmatched = self.unmatched.lock().expect("lock poisoned");
-        let unmatched = unmatched.iter().map(|index| describe_unmatched(&self.includes[*index]));
+        let unmatched =
+            self.unmatched().into_iter().filter(|include| !include.is_literal()).map(describe_unmatched);
         [kept, replaced, holes].into_iter().chain(self.of_accounts()).flatten().chain(unmatched).collect()
+    }
+
+    /// The paths that were selected by name, and that no step has found.
+    pub fn absent(&self) -> Vec<String> {
+        self.unmatched().into_iter().filter(|include| include.is_literal()).map(Pattern::to_string).collect()
+    }
+
+    fn unmatched(&self) -> Vec<&Pattern> {
+        self.unmatched.lock().expect("lock poisoned").iter().map(|index| &self.includes[*index]).collect()
     }
 
     fn of_accounts(&self) -> [Option<String>; 3] {
         let local = Accounts::read("/");
-        // A restored system goes by its own accounts.
-        let own = Accounts::read(&self.target);
-        let now = if own.names.is_empty() { &local } else { &own };
-        let given = self.shared.given.lock().expect("lock poisoned");
-        let wrong = given.iter().filter_map(|(account, name)| describe_change(now, *account, name));
-        let next = match self.is_by_name {
-            false if now.names == local.names => {
-                "create those that are missing, and restore again with --ownership-by-name"
-            }
-            true if now.names == local.names => "create them, and restore again",
-            false => "the target's etc/passwd and etc/group number them differently",
-            true => "the target has its own etc/passwd, so restore again without --ownership-by-name",
-        };
+        let unknown = self.shared.unknown.lock().expect("lock poisoned");
         let changed = self.accounts.names.iter().filter(|_| local.names != self.accounts.names);
         let changed = changed.filter_map(|(account, name)| {
             let is_gone = account.0 == AccountKind::User && local.number(account.0, name).is_none();
@@ -96,13 +96,16 @@ impl Warnings {
                 describe_change(&local, *account, name)
             }
         });
-        let nameless = given.iter().filter(|(_, name)| self.is_by_name && name.is_empty());
+        let nameless = self.shared.nameless.lock().expect("lock poisoned");
+        let nameless = nameless.iter().filter(|_| self.is_by_name);
         [
-            name_some(wrong).map(|all| format!("restored files or their ACLs now name other accounts: {all}; {next}")),
+            name_some(unknown.iter().map(|(kind, name)| format!("{} {name}", word(*kind)))).map(|all| {
+                format!("these accounts do not exist here, and others have their numbers: {all}. Root has their files, and ACLs leave them out; create them and restore again, or give --ownership-by-number")
+            }),
             name_some(changed).map(|all| {
                 format!("this machine's accounts were replaced: {all}. Its other files keep their numbers; test a login before you log out")
             }),
-            name_some(nameless.map(|((kind, number), _)| format!("{} {number}", word(*kind))))
+            name_some(nameless.map(|(kind, number)| format!("{} {number}", word(*kind))))
                 .map(|all| format!("these ACL entries keep their numbers, because the snapshot has no name for them: {all}")),
         ]
     }

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 use super::meta::{Meta, Xattr};
+use farshore_core::__private::os::MetadataExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,6 +12,8 @@ const ACL_HEADER_BYTES: usize = 4;
 const ACL_ENTRY_BYTES: usize = 8;
 const ACL_USER: u16 = 2;
 const ACL_GROUP: u16 = 8;
+const ACL_MASK: u16 = 0x10;
+const ACL_OTHER: u16 = 0x20;
 
 /// Users and groups are numbered apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -47,6 +50,25 @@ impl Accounts {
         all
     }
 
+    /// Those of the innermost system that a directory lies in, which may be a mounted one. Only root's files
+    /// count, or a user could decide who gets what root restores.
+    pub fn of_system_at(dir: &Path) -> Self {
+        let dir = dir.canonicalize().unwrap_or_else(|_| dir.into());
+        let is_roots = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.uid() == 0);
+        let is_system = |top: &&Path| is_roots(&top.join("etc")) && is_roots(&top.join("etc/passwd"));
+        Accounts::read(dir.ancestors().find(is_system).unwrap_or(Path::new("/")))
+    }
+
+    /// The number that a saved account has here. `None` if it does not exist, and another has its old number.
+    /// The name is empty if the snapshot has none.
+    pub fn translate(&self, account @ (kind, saved): AccountId, name: &str) -> Option<u32> {
+        if name.is_empty() {
+            return Some(saved);
+        }
+        let is_free = saved == 0 || !self.names.contains_key(&account);
+        self.number(kind, name).or(is_free.then_some(saved))
+    }
+
     pub fn number(&self, kind: AccountKind, name: &str) -> Option<u32> {
         self.numbers.get(&(kind, name.into())).copied()
     }
@@ -68,15 +90,34 @@ pub(crate) fn in_acls(meta: &Meta) -> impl Iterator<Item = AccountId> {
     acls.flat_map(|entries| entries.as_chunks().0).filter_map(account_of)
 }
 
-/// Gives the users and groups of an ACL other numbers.
-pub fn renumber_acl(acl: &mut [u8], number: impl Fn((AccountKind, u32)) -> u32) {
-    let entries = acl.get_mut(ACL_HEADER_BYTES..).unwrap_or_default().as_chunks_mut().0;
-    for entry in entries.iter_mut() {
-        if let Some(account) = account_of(entry) {
-            entry[4..].copy_from_slice(&number(account).to_le_bytes());
+/// Gives the users and groups of an ACL other numbers, and drops those that get none.
+pub fn renumber_acl(acl: &[u8], number: impl Fn((AccountKind, u32)) -> Option<u32>) -> Vec<u8> {
+    let Some((header, rest)) = acl.split_at_checked(ACL_HEADER_BYTES) else { return acl.into() };
+    let (entries, rest) = rest.as_chunks::<ACL_ENTRY_BYTES>();
+    let renumber = |mut entry: [u8; ACL_ENTRY_BYTES]| {
+        if let Some(account) = account_of(&entry) {
+            entry[4..].copy_from_slice(&number(account)?.to_le_bytes());
+        }
+        Some(entry)
+    };
+    let mut entries = Vec::from_iter(entries.iter().copied().filter_map(renumber));
+    entries.sort_by_key(|entry| (entry[0], account_of(entry)));
+    [header, entries.as_flattened(), rest].concat()
+}
+
+/// Gives an entry a stricter mode. Its ACL must follow, because setting that sets the mode too.
+pub(crate) fn restrict(meta: &mut Meta, mode: u32) {
+    meta.mode = mode;
+    for (_, acl) in meta.xattrs.iter_mut().filter(|(name, _)| name == b"system.posix_acl_access") {
+        for entry in acl.get_mut(ACL_HEADER_BYTES..).unwrap_or_default().as_chunks_mut::<ACL_ENTRY_BYTES>().0
+        {
+            match u16::from_le_bytes([entry[0], entry[1]]) {
+                ACL_MASK => entry[2] &= (mode >> 3) as u8,
+                ACL_OTHER => entry[2] &= mode as u8,
+                _ => {}
+            }
         }
     }
-    entries.sort_by_key(|entry| (entry[0], account_of(entry)));
 }
 
 fn account_of(&[low, high, _, _, ref number @ ..]: &[u8; ACL_ENTRY_BYTES]) -> Option<AccountId> {

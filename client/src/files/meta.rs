@@ -58,6 +58,19 @@ pub struct Meta {
 }
 
 impl Meta {
+    /// For the output of a command, which has no attributes of its own and may be secret.
+    pub(crate) fn of_stream(time_ms: i64) -> Self {
+        let time = FileTime::from_ms(time_ms);
+        Meta { mode: 0o600, mtime: time, ctime: time, nlink: 1, ..Meta::default() }
+    }
+
+    /// The mode with which a regular file comes back. Earlier releases have saved streams as readable by all.
+    pub fn file_mode(&self) -> u32 {
+        let stream = Meta::of_stream(self.mtime.as_ms());
+        let mode = stream.mode;
+        if *self == (Meta { mode: 0o644, ..stream }) { mode } else { self.mode }
+    }
+
     /// For a directory whose own attributes are unknown.
     pub(crate) fn placeholder() -> Self {
         Meta { mode: 0o755, ..Meta::default() }

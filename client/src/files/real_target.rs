@@ -3,6 +3,7 @@
 //! write. Blocking calls run on `Compute`.
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
+mod aside;
 mod file;
 mod groups;
 mod owners;
@@ -40,6 +41,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// Maximum cached directory handles. They save walking down from the root for each file.
 const DIRS_OPEN_MAX: usize = 128;
+/// The mode of a new directory until it gets its own. The sticky bit tells the next restore that nobody has
+/// made it private on purpose.
+const UNFINISHED_DIR_MODE: u32 = 0o1700;
 
 /// A directory to restore into. Cheap to clone.
 #[derive(Clone)]
@@ -68,8 +72,8 @@ struct Root {
     options: TargetOptions,
     /// Notices that have not been delivered yet.
     notices: Mutex<Vec<String>>,
-    /// Local user and group ids, if owners are restored by name.
-    accounts: Option<Accounts>,
+    /// The users and groups that count in the target.
+    accounts: Accounts,
     /// On a case-insensitive file system, the paths used by this restore. Case sensitivity is
     /// probed at the first write, because read-only users such as a dry run must not create files.
     claimed: OnceLock<Option<Claimed>>,
@@ -99,6 +103,7 @@ impl RealTarget {
             let fd = open_dir(|flags| fs::open(&path, flags, Mode::empty()))?;
             io::Result::Ok(Root {
                 fd: Arc::new(fd),
+                accounts: how.accounts(&path),
                 // That fails below a directory that this user cannot search.
                 path: path.canonicalize().unwrap_or(path),
                 dirs: Mutex::default(),
@@ -111,7 +116,6 @@ impl RealTarget {
                 how,
                 options,
                 notices: Mutex::default(),
-                accounts: how.owners_by_name.then(|| Accounts::read("/")),
                 claimed: OnceLock::new(),
             })
         })
@@ -232,6 +236,19 @@ impl Target for RealTarget {
             // Cached handles may refer to directories that are being removed.
             root.dirs.lock().expect("lock poisoned").clear();
             remove(&*dir, &name, mount(&*dir)?, 0)
+        })
+        .await
+    }
+    async fn set_aside(&self, path: &RelPath, to: &RelPath, leaves: bool) -> io::Result<()> {
+        let path = path.clone();
+        let to = to.clone();
+        self.run(move |root| root.set_aside(&path, &to, leaves)).await
+    }
+    async fn read_link(&self, path: &RelPath) -> io::Result<Vec<u8>> {
+        let path = path.clone();
+        self.run(move |root| {
+            let (dir, name) = root.place(&path)?;
+            Ok(fs::readlinkat(&*dir, &name[..], Vec::new())?.into_bytes())
         })
         .await
     }
@@ -356,18 +373,28 @@ impl Root {
         // On a case-insensitive file system, the existing file may belong to another entry and must
         // not be replaced.
         self.check_case_collision(path)?;
-        let stat = self.place(path).and_then(|(dir, name)| {
-            Ok(fs::statat(&*dir, OsStr::from_bytes(&name), AtFlags::SYMLINK_NOFOLLOW)?)
-        });
+        let is_root = *path == RelPath::root();
+        let stat = if is_root {
+            fs::fstat(&*self.fd).map_err(io::Error::from)
+        } else {
+            self.place(path)
+                .and_then(|(dir, name)| Ok(fs::statat(&*dir, &name[..], AtFlags::SYMLINK_NOFOLLOW)?))
+        };
         match stat {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
             Ok(stat) => {
                 let kind = FileType::from_raw_mode(stat.st_mode);
                 let is_file = kind == FileType::RegularFile;
+                let is_unfinished =
+                    kind == FileType::Directory && stat.st_mode & 0o1777 == UNFINISHED_DIR_MODE;
+                let is_new = is_unfinished || is_root && self.options.is_new;
                 Ok(Some(ExistingEntry {
                     file: is_file.then_some(stat.st_size as u64),
                     is_dir: kind == FileType::Directory,
+                    is_symlink: kind == FileType::Symlink,
+                    mode: if is_new { 0o777 } else { stat.st_mode & 0o777 },
+                    inode: stat.st_ino,
                     shared: is_file && stat.st_nlink > 1,
                     mtime: FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 },
                     // Allow a second of slack, because both clocks were truncated to seconds.
@@ -456,7 +483,7 @@ impl Root {
         }
         self.claim(path)?;
         let (parent, name) = self.place(path)?;
-        match fs::mkdirat(&*parent, &name[..], Mode::from_raw_mode(0o700)) {
+        match fs::mkdirat(&*parent, &name[..], Mode::from_raw_mode(UNFINISHED_DIR_MODE)) {
             Err(rustix::io::Errno::EXIST) => {}
             other => other?,
         }
@@ -468,7 +495,7 @@ impl Root {
     fn set_dir_meta(&self, path: &RelPath, mut meta: Meta) -> io::Result<MetaOutcome> {
         let dir = self.dir(path)?;
         // A mount point that the backup has not examined says nothing of what is mounted there now.
-        if meta == Meta::placeholder()
+        if meta == (Meta { mode: meta.mode, ..Meta::placeholder() })
             && self.place(path).is_ok_and(|(parent, _)| mount(&*parent).ok() != mount(&*dir).ok())
         {
             return Ok(MetaOutcome::default());
@@ -541,7 +568,7 @@ impl Root {
     fn may_set_meta(&self, file: &OwnedFd, meta: &Meta) -> io::Result<bool> {
         let stat = fs::fstat(file)?;
         let owner = self.numbers(meta);
-        let mode = MetaOutcome::default().mode(owner, meta.mode, || Ok(stat));
+        let mode = MetaOutcome::default().mode(owner, self.safe_mode(meta), || Ok(stat));
         let same = Mode::from_raw_mode(stat.st_mode) == mode
             && (!self.privileged || (stat.st_uid, stat.st_gid) == owner);
         Ok(stat.st_nlink == 1 || (meta.nlink > 1 && same))
@@ -574,7 +601,7 @@ impl Root {
             fs::fsetxattr(fd, OsStr::from_bytes(&xattr.0), &self.local_value(xattr), XattrFlags::empty())
         };
         plain.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
-        let mode = kept.mode(self.numbers(meta), meta.mode, || fs::fstat(fd));
+        let mode = kept.mode(self.numbers(meta), self.safe_mode(meta), || fs::fstat(fd));
         kept.note("mode", fs::fchmod(fd, mode));
         lists.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
         kept.note("times", fs::futimens(fd, &times(meta)));
@@ -603,7 +630,7 @@ impl Root {
             kept.note_xattr(name, set);
         }
         if special {
-            let set = special_mode(&mut kept, dir, name, self.numbers(meta), meta.mode);
+            let set = special_mode(&mut kept, dir, name, self.numbers(meta), self.safe_mode(meta));
             kept.note("mode", set);
         }
         kept.note("times", fs::utimensat(dir, name, &times(meta), nofollow));

@@ -1,7 +1,7 @@
 //! What the targets of all steps of one restore share.
 
 use crate::files::RelPath;
-use crate::files::accounts::AccountId;
+use crate::files::accounts::{AccountId, AccountKind};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,8 +21,10 @@ pub(crate) struct Shared {
     pub bytes_left: AtomicU64,
     /// Whether zeros became holes although nobody had asked for that.
     pub has_forced_holes: AtomicBool,
-    /// Each number that was set, with its recorded name. Only that of an ACL entry may be empty.
-    pub given: Mutex<BTreeSet<(AccountId, String)>>,
+    /// The users and groups that do not exist here, and whose numbers belong to others.
+    pub unknown: Mutex<BTreeSet<(AccountKind, String)>>,
+    /// The numbers in ACLs for which the snapshot has no name.
+    pub nameless: Mutex<BTreeSet<AccountId>>,
 }
 
 impl Shared {

@@ -2,7 +2,7 @@
 //! If the producer fails, the whole backup fails: a truncated database dump that looks complete is
 //! worse than none.
 
-use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
+use super::meta::{FileKind, Fingerprint, Meta, Stat};
 use super::source::{Listed, Listing, Opened, Source, SourceFile};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -28,8 +28,7 @@ impl StreamSource {
     /// Presents the stream as the file `path`, modified at `now_ms` (Unix milliseconds). The path
     /// must be absolute, without `.`, `..` or doubled slashes.
     pub fn new(path: Vec<u8>, now_ms: u64, stream: Stream, verdict: Verdict) -> Self {
-        let time = FileTime::from_ms(now_ms as i64);
-        let meta = Meta { mode: 0o644, mtime: time, ctime: time, nlink: 1, ..Meta::default() };
+        let meta = Meta::of_stream(now_ms as i64);
         StreamSource { path, meta, stream: Mutex::new(Some((stream, verdict))) }
     }
 }

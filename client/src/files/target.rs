@@ -58,6 +58,10 @@ impl RelPath {
             None => (RelPath::root(), &self.0),
         })
     }
+    /// The sibling whose name has this ending too. The suffix must be free of slashes.
+    pub(crate) fn with_suffix(&self, suffix: &'static str) -> RelPath {
+        RelPath([&self.0, suffix.as_bytes()].concat())
+    }
     /// Whether it lies below a directory other than the root.
     pub(crate) fn is_below(&self, dir: &RelPath) -> bool {
         self.0.strip_prefix(&dir.0[..]).is_some_and(|rest| rest.starts_with(b"/"))
@@ -118,6 +122,12 @@ pub struct ExistingEntry {
     pub file: Option<u64>,
     /// Whether it is a directory.
     pub is_dir: bool,
+    /// Whether it is a symbolic link.
+    pub is_symlink: bool,
+    /// The permission bits that somebody has chosen for it; `0o777` if nobody has.
+    pub mode: u32,
+    /// The same for all hard links of a file.
+    pub inode: u64,
     /// Whether it is a file with several hard links, which share their attributes.
     pub shared: bool,
     /// The modification time.
@@ -174,6 +184,15 @@ pub trait Target: Send + Sync {
     }
     /// Removes an entry recursively. Follows no link and does not enter other file systems.
     async fn remove(&self, path: &RelPath) -> io::Result<()>;
+    /// Keeps an entry under the free path `to`, whose directory is made private if it is missing. Unless the
+    /// entry `leaves`, its own path keeps the contents too.
+    async fn set_aside(&self, _path: &RelPath, _to: &RelPath, _leaves: bool) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// What an existing symbolic link points to.
+    async fn read_link(&self, _path: &RelPath) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Creates a symbolic link.
     async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome>;
     /// Creates a hard link to the finished file `first`. If that is impossible, creates a copy with

@@ -1,8 +1,8 @@
 //! The options of a local directory as a target.
 
-use super::accounts::AccountNames;
+use super::accounts::{AccountNames, Accounts};
 use super::shared::Shared;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// How files are written into the target directory.
@@ -13,9 +13,24 @@ pub struct WriteMode {
     /// Keep unfinished files for the next restore to resume. Those of a killed process remain in
     /// any case.
     pub keep_begun: bool,
-    /// Restore owners and ACL entries by their recorded names where those exist locally, and by their
-    /// numeric ids otherwise.
+    /// Look up the names of owners and ACL entries on this machine, even if the target belongs to another
+    /// system, or gets the saved accounts.
     pub owners_by_name: bool,
+    /// Give owners and ACL entries their saved numbers, whoever has those now.
+    pub owners_by_number: bool,
+}
+
+impl WriteMode {
+    /// The accounts by which owners are restored in a directory. It blocks.
+    pub(crate) fn accounts(self, dir: &Path) -> Accounts {
+        if self.owners_by_name {
+            Accounts::read("/")
+        } else if self.owners_by_number {
+            Accounts::default()
+        } else {
+            Accounts::of_system_at(dir)
+        }
+    }
 }
 
 /// Selects extended attributes by name.
@@ -38,5 +53,7 @@ pub struct TargetOptions {
     pub(crate) acl_names: AccountNames,
     /// What is restored, as `ID:PATH`.
     pub(crate) spec: Option<PathBuf>,
+    /// Whether the directory was created for this restore.
+    pub(crate) is_new: bool,
     pub(crate) shared: Arc<Shared>,
 }

@@ -53,8 +53,17 @@ pub async fn run(
     let trees = &context.trees;
     let select = &*planner.selector();
     let guard = &Guard::new(target);
-    let deleter =
-        Deleter { target, guard, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
+    let deleter = Deleter {
+        target,
+        guard,
+        trees,
+        select,
+        saved: saved_paths(snapshot),
+        is_unseen: &|_| false,
+        snapshot,
+        root,
+        dry_run: true,
+    };
     let mut compared = Compared::default();
     let wrong = |path: &RelPath, why: &str| progress.event(Event::Problem { path: path.as_bytes(), why });
     // A file that spans several windows is counted once.

@@ -1,10 +1,11 @@
 //! `restore --delete`: removes entries of restored directories that the snapshot lacks, or has with
-//! another type.
+//! another type. What no earlier snapshot has is set aside.
 
 use super::guard::Guard;
 use super::plan::{After, Before, Window};
 use super::write::{NEWER_DIR, Writer};
 use crate::error::{Error, Result};
+use crate::files::source::join;
 use crate::files::{RelPath, Target};
 use crate::format::{ChunkSource, DirIter};
 use crate::list::Snapshot;
@@ -27,6 +28,8 @@ pub struct Deleter<'a> {
     pub select: &'a Selector,
     /// Matches the paths that were backed up whole; see [`saved_paths`].
     pub saved: PatternList,
+    /// Whether the backup has left out an absolute path, or may have.
+    pub is_unseen: &'a (dyn Fn(&[u8]) -> bool + Sync),
     /// The snapshot being restored.
     pub snapshot: &'a Snapshot,
     /// The restore root within the snapshot.
@@ -117,15 +120,38 @@ impl Deleter<'_> {
     }
 
     async fn remove(&self, path: &RelPath, writer: &mut Writer<'_>) -> io::Result<()> {
-        if !self.dry_run {
+        // A dry run still finds what it has set aside.
+        if writer.summary.set_aside.contains_key(path) {
+            return Ok(());
+        }
+        let Some(existing) = writer.look(path).await? else { return Ok(()) };
+        if self.holds_unsaved(path, writer).await? {
+            writer.set_aside(path, &existing, true).await?;
+        } else if !self.dry_run {
             self.target.remove(path).await?;
         }
         writer.removed(path);
         Ok(())
     }
 
+    /// Whether an entry, or any below it, must not be destroyed.
+    async fn holds_unsaved(&self, path: &RelPath, writer: &Writer<'_>) -> io::Result<bool> {
+        let mut open = vec![path.clone()];
+        while let Some(path) = open.pop() {
+            let Some(existing) = writer.look(&path).await? else { continue };
+            if existing.is_dir {
+                open.extend(self.inside(&path).await?);
+            } else if !is_temporary(&path) && writer.must_keep(&path, &existing).await {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     async fn must_stay(&self, path: &RelPath) -> io::Result<bool> {
-        Ok(!self.is_selected(path) || self.guard.spares(path).await?)
+        Ok(!self.is_selected(path)
+            || self.guard.spares(path).await?
+            || matches!(self.target.is_elsewhere(path).await, Ok(true)))
     }
 
     /// Whether any existing entry below a path must stay.
@@ -267,12 +293,14 @@ impl Deleter<'_> {
     }
 
     /// Patterns start at the restore root, but the backup's own exclude patterns start at `/`. Either spares a path.
-    /// So does having been set aside by an earlier restore.
+    /// So does having been left out by the backup, or set aside by a restore.
     fn is_selected(&self, path: &RelPath) -> bool {
         let depth = names(self.root).count();
         self.select.admits(path)
             && path.parts().all(|name| name != NEWER_DIR.as_bytes())
-            && self.saved_at(path).is_some_and(|saved| !self.select.excludes_below(&saved, depth))
+            && self.saved_at(path).is_some_and(|saved| {
+                !self.select.excludes_below(&saved, depth) && !(self.is_unseen)(&join(b"/", saved.as_bytes()))
+            })
     }
 
     /// Whether a path may be deleted: it is selected, and the backup did not fail to read it.
@@ -286,6 +314,11 @@ impl Deleter<'_> {
 /// Patterns for the paths that were backed up. The summary of an overlong list matches nothing.
 pub fn saved_paths(snapshot: &Snapshot) -> PatternList {
     PatternList::new(&snapshot.info.paths.iter().map(|path| Pattern::exactly(path)).collect::<Vec<_>>())
+}
+
+/// Whether an interrupted restore has left this file.
+fn is_temporary(path: &RelPath) -> bool {
+    path.split().is_some_and(|(_, name)| name.starts_with(b".farshore-") && name.ends_with(b".tmp"))
 }
 
 /// Whether the error means that the path is missing or is not a directory.

@@ -12,8 +12,8 @@ mod ahead;
 pub mod compare;
 mod context;
 pub(crate) mod delete;
-pub(crate) mod foreign;
 mod guard;
+mod history;
 #[doc(hidden)]
 pub mod plan;
 #[doc(hidden)]
@@ -53,6 +53,7 @@ use crate::format::path_list::summary_root;
 use crate::format::tree::lookup;
 use crate::list::{Snapshot, Spot, find};
 use crate::progress::{Event, Progress};
+use crate::snapshot_index::SnapshotIndex;
 use crate::walk::Walk;
 use ahead::Ahead;
 #[doc(hidden)]
@@ -61,11 +62,11 @@ use delete::{Deleter, saved_paths};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use futures_util::future::BoxFuture;
 use guard::Guard;
+use history::History;
 use plan::{After, Planner};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
 use write::Writer;
-pub(crate) use write::{NEWER_DIR, Newer};
 
 /// What to restore, and how.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -77,8 +78,12 @@ pub struct Options {
     pub select: Select,
     /// How to treat files that already exist in the target.
     pub overwrite: Overwrite,
-    /// Delete entries of restored directories that the snapshot lacks, or has with another type.
+    /// Delete entries of restored directories that the snapshot lacks, or has with another type. What
+    /// its backup left out or could not read stays.
     pub delete: bool,
+    /// Destroy what is replaced or deleted, and give existing entries their saved modes. By default, what
+    /// is newer than the snapshot or in none goes to `.farshore-newer` beside it, and no entry becomes less private.
+    pub discard_unsaved: bool,
     /// Plan and count only. Reads only tree chunks from the cluster and writes nothing.
     pub dry_run: bool,
     /// Size limits of the windows.
@@ -108,6 +113,8 @@ pub struct Summary {
     pub bytes_kept: u64,
     /// Entries deleted because the snapshot lacks them, or has them with another type.
     pub removed: u64,
+    /// The entries that were replaced or deleted but kept, each with its new path.
+    pub set_aside: BTreeMap<RelPath, RelPath>,
     /// Dry run only: sealed bytes that would be read from each node.
     pub by_node: BTreeMap<NodeId, u64>,
     /// Dry run only: packs with too few available shards.
@@ -122,30 +129,18 @@ pub struct Summary {
 
 /// Restores a snapshot into a target. Problems with single paths are reported and counted. An error
 /// means that the restore could not start or continue. Cancelling it leaves only complete files,
-/// except those written in place.
+/// except those written in place. It is boxed, so that the restore is compiled once, and with this
+/// crate's optimisation.
 #[doc(hidden)]
-pub async fn run(
-    context: &Context,
-    snapshot: &Snapshot,
-    options: &Options,
-    target: &dyn Target,
-    progress: &dyn Progress,
-) -> Result<Summary> {
-    run_keeping(context, snapshot, options, target, progress, None).await
-}
-
-/// Like [`run`], but keeps the `newer` files that it replaces. It is boxed, so that the restore is compiled once,
-/// and with this crate's optimisation.
 #[inline(never)]
-pub(crate) fn run_keeping<'a>(
+pub fn run<'a>(
     context: &'a Context,
     snapshot: &'a Snapshot,
     options: &'a Options,
     target: &'a dyn Target,
     progress: &'a dyn Progress,
-    newer: Option<Newer>,
 ) -> BoxFuture<'a, Result<Summary>> {
-    Box::pin(restore(context, snapshot, options, target, progress, newer))
+    Box::pin(restore(context, snapshot, options, target, progress))
 }
 
 async fn restore(
@@ -154,30 +149,36 @@ async fn restore(
     options: &Options,
     target: &dyn Target,
     progress: &dyn Progress,
-    newer: Option<Newer>,
 ) -> Result<Summary> {
     let _outages = context.reader.api.outlast_outages();
     let guard = &Guard::new(target);
     guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;
-    let mut writer = Writer::new(target, progress);
-    writer.newer = newer;
+    let root = options.root.as_deref().unwrap_or_default();
+    let was_empty = target.is_empty().await.unwrap_or(false);
+    let index = &if was_empty { SnapshotIndex::default() } else { load_index(context, options).await? };
+    let history = History { context, target, snapshot, index, base: base_dir(root, top.is_some()) };
+    let mut writer = Writer::new(history, options, progress, was_empty);
     let budget = Budget::of(context.reader.processors());
     let mut packs = BTreeSet::new();
     let mut unreadable = BTreeSet::new();
     let Options { overwrite, dry_run, .. } = *options;
-    let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
-    let root = options.root.as_deref().unwrap_or_default();
+    let reuse = Reuse { target, context, overwrite, dry_run };
     let select = &*planner.selector();
     let saved = saved_paths(snapshot);
-    let deleter = Deleter { target, guard, trees: &context.trees, select, saved, snapshot, root, dry_run };
+    let is_unseen = &index.unseen_by(snapshot.id);
+    let deleter =
+        Deleter { target, guard, trees: &context.trees, select, saved, is_unseen, snapshot, root, dry_run };
     if options.delete && snapshot.info.paths.iter().any(|path| summary_root(path).is_some()) {
         writer.notice("nothing is removed: the snapshot's list of paths was too long to record");
     }
     if options.delete && snapshot.info.has_unlisted_gaps() {
         writer.notice("nothing is removed: the backup could not read more paths than its snapshot lists");
     }
-    let mut own = own_attributes(context, snapshot, root, target).await?;
+    let mut own = if was_empty { own_attributes(context, snapshot, root).await? } else { None };
+    if let Some(meta) = &mut own {
+        writer.keep_target_private(meta).await;
+    }
     if dry_run && own.take().is_some() {
         target.check_writes(vec![RelPath::root()]).await;
     }
@@ -202,7 +203,7 @@ async fn restore(
         writer.make_dirs(&mut plan, dry_run).await;
         let files = std::mem::take(&mut plan.files);
         if dry_run {
-            writer.note_newer(&plan.before, &plan.after, overwrite).await;
+            writer.preview_others(&plan).await;
         } else {
             writer.before(std::mem::take(&mut plan.before), options.overwrite).await;
         }
@@ -216,7 +217,7 @@ async fn restore(
             unreadable.extend(context.reader.estimate(&data.fetch, &mut writer.summary.by_node));
             writer.summary.unreadable_packs = unreadable.len() as u64;
             writer.count_dry_run(&plan, &files, &data.fetch.missing, overwrite).await;
-            plan.after.retain(|step| matches!(step, After::Prune(..)));
+            plan.after.retain(|step| !matches!(step, After::Link(..)));
             next = planner.next_with_patches(guard).await.map(Ahead::nothing);
         } else {
             let mut reading = started.unwrap_or_else(|| context.reader.start_data(data, None));
@@ -240,6 +241,7 @@ async fn restore(
                 step => writer.after(step, overwrite).await,
             }
         }
+        writer.set_journals_aside(&|path| top.is_some() && select.admits(path)).await;
         writer.finish_dirs(dirs).await;
         target.take_notices().iter().for_each(|text| writer.notice(text));
         // With --delete, later deletions may free space.
@@ -260,24 +262,30 @@ async fn restore(
     if let Some(meta) = own {
         writer.finish_dirs(vec![(RelPath::root(), meta)]).await;
     }
-    writer.report_newer(dry_run);
+    writer.report_kept();
     guard.notice().iter().for_each(|text| writer.notice(text));
     Ok(writer.summary)
 }
 
-/// The attributes for the target directory itself: those of the restored directory, if the target
-/// is empty. The root of a snapshot has none.
-async fn own_attributes(
-    context: &Context,
-    snapshot: &Snapshot,
-    root: &[u8],
-    target: &dyn Target,
-) -> Result<Option<Meta>> {
+/// Without the other snapshots, a restore only sets more aside. But it cannot delete without its snapshot's rules.
+pub(crate) async fn load_index(context: &Context, options: &Options) -> Result<SnapshotIndex> {
+    match SnapshotIndex::load(&*context.reader.api, context.reader.keys()).await {
+        Err(_) if !options.delete => Ok(SnapshotIndex::default()),
+        loaded => loaded,
+    }
+}
+
+/// The directory of the snapshot that the target stands for.
+fn base_dir(root: &[u8], is_dir: bool) -> RelPath {
+    let root = RelPath::from_path(root).unwrap_or_default();
+    if is_dir { root } else { root.split().unwrap_or_default().0 }
+}
+
+/// The attributes for an empty target directory: those of the restored directory. The root of a
+/// snapshot has none.
+async fn own_attributes(context: &Context, snapshot: &Snapshot, root: &[u8]) -> Result<Option<Meta>> {
     let path = RelPath::from_path(root).unwrap_or_default();
     let Some((dir, name)) = path.split() else { return Ok(None) };
-    if !target.is_empty().await.unwrap_or(false) {
-        return Ok(None);
-    }
     let trees = context.trees.as_ref();
     let Spot::Dir(dir) = find(trees, snapshot, dir.as_bytes()).await? else { return Ok(None) };
     let entry = lookup(trees, dir, name).await?;

@@ -1,6 +1,7 @@
 //! Reuses files that already exist in the target. The overwrite mode may keep a file as it is.
 //! Otherwise it is compared chunk by chunk, and only the chunks that differ are fetched.
 
+use super::Context;
 use super::plan::{FileEnd, PlannedFile};
 #[doc(hidden)]
 pub use crate::aliases::pipeline::reuse::*;
@@ -8,11 +9,12 @@ use crate::fetch::ChunkReader;
 use crate::files::target::{ExistingEntry, ReadAt};
 use crate::files::{Target, TargetFile};
 use crate::format::content::{ContentIter, check_chunk_len};
-use crate::format::{ChunkSource, Placed};
+use crate::format::{Content, Placed};
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::compute;
 use futures_util::StreamExt as _;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes that one compute job reads and hashes.
@@ -60,10 +62,19 @@ pub struct Prepared {
     pub open: Option<Box<dyn TargetFile>>,
 }
 
+/// How the existing file compares with the one to write.
+#[derive(Default)]
+pub struct OldFile {
+    /// The open file, and [which chunks match](match_chunks).
+    matches: Option<(Arc<dyn ReadAt>, Vec<Option<Bytes>>)>,
+    /// Whether it has the same contents, so that replacing it loses nothing.
+    pub is_equal: bool,
+}
+
 /// What to do with a file.
 pub enum Ready {
-    /// Write it.
-    Write(Prepared),
+    /// Write it, with the help of [`Reuse::start`].
+    Write(Prepared, OldFile),
     /// Its contents already match, so only set its attributes.
     Right(PlannedFile),
     /// Keep it untouched. The flag says whether its size and mtime match the snapshot.
@@ -74,10 +85,8 @@ pub enum Ready {
 pub struct Reuse<'a> {
     /// The tree being restored into.
     pub target: &'a dyn Target,
-    /// Provides the keys and the thread pool for hashing.
-    pub reader: &'a Arc<ChunkReader>,
-    /// Reads the snapshot's tree chunks.
-    pub trees: &'a Arc<dyn ChunkSource>,
+    /// Provides the keys, the thread pool for hashing and the tree chunks.
+    pub context: &'a Context,
     /// The overwrite mode.
     pub overwrite: Overwrite,
     /// Compare without writing.
@@ -86,7 +95,7 @@ pub struct Reuse<'a> {
 
 impl Reuse<'_> {
     /// Decides what to do with a file, given the existing entry at its path. `open` is its handle
-    /// if an earlier window started it.
+    /// if an earlier window started it. Nothing is written yet.
     pub async fn decide(
         &self,
         file: PlannedFile,
@@ -94,6 +103,7 @@ impl Reuse<'_> {
         open: Option<Box<dyn TargetFile>>,
     ) -> Ready {
         let mut alone = true;
+        let mut old = OldFile::default();
         if let (Some(existing), false) = (&existing, file.continues) {
             let same = existing.file == Some(file.size) && existing.mtime == file.meta.mtime;
             if self.overwrite.keeps(existing, file.meta.mtime) {
@@ -111,40 +121,38 @@ impl Reuse<'_> {
             if proven && alone {
                 return Ready::Right(file);
             }
+            // Of an unreadable file, nothing more is known.
+            old.is_equal = same || (existing.file, file.size) == (Some(0), 0);
         }
-        let mut ready = Prepared { file, pieces: Vec::new(), open };
-        if existing.as_ref().is_some_and(|existing| existing.file.is_some_and(|size| size > 0)) {
-            let whole = alone && !ready.file.continues && ready.file.end != FileEnd::Broken;
-            let same = existing.and_then(|existing| existing.file) == Some(ready.file.size);
-            if self.reuse_chunks(&mut ready, whole && same).await {
-                return Ready::Right(ready.file);
+        let old_size = existing.and_then(|existing| existing.file);
+        if old_size > Some(0)
+            && let Ok(opened) = self.target.open_file(&file.path).await
+        {
+            let right = self.match_chunks(&opened, &file.uses, file.small).await;
+            old.is_equal = !file.continues
+                && file.end != FileEnd::Broken
+                && old_size == Some(file.size)
+                && right.iter().all(Option::is_some)
+                && self.rest_matches(&opened, &file).await;
+            if old.is_equal && alone {
+                return Ready::Right(file);
             }
+            old.matches = Some((opened, right));
+        }
+        Ready::Write(Prepared { file, pieces: Vec::new(), open }, old)
+    }
+
+    /// Takes over what the existing file, or an interrupted restore, has of a file.
+    pub async fn start(&self, ready: &mut Prepared, old: OldFile) {
+        if let Some((opened, right)) = old.matches {
+            self.reuse_chunks(ready, &opened, right).await;
         }
         if !ready.file.small && !self.dry_run {
-            self.resume(&mut ready).await;
+            self.resume(ready).await;
         }
-        Ready::Write(ready)
     }
 
-    /// Whether the existing file is known to have the contents of the planned one.
-    pub(super) async fn has_contents(&self, file: &PlannedFile, existing: &ExistingEntry) -> bool {
-        if existing.file != Some(file.size) || file.end == FileEnd::Broken {
-            return false;
-        }
-        let Ok(old) = self.target.open_file(&file.path).await else { return false };
-        self.match_chunks(&old, &file.uses, false).await.iter().all(Option::is_some)
-            && self.rest_matches(&old, file).await
-    }
-
-    /// Reuses the matching chunks of the existing file. Returns true if `may_be_right` is set and
-    /// the whole file matches.
-    async fn reuse_chunks(&self, ready: &mut Prepared, may_be_right: bool) -> bool {
-        // If the file is unreadable, everything is fetched.
-        let Ok(old) = self.target.open_file(&ready.file.path).await else { return false };
-        let right = self.match_chunks(&old, &ready.file.uses, ready.file.small).await;
-        if may_be_right && right.iter().all(Option::is_some) && self.rest_matches(&old, &ready.file).await {
-            return true;
-        }
+    async fn reuse_chunks(&self, ready: &mut Prepared, old: &Arc<dyn ReadAt>, right: Vec<Option<Bytes>>) {
         if ready.file.small {
             let mut missing = Vec::new();
             for (used, bytes) in ready.file.uses.drain(..).zip(right) {
@@ -155,9 +163,8 @@ impl Reuse<'_> {
             }
             ready.file.uses = missing;
         } else if right.iter().any(Option::is_some) {
-            self.copy(ready, &old, &right).await;
+            self.copy(ready, old, &right).await;
         }
-        false
     }
 
     /// Whether the parts of a file in later windows match too. If not, a new file is written, which
@@ -167,25 +174,7 @@ impl Reuse<'_> {
             return true;
         }
         let from = file.uses.last().map_or(0, |used| used.offset + u64::from(used.len));
-        let Ok(mut chunks) = ContentIter::at(self.trees.clone(), &file.content, from).await else {
-            return false;
-        };
-        loop {
-            let mut some = Vec::new();
-            while some.len() < COMPARE_BATCH {
-                match chunks.next().await {
-                    Ok(Some(placed)) => some.push(placed),
-                    Ok(None) => break,
-                    Err(_) => return false,
-                }
-            }
-            if some.is_empty() {
-                return chunks.offset() == file.size;
-            }
-            if self.match_chunks(old, &some, false).await.iter().any(Option::is_none) {
-                return false;
-            }
-        }
+        matches_from(self.context, old, &file.content, from..file.size).await
     }
 
     /// Copies the matching chunks into the new file, verifying each again as it is read.
@@ -237,7 +226,35 @@ impl Reuse<'_> {
         uses: &[Placed],
         kept: bool,
     ) -> Vec<Option<Bytes>> {
-        match_chunks(self.reader, old, uses, kept).await
+        match_chunks(&self.context.reader, old, uses, kept).await
+    }
+}
+
+/// Whether a file has the saved contents in a range that ends with them.
+pub(super) async fn matches_from(
+    context: &Context,
+    old: &Arc<dyn ReadAt>,
+    content: &Content,
+    range: Range<u64>,
+) -> bool {
+    let Ok(mut chunks) = ContentIter::at(context.trees.clone(), content, range.start).await else {
+        return false;
+    };
+    loop {
+        let mut some = Vec::new();
+        while some.len() < COMPARE_BATCH {
+            match chunks.next().await {
+                Ok(Some(placed)) => some.push(placed),
+                Ok(None) => break,
+                Err(_) => return false,
+            }
+        }
+        if some.is_empty() {
+            return chunks.offset() == range.end;
+        }
+        if match_chunks(&context.reader, old, &some, false).await.iter().any(Option::is_none) {
+            return false;
+        }
     }
 }
 

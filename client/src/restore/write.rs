@@ -1,17 +1,19 @@
 //! Writes the windows of a restore to the target. A file gets its final name only when it is
 //! complete. A failed file is reported, and the restore continues with the others.
 
+mod aside;
 mod dirs;
 mod files;
 mod links;
-mod newer;
+mod modes;
 mod preview;
 
-pub(crate) use newer::{NEWER_DIR, Newer};
+pub(super) use aside::NEWER_DIR;
 
-use super::Summary;
+use super::history::History;
 use super::plan::{Before, FileEnd, PlannedFile};
 use super::reuse::{Overwrite, Prepared, Ready, Reuse};
+use super::{Options, Summary};
 use crate::files::target::MetaOutcome;
 use crate::files::{ExistingEntry, FileTime, Meta, RelPath, Target, TargetFile};
 use crate::pattern::Pattern;
@@ -43,9 +45,14 @@ pub struct Writer<'a> {
     unmade: BTreeSet<RelPath>,
     /// Out-of-space errors since the last file was written.
     full_errors: u32,
-    /// Tells the files that must be kept before they are replaced, if any must.
-    pub newer: Option<Newer>,
-    kept_newer: Vec<RelPath>,
+    history: History<'a>,
+    options: &'a Options,
+    /// Whether the target had nothing in it, and so nothing to lose.
+    was_empty: bool,
+    /// The files that have their saved contents, and whose journals were not looked for yet.
+    finished: Vec<RelPath>,
+    /// The entries that have kept a mode which is stricter than the saved one.
+    private: BTreeSet<String>,
     /// The totals so far.
     pub summary: Summary,
 }
@@ -64,9 +71,14 @@ enum Carried {
 
 impl<'a> Writer<'a> {
     /// Creates a writer with empty totals.
-    pub fn new(target: &'a dyn Target, progress: &'a dyn Progress) -> Self {
+    pub(super) fn new(
+        history: History<'a>,
+        options: &'a Options,
+        progress: &'a dyn Progress,
+        was_empty: bool,
+    ) -> Self {
         Writer {
-            target,
+            target: history.target,
             progress,
             carried: Carried::Nothing,
             failed: BTreeSet::new(),
@@ -75,8 +87,11 @@ impl<'a> Writer<'a> {
             replaced: BTreeSet::new(),
             unmade: BTreeSet::new(),
             full_errors: 0,
-            newer: None,
-            kept_newer: Vec::new(),
+            history,
+            options,
+            was_empty,
+            finished: Vec::new(),
+            private: BTreeSet::new(),
             summary: Summary::default(),
         }
     }
@@ -92,7 +107,10 @@ impl<'a> Writer<'a> {
         let mut prepared = Vec::with_capacity(files.len());
         let paths: Vec<RelPath> = files.iter().map(|file| file.path.clone()).collect();
         let existing = self.target.look(&paths).await;
-        for (file, existing) in files.into_iter().zip(existing) {
+        for (mut file, existing) in files.into_iter().zip(existing) {
+            // If `stat` failed, try to write the file anyway. A real problem is reported then.
+            let existing = existing.ok().flatten();
+            self.keep_file_private(&mut file, existing);
             let mut open = None;
             if file.continues {
                 match std::mem::replace(&mut self.carried, Carried::Nothing) {
@@ -108,23 +126,23 @@ impl<'a> Writer<'a> {
                     }
                 }
             }
-            // If `stat` failed, try to write the file anyway. A real problem is reported then.
-            let existing = existing.ok().flatten();
-            if !file.continues
-                && let Some(existing) = &existing
-                && !reuse.overwrite.keeps(existing, file.meta.mtime)
-                && self.is_newer(&file.path, existing, Some(file.size), &file.meta).await
-                && !reuse.has_contents(&file, existing).await
-                && !self.set_aside(&file.path, existing, &file.meta, reuse.dry_run).await
-            {
-                self.note_failed(&file.path, file.meta.nlink);
-                if file.end == FileEnd::GoesOn {
-                    self.carried = Carried::Failed;
-                }
-                continue;
-            }
             match reuse.decide(file, existing, open).await {
-                Ready::Write(file) => prepared.push(file),
+                Ready::Write(mut ready, old) => {
+                    let file = &ready.file;
+                    if let Some(existing) = &existing
+                        && !file.continues
+                        && !old.is_equal
+                        && !self.make_way(&file.path, existing).await
+                    {
+                        self.note_failed(&file.path, file.meta.nlink);
+                        if file.end == FileEnd::GoesOn {
+                            self.carried = Carried::Failed;
+                        }
+                        continue;
+                    }
+                    reuse.start(&mut ready, old).await;
+                    prepared.push(ready);
+                }
                 Ready::Right(file) => self.keep_matching(file, reuse.dry_run).await,
                 Ready::Stays(file, same) => {
                     if !same {
@@ -139,6 +157,7 @@ impl<'a> Writer<'a> {
 
     async fn keep_matching(&mut self, file: PlannedFile, dry_run: bool) {
         self.keep_file(&file, Carried::Right);
+        self.finished.push(file.path.clone());
         if !dry_run && file.end == FileEnd::Done {
             self.attributes(&file).await;
         }
@@ -169,9 +188,12 @@ impl<'a> Writer<'a> {
         if matches!(overwrite, Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume) {
             return false;
         }
-        let existing: Option<ExistingEntry> =
-            self.target.look(std::slice::from_ref(path)).await.pop().and_then(|found| found.ok().flatten());
-        existing.is_some_and(|existing| overwrite.keeps(&existing, mtime))
+        self.look(path).await.ok().flatten().is_some_and(|existing| overwrite.keeps(&existing, mtime))
+    }
+
+    /// The entry that exists at a path.
+    pub async fn look(&self, path: &RelPath) -> io::Result<Option<ExistingEntry>> {
+        self.target.look(std::slice::from_ref(path)).await.pop().unwrap_or(Ok(None))
     }
 
     /// Reports a notice, which does not count as a problem.
@@ -197,7 +219,7 @@ impl<'a> Writer<'a> {
             let link = if let Before::Symlink(_, target, _) = &step { Some(&target[..]) } else { None };
             if let Before::Symlink(path, _, meta) | Before::Special(path, _, meta) = &step
                 && !self.keeps(overwrite, path, meta.mtime).await
-                && !self.make_way(path, None, link, meta, false).await
+                && !self.make_way_for_other(path, None, link, meta).await
             {
                 continue;
             }
@@ -229,8 +251,12 @@ impl<'a> Writer<'a> {
     }
 
     /// Sets the attributes of finished directories, of which each follows those below it.
-    pub async fn finish_dirs(&mut self, dirs: Vec<(RelPath, Meta)>) {
+    pub async fn finish_dirs(&mut self, mut dirs: Vec<(RelPath, Meta)>) {
         let paths = Vec::from_iter(dirs.iter().map(|(path, _)| path.clone()));
+        self.keep_dirs_private(&paths, &mut dirs).await;
+        if self.options.dry_run {
+            return;
+        }
         for (path, set) in paths.iter().zip(self.target.set_dirs_meta(dirs).await) {
             self.record(path, 0, Counted::Nothing, "set attributes", set);
         }
@@ -275,6 +301,9 @@ impl<'a> Writer<'a> {
             Counted::File | Counted::Link => {
                 self.summary.files += 1;
                 self.summary.bytes += bytes;
+                if !self.was_empty {
+                    self.finished.push(path.clone());
+                }
             }
             Counted::Dir => self.summary.dirs += 1,
             Counted::Other => self.summary.others += 1,
@@ -288,10 +317,10 @@ impl<'a> Writer<'a> {
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::IsADirectory => {
-            "a directory is in the way: move it elsewhere, since no backup may have it. --delete with one snapshot deletes it, and all else that the snapshot lacks".into()
+            "a directory is in the way: move it elsewhere. --delete with one snapshot removes it, and all else that the snapshot lacks".into()
         }
         io::ErrorKind::NotADirectory if error.get_ref().is_none() => {
-            "a file or link is in the way of a directory: move it elsewhere, since no backup may have it. Within the saved paths, --delete with one snapshot deletes it, and all else that the snapshot lacks"
+            "a file or link is in the way of a directory: move it elsewhere. Within the saved paths, --delete with one snapshot removes it, and all else that the snapshot lacks"
                 .into()
         }
         _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file, and --sparse none for its zeros"),

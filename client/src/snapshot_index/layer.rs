@@ -1,6 +1,6 @@
 //! What one snapshot knows of a path, by its description alone.
 
-use super::Saved;
+use super::{Saved, SnapshotIndex};
 use crate::format::path_list::summary_root;
 use crate::format::scope::SourceKind;
 use crate::format::snapshot::ACCEPTED_TAG;
@@ -213,6 +213,18 @@ impl<'a> Layer<'a> {
         let accepts_all = || self.saved.info().tags.iter().any(|tag| tag == ACCEPTED_TAG);
         let accepted = &self.compiled()[1];
         if accepted.is_empty() { accepts_all() } else { accepted.matches(&Vec::from_iter(names(path))) }
+    }
+}
+
+impl SnapshotIndex {
+    /// Tells the paths that a snapshot may lack although they existed: its backup left them out, or could not look.
+    pub(crate) fn unseen_by(&self, id: SnapshotId) -> impl Fn(&[u8]) -> bool + Sync {
+        let layer = self.get(id).map(|saved| Layer::new(saved, 0, Role::Earlier, &Lost::new()));
+        move |path| {
+            layer
+                .as_ref()
+                .is_some_and(|layer| layer.view(path) != View::Seen || layer.unlisted.holder(path).is_some())
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! `farshore restore --all`: restores the last state of one machine, as the library plans it.
 
-use super::{Request, report_foreign, restore};
-use crate::args::{Global, OverwriteMode};
+use super::{Request, restore};
+use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::prompt;
 use crate::input::signals::interruptible;
@@ -17,7 +17,7 @@ use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
 use farshore_client::__private::{
-    LastState, MachinePlan, Part, RestoreStep, Role, SnapshotIndex, Wanted, job_of, source_of,
+    LastState, MachinePlan, NO_MATCH, Part, RestoreStep, Role, SnapshotIndex, Wanted, job_of, source_of,
 };
 use farshore_client::Error;
 use farshore_client::list::pick;
@@ -29,8 +29,8 @@ use std::path::{Path, PathBuf};
 /// Remarks of one kind that are shown without `--verbose` or `--json`.
 const REMARKS_SHOWN_MAX: usize = 50;
 
-/// A snapshot that fails does not stop the others. Returns whether any entry was selected.
-pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
+/// A snapshot that fails does not stop the others.
+pub(super) async fn run(request: &Request<'_>) -> Result<(), Exit> {
     let &Request { repository, args, global, .. } = request;
     let index = repository.snapshot_index().await?;
     let wanted = wanted(request, &index).await?;
@@ -46,8 +46,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
     }
     let mut failure = None;
     let mut has_entries = false;
-    while let Some(mut step) = interruptible(plan.next()).await? {
-        step.keeps_newer = !matches!(args.overwrite, Some(OverwriteMode::Always));
+    while let Some(step) = interruptible(plan.next()).await? {
         match restore_part(request, &step, file.as_ref()).await {
             Ok(any) => has_entries |= any,
             Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),
@@ -57,7 +56,6 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
             }
         }
     }
-    report_foreign(request, plan.foreign(&args.target)).await?;
     plan.warnings().iter().for_each(|text| warn(global, text));
     print_remarks(&plan, global);
     forgotten.iter().for_each(|job| {
@@ -75,7 +73,11 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
         notes.iter().for_each(|note| print_info(global, note));
     }
     if failure.is_none() && !has_entries && !request.options.select.include.is_empty() {
-        return Ok(false);
+        return Err(Exit::failure(NO_MATCH));
+    }
+    for path in plan.absent() {
+        warn(global, &format!("missing: {path}: it was selected, but the last state does not have it"));
+        failure = failure.or(Some(exit::FAILURE));
     }
     let has_fault = !forgotten.is_empty() || plan.state.remarks.iter().any(Remark::is_fault);
     let code = if plan.state.parts.is_empty() { exit::FAILURE } else { exit::SOURCE_UNREADABLE };
@@ -87,7 +89,7 @@ pub(super) async fn run(request: &Request<'_>) -> Result<bool, Exit> {
                 plan.state.machine
             ),
         )),
-        None => Ok(has_entries),
+        None => Ok(()),
     }
 }
 

@@ -7,7 +7,7 @@ mod summary;
 use crate::args::{Global, OverwriteMode, PathSelection, RestoreArgs};
 use crate::exit::{self, Exit};
 use crate::input::filter::{filter_with_default_host, name_other_snapshot};
-use crate::input::signals::{interruptible, run_with_progress};
+use crate::input::signals::run_with_progress;
 use crate::input::{patterns, profile};
 use crate::jobs::file::JobsFile;
 use crate::jobs::recovery::source::settings_files;
@@ -18,7 +18,7 @@ use crate::output::terminal::warn;
 use crate::output::text::count;
 use farshore_client::__private::{RestoreStep, Saved, job_of, source_of};
 use farshore_client::bucket::ObjectUrl;
-use farshore_client::files::{RelPath, TargetOptions, WriteMode};
+use farshore_client::files::{TargetOptions, WriteMode};
 use farshore_client::image::BlockTarget;
 use farshore_client::list::{Filter, LATEST, ListedEntry, Snapshot, Spec};
 use farshore_client::pattern::Pattern;
@@ -70,30 +70,25 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;
     let repository = &open(&args, global).await?;
     let filter = &filter_with_default_host(args.filter.clone(), args.snapshot.as_slice())?;
-    let options =
-        Options { select, overwrite, delete: args.delete, dry_run: args.dry_run, ..Options::default() };
+    let discard_unsaved = args.overwrite == Some(OverwriteMode::Always);
+    let options = Options {
+        select,
+        overwrite,
+        delete: args.delete,
+        discard_unsaved,
+        dry_run: args.dry_run,
+        ..Options::default()
+    };
     let had_entries = std::fs::read_dir(&args.target).is_ok_and(|mut entries| entries.next().is_some());
     let request = Request { had_entries, repository, filter, options, target_options, args: &args, global };
-    let has_entries = match &args.snapshot {
+    match &args.snapshot {
         None => Box::pin(all::run(&request)).await?,
         Some(name) => {
             let snapshot = find(&request, name).await?;
             let root = spec.path.map(|path| ObjectUrl::stored_path(&path).unwrap_or(path));
             restore(&request, &snapshot, None, &Options { root, ..request.options.clone() }, &args.target)
-                .await??
+                .await??;
         }
-    };
-    // Reporting success here could lead the user to delete the original.
-    if !has_entries && !request.options.select.include.is_empty() {
-        let others = if args.all {
-            ""
-        } else {
-            ". Another snapshot may have them: give --all in place of this one, or see `farshore find`"
-        };
-        return Err(Exit::failure(format!(
-            "nothing in the snapshot matches the include patterns: * ? [ and \\ are special characters, and with \
-             SNAPSHOT:PATH patterns start at PATH; use SNAPSHOT:PATH alone for a literal path{others}",
-        )));
     }
     Ok(exit::OK)
 }
@@ -145,37 +140,6 @@ async fn find(
     Ok(latest.clone())
 }
 
-/// Says what the target has beyond the restored state.
-async fn report_foreign(
-    request: &Request<'_>,
-    search: impl Future<Output = farshore_client::Result<(u64, Vec<RelPath>)>>,
-) -> Result<(), Exit> {
-    let &Request { args, global, had_entries, .. } = request;
-    if !had_entries || args.delete || args.dry_run {
-        return Ok(());
-    }
-    match interruptible(search).await {
-        Ok((0, _)) => {}
-        Ok((all, named)) => {
-            let more = if all > named.len() as u64 { ", and more" } else { "" };
-            let named = Vec::from_iter(
-                named.iter().map(|path| args.target.join(path.to_string()).display().to_string()),
-            )
-            .join(", ");
-            warn(
-                global,
-                &format!(
-                    "left in the target, but not in the snapshot: {} ({named}{more})",
-                    count(all, "entry")
-                ),
-            );
-        }
-        Err(exit) if exit.code == exit::INTERRUPTED => return Err(exit),
-        Err(exit) => warn(global, &format!("cannot look for other entries in the target: {}", exit.message)),
-    }
-    Ok(())
-}
-
 /// Restores one snapshot, or the part of it that is a `step`, and prints the outcome. Returns whether any entry
 /// was selected. The outer error is that of a restore that has ended early.
 async fn restore(
@@ -187,8 +151,12 @@ async fn restore(
 ) -> Result<Result<bool, Exit>, Exit> {
     let &Request { repository, args, global, .. } = request;
     let dry_run = options.dry_run;
-    let mode =
-        WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
+    let mode = WriteMode {
+        sparse: args.sparse,
+        keep_begun: args.resume,
+        owners_by_name: args.ownership_by_name,
+        owners_by_number: args.ownership_by_number,
+    };
     let meter = Arc::new(Meter::new(global, Work::Restore));
     let restore = step
         .map_or_else(|| Restore::new(repository, snapshot, target), |step| step.restore(target))
@@ -245,9 +213,6 @@ async fn restore(
             global,
             &format!("the file is inside the directory {inside}; `farshore dump` can give it another name"),
         );
-    }
-    if step.is_none() {
-        report_foreign(request, restore.foreign()).await?;
     }
     // A bucket's address may have credentials in it.
     let place = if ObjectUrl::is_url(target) { String::new() } else { format!(" to {}", target.display()) };

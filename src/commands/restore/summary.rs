@@ -2,6 +2,7 @@
 
 use crate::output::json::Id;
 use crate::output::table::{Table, left, right};
+use crate::output::terminal::display_path;
 use crate::output::text::{count, price};
 use farshore_client::restore::{self, Verified};
 use farshore_client::{RestorePlan, RestoreSource};
@@ -38,6 +39,8 @@ pub struct Summary {
     files_skipped: u64,
     /// Number of entries removed by --delete.
     files_deleted: u64,
+    /// The entries that were replaced or removed, but kept.
+    set_aside: Vec<SetAside>,
     /// Bytes in the files restored or left as they are.
     total_bytes: u64,
     /// Bytes in the restored files.
@@ -60,6 +63,15 @@ pub struct Summary {
     verified: Option<Verification>,
     /// The reads that --dry-run would make; null without it.
     plan: Option<ReadPlan>,
+}
+
+/// An entry that is newer than the snapshot, or in none.
+#[derive(Serialize, JsonSchema)]
+struct SetAside {
+    /// Its former path below the target.
+    path: String,
+    /// Its present path below the target.
+    kept_as: String,
 }
 
 /// The result of `--verify`.
@@ -113,6 +125,10 @@ impl Outcome<'_> {
             files_restored: restored,
             files_skipped: s.kept,
             files_deleted: s.removed,
+            set_aside: Vec::from_iter(s.set_aside.iter().map(|(path, kept_as)| SetAside {
+                path: display_path(path.as_bytes()),
+                kept_as: display_path(kept_as.as_bytes()),
+            })),
             total_bytes: s.bytes + s.bytes_kept,
             bytes_restored: s.bytes,
             bytes_skipped: s.bytes_kept,

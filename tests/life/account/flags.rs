@@ -47,8 +47,8 @@ const IRRELEVANT: [(&str, &str, &str); 19] = [
     ),
     (
         "restore",
-        "overwrite delete resume verify in-place ignore-format sparse ownership-by-name avoid-region dry-run \
-         include-xattr exclude-xattr",
+        "overwrite delete resume verify in-place ignore-format sparse ownership-by-name ownership-by-number \
+         avoid-region dry-run include-xattr exclude-xattr",
         "they say how the selected files are written",
     ),
     (

@@ -1,4 +1,4 @@
-//! Chooses the numbers of owners and ACL entries, and remembers whom they were meant for.
+//! Chooses the numbers of owners and ACL entries, so that nobody gets what was another's.
 
 use super::Root;
 use crate::files::accounts::{AccountId, AccountKind, is_acl, renumber_acl};
@@ -6,25 +6,38 @@ use crate::files::{Meta, Xattr};
 use rustix::fs::{Gid, Uid};
 
 impl Root {
-    /// `name` is empty if the snapshot has none.
-    fn number(&self, (kind, saved): AccountId, name: &str) -> u32 {
-        let number = self.accounts.as_ref().and_then(|local| local.number(kind, name)).unwrap_or(saved);
-        if self.privileged && !name.is_empty() {
-            self.note_given((kind, number), name);
+    /// See [`Accounts::translate`](crate::files::accounts::Accounts::translate).
+    fn number(&self, account: AccountId, name: &str) -> Option<u32> {
+        let number = self.accounts.translate(account, name);
+        if number.is_none() {
+            self.options.shared.unknown.lock().expect("lock poisoned").insert((account.0, name.into()));
         }
         number
     }
 
-    fn note_given(&self, account: AccountId, name: &str) {
-        self.options.shared.given.lock().expect("lock poisoned").insert((account, name.into()));
-    }
-
-    /// The local user and group ids for an entry.
-    pub(super) fn numbers(&self, meta: &Meta) -> (u32, u32) {
+    /// Only root gives files away.
+    fn known_numbers(&self, meta: &Meta) -> (Option<u32>, Option<u32>) {
+        if !self.privileged && !self.how.owners_by_name {
+            return (Some(meta.uid), Some(meta.gid));
+        }
         (
             self.number((AccountKind::User, meta.uid), &meta.user),
             self.number((AccountKind::Group, meta.gid), &meta.group),
         )
+    }
+
+    /// The local user and group ids for an entry. Root stands in for an account that is unknown here.
+    pub(super) fn numbers(&self, meta: &Meta) -> (u32, u32) {
+        let (uid, gid) = self.known_numbers(meta);
+        (uid.unwrap_or(0), gid.unwrap_or(0))
+    }
+
+    /// An entry's mode, without the set-id bit of an account that root stands in for.
+    pub(super) fn safe_mode(&self, meta: &Meta) -> u32 {
+        let (uid, gid) = self.known_numbers(meta);
+        let user = if uid.is_some() { 0 } else { 0o4000 };
+        let group = if gid.is_some() { 0 } else { 0o2000 };
+        meta.mode & !(user | group)
     }
 
     /// The owner to pass to `chown`. The id -1 is rejected, because `chown` treats it as
@@ -39,15 +52,15 @@ impl Root {
 
     /// The value to set for an extended attribute.
     pub(super) fn local_value(&self, xattr: &Xattr) -> Vec<u8> {
-        let mut value = xattr.1.clone();
-        if is_acl(xattr) {
-            renumber_acl(&mut value, |account| {
-                let name = self.options.acl_names.get(&account).map_or("", String::as_str);
-                let number = self.number(account, name);
-                self.note_given((account.0, number), name);
-                number
-            });
+        if !is_acl(xattr) {
+            return xattr.1.clone();
         }
-        value
+        renumber_acl(&xattr.1, |account| match self.options.acl_names.get(&account) {
+            Some(name) => self.number(account, name),
+            None => {
+                self.options.shared.nameless.lock().expect("lock poisoned").insert(account);
+                Some(account.1)
+            }
+        })
     }
 }

@@ -184,12 +184,15 @@ async fn owners_are_found_by_their_names_if_there_are_such() {
     }
     let dir = tempfile::tempdir().unwrap();
     let path = RelPath::root().join(b"file").unwrap();
-    for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("no such user", true, 1)] {
-        let target = target(dir.path(), WriteMode { owners_by_name, ..WriteMode::default() }).await;
-        let meta = Meta { uid: 1, gid: 1, user: name.into(), group: name.into(), ..Meta::default() };
+    let free = 54_321;
+    for (name, owners_by_number, owner) in
+        [("root", true, free), ("root", false, 0), ("no such user", false, free)]
+    {
+        let target = target(dir.path(), WriteMode { owners_by_number, ..WriteMode::default() }).await;
+        let meta = Meta { uid: free, gid: free, user: name.into(), group: name.into(), ..Meta::default() };
         target.begin_file(&path, 0).await.unwrap().finish(&meta).await.unwrap();
         let found = fs::stat(dir.path().join("file")).unwrap();
-        assert_eq!((found.st_uid, found.st_gid), (owner, owner), "{name} {owners_by_name}");
+        assert_eq!((found.st_uid, found.st_gid), (owner, owner), "{name} {owners_by_number}");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Restores into targets that already contain files, and into empty ones.
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
-use super::{assert_files, plant, restore, tiny};
+use super::{assert_files, plant, tiny};
+use crate::client::Repository;
 use crate::files::target::MetaOutcome;
 use crate::files::{
     ExistingEntry, FileKind, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile, WriteMode,
@@ -10,7 +11,7 @@ use crate::format::{Node, UnreadablePath};
 use crate::list::Filter;
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Event, Progress, Silent};
-use crate::restore::{Options, Overwrite, Select, WindowLimits};
+use crate::restore::{Options, Overwrite, Select, Summary, WindowLimits};
 use crate::testing::{Planter, entry, host};
 use async_trait::async_trait;
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -20,6 +21,49 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Sets nothing aside, so that the target can be compared with the snapshot.
+async fn restore(repo: &Repository, spec: &[u8], options: Options, to: &Path) -> Summary {
+    super::restore(repo, spec, Options { discard_unsaved: true, ..options }, to).await
+}
+
+#[tokio::test]
+async fn a_file_of_several_windows_is_set_aside_whole_and_stays_private() {
+    let (p, files) = plant(200_000).await;
+    let repo = p.repository().await;
+    let dir = tempfile::tempdir().unwrap();
+    let run = async || {
+        super::restore(&repo, b"latest", Options { limits: tiny(), ..Options::default() }, dir.path()).await
+    };
+    run().await;
+    let big = dir.path().join("home/x/big");
+    let mut newer = files[&b"home/x/big"[..]].clone();
+    *newer.last_mut().unwrap() ^= 1;
+    std::fs::write(&big, &newer).unwrap();
+    std::fs::set_permissions(&big, std::fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(run().await.set_aside.len(), 2, "it has two names");
+    assert!(std::fs::read(dir.path().join("home/x/.farshore-newer/big")).unwrap() == newer);
+    assert!(std::fs::read(&big).unwrap() == files[&b"home/x/big"[..]]);
+    assert_eq!(big.metadata().unwrap().mode() & 0o777, 0o600);
+    assert_eq!(run().await.set_aside.len(), 0);
+}
+
+#[tokio::test]
+async fn the_stream_of_an_earlier_release_comes_back_private() {
+    let mut p = Planter::new(200_000).await;
+    let content = p.content(b"roles", 100).await;
+    let file = entry(b"file", Node::File { size: 5, content });
+    let meta = Meta { mode: 0o644, ..Meta::of_stream(1_234) };
+    let stream = crate::format::Entry { name: b"stdin".into(), meta, ..file.clone() };
+    let root = p.dir(vec![file, stream]).await;
+    p.snapshot(1, "h", root).await;
+    let dir = tempfile::tempdir().unwrap();
+    restore(&p.repository().await, b"latest", Options::default(), dir.path()).await;
+    assert_eq!(
+        ["file", "stdin"].map(|name| dir.path().join(name).metadata().unwrap().mode() & 0o777),
+        [0o644, 0o600]
+    );
+}
 
 #[tokio::test]
 async fn existing_files_are_replaced_and_links_in_the_target_are_not_followed() {
@@ -79,7 +123,7 @@ async fn resume_verifies_files_written_before_the_last_boot() {
     rustix::fs::utimensat(rustix::fs::CWD, &lost, &times, rustix::fs::AtFlags::empty()).unwrap();
     let resume = async |target: RealTarget| {
         let (snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
-        let options = Options { overwrite: Overwrite::Resume, ..Options::default() };
+        let options = Options { overwrite: Overwrite::Resume, discard_unsaved: true, ..Options::default() };
         repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
     };
     let open = async || RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
@@ -238,7 +282,7 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
         let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
         repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
     };
-    let delete = Options { delete: true, ..Options::default() };
+    let delete = Options { delete: true, discard_unsaved: true, ..Options::default() };
     let dry = run(Options { dry_run: true, ..delete.clone() }).await;
     assert_eq!((dry.removed, dry.problems), (3, 0));
     assert!(inside.exists() && below.exists());
@@ -295,6 +339,7 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
         fetched += repo.read_stats().bytes - before;
     }
     assert_files(dir.path(), &files);
+    assert_eq!(dir.path().join("home/x").metadata().unwrap().mode() & 0o7777, 0o755);
     assert!(fetched < whole * 2, "{fetched} fetched of {whole}");
     let verified = repo.verify(&snapshot, &options, &target, &Silent).await.unwrap();
     assert_eq!((verified.files, verified.wrong), (files.len() as u64 - 1, 0), "one has two names");

@@ -16,7 +16,7 @@ impl Writer<'_> {
     pub async fn after(&mut self, step: After, overwrite: Overwrite) {
         if let After::Link(first, path, meta, size) = step
             && self.needs_link(&first, &path, &meta, overwrite).await
-            && self.make_way(&path, size, None, &meta, false).await
+            && self.make_way_for_other(&path, size, None, &meta).await
         {
             let linked = self.target.hard_link(&first, &path, &meta).await;
             self.record(&path, size.unwrap_or(0), Counted::name(size), &format!("link to {first}"), linked);

@@ -87,6 +87,9 @@ impl RealTarget {
         Ok(ExistingEntry {
             file: found.is_file().then_some(found.len()),
             is_dir: found.is_dir(),
+            is_symlink: found.is_symlink(),
+            mode: 0o777,
+            inode: meta.ino,
             shared: found.is_file() && meta.nlink > 1,
             mtime: meta.mtime,
             // A resumed restore thus compares the contents.
@@ -256,6 +259,25 @@ impl Target for RealTarget {
             file::remove(&place)
         };
         self.run(path, remove).await
+    }
+
+    async fn set_aside(&self, path: &RelPath, to: &RelPath, leaves: bool) -> io::Result<()> {
+        self.make_dir(&to.split().ok_or(ErrorKind::InvalidInput)?.0).await?;
+        let to = to.clone();
+        let keep = move |target: &Self, path: &RelPath| {
+            let mut places = target.places();
+            let from = places.entry(path)?;
+            let to = places.entry(&to)?;
+            places.forget_dirs();
+            let is_linked = !leaves && !from.is_symlink() && fs::hard_link(&from, &to).is_ok();
+            if is_linked { Ok(()) } else { fs::rename(&from, &to) }
+        };
+        self.run(path, keep).await
+    }
+
+    async fn read_link(&self, path: &RelPath) -> io::Result<Vec<u8>> {
+        let place = self.run(path, |target, path| target.places().entry(path)?.read_link()).await?;
+        Ok(os::stored_path(&place).into())
     }
 
     async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
