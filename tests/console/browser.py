@@ -108,6 +108,11 @@ class Tour(Visitor):
         self.click("Overwrite 1 file and restore", "button")
         self.sees("The restore is complete")
         self.look("restore-done")
+        kept = target / "documents/.farshore-newer/notes.txt"
+        self.sees(str(kept.relative_to(target)))
+        assert kept.read_text() == "mine"
+        kept.unlink()
+        kept.parent.rmdir()
         assert read_tree(target) == read_tree(self.source)
 
     def outage(self):

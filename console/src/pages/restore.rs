@@ -12,29 +12,31 @@ use crate::tasks::{Kind, Outcome, Task};
 use crate::widgets::{counted, name, number, sentence, size, visible};
 use farshore_client::Restore;
 use farshore_client::files::nowhere::Nowhere;
+use farshore_client::files::source::join;
 use farshore_client::pattern::Pattern;
 use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::{Options, Overwrite, Select, Summary};
 use farshore_core::__private::os;
+use farshore_core::id::sum_parts;
 use maud::{Markup, html};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 /// Overwritten paths that the preview lists.
 const LISTED_MAX: usize = 200;
 
 pub async fn page(console: &Console, query: &Query) -> Result<Page> {
-    let at = Location::resolve(console, query).await?;
+    let at = locate(console, query).await?;
     let chosen = chosen(query)?;
-    let preview = if query.has("target") { Some(preview(&at, query).await) } else { None };
+    let preview = if query.has("target") { Some(Preview::new(&at, query).await) } else { None };
     let body = html! {
         (at.header(console, "Restore", Link::to("restore").with("only", chosen.join(&b'/'))))
         (form(&at, &chosen, query))
         @match preview {
-            Some(Ok(preview)) => (preview),
+            Some(Ok(preview)) => (preview.render(&at, query)),
             Some(Err(failure)) => p.notice.error role="alert" { (sentence(&failure.message)) },
             None => {},
         }
@@ -43,8 +45,11 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 }
 
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
-    let at = Location::resolve(console, form).await?;
+    let at = locate(console, form).await?;
     let target = target(form)?;
+    if Preview::new(&at, form).await?.found.digest != form.number("replaced") {
+        return Ok(form.link("restore").with("outdated", "1"));
+    }
     let subject = format!(
         "{} of snapshot {} to {}",
         visible(at.path()),
@@ -55,6 +60,16 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };
     let id = console.tasks.start(Kind::Restore, subject, form.number("bytes"), work)?;
     Ok(Link::to("task").with("id", id.to_string()))
+}
+
+/// Fails if the snapshot lacks any of the selection. Other pages fall back to the snapshot's own folder.
+async fn locate<'a>(console: &'a Console, query: &Query) -> Result<Location<'a>> {
+    let exact = query.link("restore").with("picked", "");
+    let at = Location::resolve(console, exact.query()).await?;
+    for name in chosen(query)? {
+        at.repository.entry(&at.snapshot, &join(at.path(), &name)).await?;
+    }
+    Ok(at)
 }
 
 /// Chooses an entry of a folder. Its name is encoded, because a browser would alter some bytes.
@@ -130,26 +145,38 @@ fn restore(at: &Location, target: &Path, query: &Query) -> Result<Restore> {
     Ok(restore.overwrite(overwrite).options(|options, _| options.select = select))
 }
 
-/// Collects what a dry run would overwrite, and what it could not restore.
-struct Observer {
-    target: PathBuf,
-    /// The number of overwritten paths, and the first ones.
-    found: Mutex<(u64, Vec<Vec<u8>>)>,
-    first_problem: OnceLock<String>,
+/// What a dry run would overwrite, and what it could not restore.
+#[derive(Default)]
+struct Found {
+    /// The number of overwritten paths.
+    count: u64,
+    /// The first of them.
+    listed: Vec<Vec<u8>>,
+    /// Stands for all of them, so that a confirmation applies only to the preview that was shown.
+    digest: u64,
+    first_problem: Option<String>,
+    notices: Vec<String>,
 }
+
+#[derive(Default)]
+struct Observer(Mutex<Found>);
 
 impl Progress for Observer {
     fn event(&self, event: Event<'_>) {
-        if let Event::Problem { path, why } = event {
-            self.first_problem.get_or_init(|| format!("{}: {why}", visible(path)));
-        }
-        let Event::Restored { path, .. } = event else { return };
-        let below = Path::new(OsStr::from_bytes(path.strip_prefix(b"/").unwrap_or(path)));
-        // A restore merges into a directory, and never replaces one.
-        if self.target.join(below).symlink_metadata().is_ok_and(|existing| !existing.is_dir()) {
-            let (count, listed) = &mut *self.found.lock().expect("lock poisoned");
-            *count += 1;
-            listed.extend((listed.len() < LISTED_MAX).then(|| below.as_os_str().as_bytes().into()));
+        let found = &mut *self.0.lock().expect("lock poisoned");
+        match event {
+            Event::Problem { path, why } => {
+                found.first_problem.get_or_insert_with(|| format!("{}: {why}", visible(path)));
+            }
+            Event::Notice { text } if found.notices.len() < LISTED_MAX => found.notices.push(text.into()),
+            Event::Replaced { path } => {
+                found.count += 1;
+                found.digest ^= u64::from_le_bytes(sum_parts(&[path]));
+                if found.listed.len() < LISTED_MAX {
+                    found.listed.push(path.into());
+                }
+            }
+            _ => {}
         }
     }
 }
@@ -158,61 +185,76 @@ fn describe(snapshot: &farshore_client::Snapshot) -> String {
     format!("snapshot {} of {}", snapshot.id.short(), crate::output::zone::time(snapshot.info.time_ms))
 }
 
-async fn preview(at: &Location<'_>, query: &Query) -> Result<Markup> {
-    let target = target(query)?;
-    let observer = Arc::new(Observer {
-        target: target.clone(),
-        found: Mutex::default(),
-        first_problem: OnceLock::new(),
-    });
-    let summary = match std::fs::metadata(&target) {
-        // A dry run would create the directory.
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let parent = target.ancestors().find(|dir| dir.exists()).unwrap_or(&target);
-            os::check_writable(parent).map_err(|error| {
-                Failure::invalid(format!("cannot write to {}: {error}", parent.display()))
-            })?;
-            let options = Options {
-                root: Some(at.path().into()),
-                select: selection(query)?,
-                dry_run: true,
-                ..Options::default()
-            };
-            at.repository.restore(&at.snapshot, &options, &Nowhere, &*observer).await?
-        }
-        Ok(existing) if !existing.is_dir() => {
-            return Err(Failure::invalid(format!("{} is not a directory", target.display())));
-        }
-        _ => {
-            let dry_run = restore(at, &target, query)?.options(|options, _| options.dry_run = true);
-            dry_run.progress(observer.clone()).run().await?
-        }
-    };
-    let found = observer.found.lock().expect("lock poisoned");
-    let (count, listed) = if query.has("keep") { (0, &[][..]) } else { (found.0, &found.1[..]) };
-    let confirm =
-        query.link("restore").with("bytes", summary.bytes.saturating_add(summary.bytes_kept).to_string());
-    let button = html! {
-        button.primary.danger[count > 0] { @if count > 0 { "Overwrite " (counted(count, "file")) " and restore" } @else { "Restore" } }
-    };
-    Ok(html! {
-        section #preview .card.stack {
-            p { "From " (name(describe(&at.snapshot))) }
-            h2 { "Preview for " (name(target.as_os_str().as_bytes())) }
-            (figures(&summary))
-            @if let Some(first) = observer.first_problem.get() {
-                p.notice.error { (counted(summary.problems, "path")) " would not be restored, such as " (first) }
+struct Preview {
+    target: PathBuf,
+    summary: Summary,
+    found: Found,
+}
+
+impl Preview {
+    async fn new(at: &Location<'_>, query: &Query) -> Result<Self> {
+        let target = target(query)?;
+        let observer = Arc::new(Observer::default());
+        let summary = match std::fs::metadata(&target) {
+            // A dry run would create the directory.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let parent = target.ancestors().find(|dir| dir.exists()).unwrap_or(&target);
+                os::check_writable(parent).map_err(|error| {
+                    Failure::invalid(format!("cannot write to {}: {error}", parent.display()))
+                })?;
+                let options = Options {
+                    root: Some(at.path().into()),
+                    select: selection(query)?,
+                    dry_run: true,
+                    ..Options::default()
+                };
+                at.repository.restore(&at.snapshot, &options, &Nowhere, &*observer).await?
             }
-            @if count == 0 { p.notice.ok { "No file would be overwritten." } } @else {
-                p.notice.warn { (counted(count, "existing file")) " would be overwritten:" }
-                ul.paths tabindex="0" {
-                    @for path in listed { li { (name(path)) } }
-                    @if count > listed.len() as u64 { li.dim { "and " (number(count - listed.len() as u64)) " more" } }
+            Ok(existing) if !existing.is_dir() => {
+                return Err(Failure::invalid(format!("{} is not a directory", target.display())));
+            }
+            _ => {
+                let dry_run = restore(at, &target, query)?.options(|options, _| options.dry_run = true);
+                dry_run.progress(observer.clone()).run().await?
+            }
+        };
+        let found = std::mem::take(&mut *observer.0.lock().expect("lock poisoned"));
+        Ok(Preview { target, summary, found })
+    }
+
+    fn render(self, at: &Location, query: &Query) -> Markup {
+        let Preview { target, summary, found: Found { count, listed, digest, first_problem, notices } } =
+            self;
+        let confirm = query
+            .link("restore")
+            .with("bytes", summary.bytes.saturating_add(summary.bytes_kept).to_string())
+            .with("replaced", digest.to_string());
+        let button = html! {
+            button.primary.danger[count > 0] { @if count > 0 { "Overwrite " (counted(count, "file")) " and restore" } @else { "Restore" } }
+        };
+        html! {
+            section #preview .card.stack {
+                @if query.has("outdated") {
+                    p.notice.warn role="alert" { "The directory has changed since the preview, so nothing was restored." }
                 }
+                p { "From " (name(describe(&at.snapshot))) }
+                h2 { "Preview for " (name(target.as_os_str().as_bytes())) }
+                (figures(&summary))
+                @if let Some(first) = first_problem {
+                    p.notice.error { (counted(summary.problems, "path")) " would not be restored, such as " (first) }
+                }
+                @if count == 0 { p.notice.ok { "No file would be overwritten." } } @else {
+                    p.notice.warn { (counted(count, "existing file")) " would be overwritten:" }
+                    ul.paths tabindex="0" {
+                        @for path in &listed { li { (name(path)) } }
+                        @if count > listed.len() as u64 { li.dim { "and " (number(count - listed.len() as u64)) " more" } }
+                    }
+                }
+                @for notice in &notices { p.dim { (sentence(notice)) } }
+                (confirm.form("post", "", button))
             }
-            (confirm.form("post", "", button))
         }
-    })
+    }
 }
 
 fn figures(summary: &Summary) -> Markup {

@@ -25,7 +25,7 @@ pub async fn page(console: &Console) -> Result<Page> {
         @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }
         @if is_own { (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again")) }
         @else { (field("Directory on this machine", "target", "", "The files come to this computer, not to the machine that has backed them up")) }
-        label.check { input type="checkbox" name="overwrite" value="1" required; "I accept that files that exist there may be overwritten, even if they are newer" }
+        label.check { input type="checkbox" name="overwrite" value="1" required; "I accept that files that exist there are replaced. Newer ones are kept in .farshore-newer beside them" }
         div { button.primary { "Restore everything" } }
     };
     let jobs = html! {
