@@ -4,6 +4,7 @@ pub mod backup_options;
 pub mod cache;
 #[cfg_attr(windows, path = "windows/disk_source.rs")]
 pub mod disk_source;
+pub mod dump;
 mod exclude_check;
 pub mod filter;
 pub mod holds;

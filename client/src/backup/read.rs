@@ -15,7 +15,7 @@ use super::scan::{Reread, Step};
 pub use crate::aliases::pipeline::read::*;
 use crate::error::{Error, Result};
 use crate::files::meta::CAPABILITY;
-use crate::files::{Fingerprint, Meta, Opened, SourceFile};
+use crate::files::{Fingerprint, Meta, Opened, SourceFile, empty_stream};
 use crate::format::{ContentChunk, Entry, NewChunk};
 use crate::progress::{Change, Event};
 use bytes::Bytes;
@@ -234,8 +234,12 @@ impl Read<'_> {
             let before = file.stat.fingerprint();
             self.opener.source.complete_stat(&path, &mut file.stat);
             self.chunks = (file.stat.meta.nlink > 1).then(Vec::new);
+            let mut is_empty_stream = false;
             let after = match first {
                 Ok(first) => {
+                    is_empty_stream = is_stream
+                        && first.opened.rest.is_none()
+                        && empty_stream::is_empty(&first.opened.head);
                     self.report.encryption.file_opened(&path, &first.opened.head);
                     self.begin(&path, &file, to).await;
                     self.contents(first, cuts.take(), &mut growth).await
@@ -246,7 +250,7 @@ impl Read<'_> {
                 Ok(after) if is_stream || is_object || Some(after) == before => {
                     let read = self.chunks.take().map(|chunks| (after, chunks));
                     self.twins.note(&file.stat.meta, read);
-                    if is_stream && after.size == 0 {
+                    if is_empty_stream {
                         self.report
                             .unreadable(&path, &io::Error::other("no data was read: the input is empty"));
                     }

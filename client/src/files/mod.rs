@@ -34,6 +34,8 @@ pub mod trusted_dir;
 
 pub(crate) mod accounts;
 
+pub(crate) mod empty_stream;
+
 pub(crate) mod mounts;
 
 #[cfg_attr(windows, path = "../windows/syscalls.rs")]

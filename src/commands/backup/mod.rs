@@ -9,7 +9,7 @@ use crate::input::backup_options::options;
 use crate::input::path_lists::Expanded;
 use crate::input::paths::absolute;
 use crate::input::signals::run_with_progress;
-use crate::input::{disk_source, patterns, profile, secret};
+use crate::input::{disk_source, dump, patterns, profile, secret};
 use crate::jobs::agent::origin;
 use crate::jobs::file::JobsFile;
 use crate::jobs::record;
@@ -32,8 +32,8 @@ use farshore_sdk::health::{Code, Subject};
 use farshore_sdk::local_cluster;
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use summary::Outcome;
 
 /// Runs `farshore backup`.
@@ -46,6 +46,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let accepted = patterns::accepted(&args.accept, global)?;
     let (client, sealed) = profile::find_for_backup(global).await?;
     let policy = sealed.policy();
+    let streamed = Arc::default();
     let backup =
         if disks.is_some() || args.parent.is_some() || args.input.stdin || args.input.stdin_from_command {
             let opened = profile::unlock_any_key(global, &client, &sealed).await?;
@@ -57,7 +58,8 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
             match &disks {
                 Some(disks) => Backup::of_disks(&opened, disks.clone()),
                 None => for_paths(
-                    of_stream(&opened, &args)?.unwrap_or_else(|| Backup::with_access(&opened, paths)),
+                    of_stream(&opened, &args, &streamed)?
+                        .unwrap_or_else(|| Backup::with_access(&opened, paths)),
                     &args,
                 ),
             }
@@ -77,7 +79,9 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         .attach(record::for_backup(global))
         .expect_absent(local_cluster::expected_absent(global.profile()))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
-    let meter = Arc::new(Meter::new(global, Work::Backup));
+    // The agent ends a run that reports no progress, so a job's flags must not silence that.
+    let of_job = origin::inherited().map(|_| Global { quiet: false, progress_fps: None, ..global.clone() });
+    let meter = Arc::new(Meter::new(of_job.as_ref().unwrap_or(global), Work::Backup).with_stream(streamed));
     let saved = run_with_progress(&meter, backup.progress(meter.clone()).run_with_report()).await;
     if let (Err(Exit { code: exit::INTERRUPTED, .. }), Some(disks)) = (&saved, &disks) {
         disk_source::clean_up(disks, global).await;
@@ -300,7 +304,7 @@ fn stream_path(args: &BackupArgs) -> OsString {
 }
 
 /// Opens standard input or the output of a command, if that is the source.
-fn of_stream(opened: &Access, args: &BackupArgs) -> Result<Option<Backup>, Exit> {
+fn of_stream(opened: &Access, args: &BackupArgs, streamed: &Arc<AtomicU64>) -> Result<Option<Backup>, Exit> {
     let path = stream_path(args);
     if args.input.stdin {
         let input = os::duplicate(std::io::stdin());
@@ -308,23 +312,10 @@ fn of_stream(opened: &Access, args: &BackupArgs) -> Result<Option<Backup>, Exit>
         let input = tokio::fs::File::from_std(input);
         return Ok(Some(Backup::of_stream(opened.clone(), path, input)));
     }
-    if let (true, Some((program, arguments))) = (args.input.stdin_from_command, args.paths.split_first()) {
-        let failed = |e: std::io::Error| Exit::failure(format!("cannot start {}: {e}", program.display()));
-        let mut command = tokio::process::Command::new(program);
-        let child = command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut child = child.spawn().map_err(failed)?;
-        let output = child.stdout.take().ok_or_else(|| Exit::failure("the command has no output"))?;
-        let name = program.display().to_string();
-        let verdict = async move {
-            let status = child.wait().await?;
-            if status.success() {
-                return Ok(());
-            }
-            Err(std::io::Error::other(format!("{name} failed ({status}); no snapshot was saved")))
-        };
-        return Ok(Some(
-            Backup::of_stream(opened.clone(), path, output).command(&args.paths).confirm_with(verdict),
-        ));
+    if args.input.stdin_from_command {
+        let (output, verdict) = dump::start(&args.paths, streamed.clone())?;
+        let backup = Backup::of_stream(opened.clone(), path, output);
+        return Ok(Some(backup.command(&args.paths).confirm_with(verdict)));
     }
     Ok(None)
 }

@@ -15,7 +15,8 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -90,6 +91,8 @@ pub struct Meter {
     /// Whether to log the status as text lines: `--progress-fps` is set and progress is not live.
     logs_status: bool,
     counts: Mutex<Counts>,
+    /// The bytes that a command has printed. The library reports only whole chunks, which may take hours.
+    streamed: Arc<AtomicU64>,
     last_update: Mutex<Option<Instant>>,
     /// The minimum time between status updates.
     interval: Duration,
@@ -120,6 +123,7 @@ impl Meter {
             lists_files: global.verbose >= 2,
             logs_status: fps.is_some() && !is_live(global) && !global.json,
             counts: Mutex::default(),
+            streamed: Arc::default(),
             last_update: Mutex::default(),
             interval: match fps {
                 Some(fps) => Duration::from_secs_f64(1.0 / fps.clamp(1e-6, 60.0)),
@@ -128,6 +132,11 @@ impl Meter {
             },
             start: Instant::now(),
         }
+    }
+
+    /// Also shows the bytes that are read from a command.
+    pub fn with_stream(self, streamed: Arc<AtomicU64>) -> Self {
+        Meter { streamed, ..self }
     }
 
     /// The first [`FAILED_PATHS_MAX`] failed paths, each with its error.
@@ -158,9 +167,9 @@ impl Meter {
         self.set_totals(total(entries), stats.total_bytes);
     }
 
-    /// Keeps the status current while an upload stands still.
+    /// Keeps the status current while an upload stands still, or a command prints slowly.
     pub fn tick(&self) {
-        if self.status().pending_bytes() > 0 {
+        if self.status().pending_bytes() > 0 || self.streamed.load(Ordering::Relaxed) > 0 {
             self.update();
         }
     }
@@ -189,7 +198,7 @@ impl Meter {
             seconds: self.elapsed().as_secs(),
             files_done: counts.files + counts.kept_files,
             files_total: counts.found_files,
-            bytes_done: counts.bytes + counts.kept_bytes,
+            bytes_done: counts.bytes.max(self.streamed.load(Ordering::Relaxed)) + counts.kept_bytes,
             bytes_total: counts.found_bytes,
             errors: counts.errors,
             upload: matches!(self.work, Work::Backup | Work::Copy).then(|| Upload {
