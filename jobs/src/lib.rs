@@ -11,9 +11,10 @@ extern crate farshore_cli;
 mod recovery;
 
 mod identity;
-mod preview;
 mod save;
 mod succession;
+
+mod preview;
 
 mod control;
 

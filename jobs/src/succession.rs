@@ -1,23 +1,28 @@
 //! Relates a new or changed job to the snapshots that the repository has of it: which id it may take, and what
-//! its new rules drop.
+//! its new rules add and drop.
 
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease;
-use crate::args::Global;
-use crate::edit::EXCLUDE;
+use crate::args::{BackupArgs, Global};
 use crate::exit::Exit;
 use crate::input::{backup_options, profile};
 use crate::output::terminal::display_path;
 use crate::output::text::count;
+use crate::preview;
 use farshore_client::__private::{Dropped, Saved, SnapshotIndex, dropped_by, machine_of, stricter_rules};
 use farshore_client::backup::Rules;
 use farshore_client::files::RealSource;
 use farshore_core::__private::os;
 use farshore_core::units::Bytes;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::time::Duration;
 
-/// The dropped paths that a note names.
+/// The paths that a note names.
 const NAMED_MAX: usize = 10;
+/// How long a change may scan the source for what it starts to save.
+const SCAN_MAX: Duration = Duration::from_secs(30);
 
 /// The ids of this machine's earlier jobs that had other paths than a new one. Its retention must not reach their
 /// snapshots. If the repository cannot be read, only the runs on this machine tell.
@@ -35,25 +40,43 @@ pub(crate) async fn ids_of_others(config: &ConfigFile, job: &Job, global: &Globa
     last.filter(|one| !one.is_of_job_with(&paths)).filter_map(|one| one.job().map(String::from)).collect()
 }
 
-/// Says what a job no longer excludes, and what it now leaves out of its last snapshot.
+/// Says what a job starts to save, and what it now leaves out of its last snapshot.
 pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Global) -> Vec<String> {
-    let excludes = EXCLUDE.values(&job.flags);
-    let mut lifted = old.map(|old| EXCLUDE.values(&old.flags)).unwrap_or_default();
-    lifted.retain(|pattern| !excludes.contains(pattern));
-    let mut notes = Vec::from_iter((!lifted.is_empty()).then(|| {
-        format!(
-            "the new excludes replace the job's whole list, so this is no longer excluded: {}",
-            lifted.join(", ")
-        )
-    }));
+    let mut notes = Vec::new();
+    let mut loses_exception = false;
+    if let Some(old) = old
+        && let Some((was, now)) = old.backup().zip(job.backup())
+    {
+        let lifted = lifted_rules(&was, &now);
+        if !lifted.is_empty() {
+            notes.push(format!("With this change, this is no longer excluded: {}", lifted.join(", ")));
+            let added = tokio::time::timeout(SCAN_MAX, Box::pin(added(old, job, global))).await;
+            notes.extend(match added {
+                Ok(Ok(added)) => describe_paths("The job starts to save these:", &added),
+                _ => Some(format!(
+                    "See what the job now saves: farshore schedule --name {} --dry-run",
+                    job.name
+                )),
+            });
+        }
+        let lost = missing(inclusions(&was), &inclusions(&now));
+        notes.extend((!lost.is_empty()).then(|| format!("The job no longer has: {}", lost.join(", "))));
+        loses_exception = lost.iter().any(|rule| is_exception(rule));
+    }
     let rules_of = |job: &Job| Some(backup_options::options(&job.backup()?, true, global).ok()?.rules);
-    let added = |rules| stricter_rules(&old.and_then(rules_of).unwrap_or_default(), rules);
+    let stricter = |rules| {
+        let earlier = if loses_exception { None } else { old.and_then(rules_of) };
+        stricter_rules(&earlier.unwrap_or_default(), rules)
+    };
     if old.is_none_or(|old| old.flags != job.flags)
         && job.dump_command().is_empty()
-        && let Some(rules) = rules_of(job).map(added).filter(|rules| *rules != Rules::default())
+        && let Some(rules) = rules_of(job).map(stricter).filter(|rules| *rules != Rules::default())
     {
         match Box::pin(dropped(job, &rules, global)).await {
-            Ok(dropped) => notes.extend(describe_dropped(&dropped)),
+            Ok(dropped) => notes.extend(describe_paths(
+                "The job no longer saves these. They stay only until their snapshots expire:",
+                &dropped,
+            )),
             Err(exit) if old.is_some() => notes.push(format!(
                 "The job gives up whatever its new rules leave out. That cannot be listed: {}",
                 exit.message
@@ -62,6 +85,77 @@ pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Globa
         }
     }
     notes
+}
+
+/// The rules whose removal or addition makes a job save more.
+fn lifted_rules(was: &BackupArgs, now: &BackupArgs) -> Vec<String> {
+    let mut lifted = missing(rules(was), &rules(now));
+    lifted.retain(|rule| !is_exception(rule));
+    let exceptions = missing(rules(now), &rules(was)).into_iter().filter(|rule| is_exception(rule));
+    lifted.extend(exceptions.map(|rule| format!("what matches {rule}")));
+    let limit = |args: &BackupArgs| args.exclusions.exclude_larger_than.as_ref()?.parse::<Bytes>().ok();
+    let raised = limit(was).filter(|was| limit(now).is_none_or(|now| now.0 > was.0));
+    let size = was.exclusions.exclude_larger_than.iter().filter(|_| raised.is_some());
+    lifted.extend(spell("--exclude-larger-than=", size));
+    if now.disks.disk.is_empty() && !was.disks.disk.is_empty() {
+        lifted.push(format!("the disks other than {}", was.disks.disk.join(" and ")));
+    }
+    lifted
+}
+
+/// The rules of exclusion as they were typed, apart from the size.
+fn rules(args: &BackupArgs) -> Vec<String> {
+    let all = &args.exclusions;
+    let switches = [
+        ("--exclude-caches", all.exclude_caches),
+        ("--git-ignore", all.git_ignore),
+        ("--one-file-system", all.one_file_system),
+    ];
+    [
+        spell("", &all.excludes.exclude),
+        spell("--iexclude=", &all.excludes.iexclude),
+        spell("--exclude-file=", &all.excludes.exclude_file),
+        spell("--iexclude-file=", &all.excludes.iexclude_file),
+        spell("--exclude-if-present=", &all.exclude_if_present),
+        spell("--custom-ignorefile=", &all.custom_ignorefile),
+        switches.into_iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| flag.to_owned()).collect(),
+    ]
+    .concat()
+}
+
+/// The flags without which a job saves less.
+fn inclusions(args: &BackupArgs) -> Vec<String> {
+    [
+        spell("--files-from=", &args.input.files_from),
+        spell("--files-from-verbatim=", &args.input.files_from_verbatim),
+        spell("--files-from-raw=", &args.input.files_from_raw),
+        spell("--disk=", &args.disks.disk),
+        rules(args).into_iter().filter(|rule| is_exception(rule)).collect(),
+    ]
+    .concat()
+}
+
+fn spell(flag: &str, values: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
+    values.into_iter().map(|value| format!("{flag}{}", value.as_ref().display())).collect()
+}
+
+fn is_exception(rule: &str) -> bool {
+    rule.trim_start_matches("--iexclude=").starts_with('!')
+}
+
+fn missing(mut rules: Vec<String>, from: &[String]) -> Vec<String> {
+    rules.retain(|rule| !from.contains(rule));
+    rules
+}
+
+/// What the old rules would leave out of the job's paths, and the new ones do not. Largest first.
+async fn added(old: &Job, job: &Job, global: &Global) -> Result<Vec<Dropped>, Exit> {
+    let mut added = preview::of(&Job { paths: job.paths.clone(), ..old.clone() }, global).await?.omitted;
+    let omitted = preview::of(job, global).await?.omitted;
+    let omitted = BTreeSet::from_iter(omitted.iter().map(|one| os::local_path(&one.path).into_owned()));
+    added.retain(|one| !os::local_path(&one.path).ancestors().any(|path| omitted.contains(path)));
+    added.sort_by_key(|one| Reverse(one.bytes));
+    Ok(added)
 }
 
 fn last_snapshot<'a>(index: &'a SnapshotIndex, job: &Job) -> Option<&'a Saved> {
@@ -83,7 +177,7 @@ async fn dropped(job: &Job, rules: &Rules, global: &Global) -> Result<Vec<Droppe
     Ok(dropped_by(repository, snapshot, &paths, rules, &source).await?)
 }
 
-fn describe_dropped(all: &[Dropped]) -> Option<String> {
+fn describe_paths(title: &str, all: &[Dropped]) -> Option<String> {
     let line = |one: &Dropped| match one.files {
         0 => format!("\n  {}", display_path(&one.path)),
         files => format!("\n  {} ({}, {})", display_path(&one.path), count(files, "file"), Bytes(one.bytes)),
@@ -92,7 +186,5 @@ fn describe_dropped(all: &[Dropped]) -> Option<String> {
     if all.len() > NAMED_MAX {
         lines += &format!("\n  and {}", count((all.len() - NAMED_MAX) as u64, "smaller path"));
     }
-    (!all.is_empty()).then(|| {
-        format!("The job no longer saves these. They stay only until their snapshots expire:{lines}")
-    })
+    (!all.is_empty()).then(|| format!("{title}{lines}"))
 }

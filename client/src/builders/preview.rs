@@ -3,6 +3,7 @@
 use super::rename::Rename;
 use crate::backup::listing::{Found, Pages};
 use crate::backup::{Options, Rules};
+use crate::drops::Dropped;
 use crate::error::Result;
 use crate::files::{FileKind, RealSource, Source};
 use crate::format::scope::Rule;
@@ -60,6 +61,8 @@ pub struct Preview {
     pub left_out_count: u64,
     /// The largest of those, and the first that are not measured.
     pub left_out: Vec<LeftOut>,
+    /// All of those.
+    pub omitted: Vec<Dropped>,
     /// The number of paths that cannot be read.
     pub unreadable_count: u64,
     /// The first of those, each with its cause.
@@ -179,6 +182,10 @@ impl Preview {
         patterns: &[Pattern],
     ) {
         self.left_out_count = omissions.len() as u64;
+        for path in omissions.keys() {
+            let (files, bytes) = sizes.get(path).map_or((0, 0), |size| (size.files, size.bytes));
+            self.omitted.push(Dropped { path: path.clone(), files, bytes });
+        }
         self.excluded.files = sizes.values().map(|size| size.files).sum();
         self.excluded.bytes = farshore_core::units::total(sizes.values().map(|size| size.bytes));
         let mut largest = Vec::from_iter(sizes.values().cloned());
