@@ -241,7 +241,7 @@ groups:
           severity: warning
         annotations:
           summary: "JOB_STALLED in the Farshore cluster"
-          description: "A run has made no progress for an hour. Other jobs no longer wait for it. Look for a hung mount or dump command. Run: farshore status --state JOB_STALLED"
+          description: "A run has made no progress for an hour. Other jobs do not wait for it. When its job is next due, it is ended and tried again. Look for a hung mount or dump command. Run: farshore status --state JOB_STALLED"
       - alert: FarshoreJobPaused
         expr: "max by (job) (farshore_health{code=\"JOB_PAUSED\"}) > 0"
         for: 15m

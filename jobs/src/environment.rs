@@ -1,8 +1,8 @@
 //! Saves the directory and the variables that a job depends on, since a timer has neither.
 
 use crate::agent::config::{ConfigFile, Hook, Job};
-use crate::agent::runner::saved_environment;
 use crate::agent::shell;
+use crate::agent::variables::{BASIC, is_in, own, saved_environment};
 use crate::args::{Global, JobArgs};
 use crate::edit;
 use crate::edit::given_hooks;
@@ -17,20 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
 
-/// Every job gets these besides the proxies and certificates. A name that ends with `*` is a prefix.
-const BASIC: [&str; 11] = [
-    "HOME",
-    "USER",
-    "LOGNAME",
-    "LANG",
-    "LC_*",
-    "TZ",
-    "TMPDIR",
-    "XDG_DATA_HOME",
-    "XDG_STATE_HOME",
-    "XDG_CACHE_HOME",
-    "XDG_RUNTIME_DIR",
-];
 /// What the usual dump commands, hooks and password managers read.
 const OF_COMMANDS: [&str; 17] = [
     "PG*",
@@ -62,10 +48,6 @@ const SET_BY_RUN: [&str; 5] = ["FARSHORE_*", "PWD", "OLDPWD", "SHLVL", "_"];
 pub struct Saved {
     path: PathBuf,
     variables: Environment,
-}
-
-fn is_in(list: &[&str], name: &str) -> bool {
-    list.iter().any(|entry| entry.strip_suffix('*').map_or(name == *entry, |prefix| name.starts_with(prefix)))
 }
 
 /// The hooks and the dump command of a job.
@@ -216,12 +198,6 @@ pub(crate) fn save_again(
     drop_unsavable(&mut variables);
     let missing = Vec::from_iter(names.iter().filter(|name| variables.get(name).is_none()).cloned());
     Saved { path: own_path(file, job)?, variables }.write().map(|()| missing)
-}
-
-/// The names that not every job has.
-fn own(variables: &Environment) -> impl Iterator<Item = String> {
-    let inherited = spawn::inherited(variables);
-    variables.0.keys().filter(move |name| !is_in(&BASIC, name) && !inherited.contains_key(*name)).cloned()
 }
 
 /// Parses the value of `--env`.

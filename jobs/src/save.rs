@@ -2,14 +2,14 @@
 
 use crate::agent::config::{ConfigFile, Job, backup_args};
 use crate::agent::lease::{client_name, send_report};
-use crate::agent::{check, shell, sources};
+use crate::agent::{check, open_state, shell, sources};
 use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
 use crate::control::{Notes, announce};
 use crate::edit::GROUP_BY;
 use crate::edit::given_hooks;
 use crate::exit::Exit;
 use crate::file::{self, JobsFile, path_text};
-use crate::input::{backup_options, disk_source, paths, profile};
+use crate::input::{backup_options, disk_source, dump, paths, profile};
 use crate::install::local::sheet;
 use crate::monitor::notify::{Message, Target, send};
 use crate::record;
@@ -72,6 +72,10 @@ pub async fn save(
         notes.info.extend(saved.describe(environment::runs_commands(&config, job)));
     }
     file.write(&document)?;
+    // A running agent does this itself.
+    if let Some(store) = open_state(&file.config)? {
+        old.iter().chain([job]).for_each(|job| store.follow_schedule(job, SystemClock.now_ms()));
+    }
 
     notes.info.extend(old.iter().flat_map(|old| path_notes(&file.config, old, job)));
     notes.info.extend(succession::describe_change(old.as_ref(), job, &file.config.global(global, job)).await);
@@ -148,6 +152,8 @@ fn resolve(config: &ConfigFile, args: &mut JobArgs, global: &Global) -> Result<N
     }
     if !is_command {
         args.paths = args.paths.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?;
+    } else if let Some(program) = args.paths.first() {
+        dump::check_program(program, args.directory.as_deref().unwrap_or(Path::new(".")))?;
     }
     make_flags_absolute(args)?;
     let name = name_of(config, args, is_command)?;
@@ -232,16 +238,6 @@ fn path_notes(config: &ConfigFile, old: &Job, new: &Job) -> Vec<String> {
 fn command_warnings(job: &Job, args: &JobArgs) -> Vec<String> {
     let mut warnings = unused_backup_flags(backup_args(job, &[]));
     warnings.extend(given_hooks(args).find_map(|(_, text)| shell::warning(text)).map(String::from));
-    let dump = job.dump_command();
-    if !args.paths.is_empty()
-        && dump.iter().any(|word| word.contains('|'))
-        && !dump.iter().any(|word| word.contains("pipefail"))
-    {
-        warnings.push(
-            "a failure within the pipe of this command goes unnoticed; run it with bash -o pipefail -c"
-                .into(),
-        );
-    }
     warnings
 }
 

@@ -76,7 +76,7 @@ impl JobView {
         let records = config.state_of(job).run_records();
         let record = config.state_of(job).record();
         let last_run = records.last(Kind::Backup);
-        let mut served = record.memory.served_ms;
+        let mut served = record.served_ms(job, now);
         let scheduled =
             job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
                 Due::Now => {

@@ -6,6 +6,7 @@ mod guide;
 mod in_place;
 mod job_context;
 mod job_results;
+mod job_safety;
 mod last_state;
 mod left_out;
 mod machines;

@@ -1,9 +1,9 @@
 //! Finds what is valid in a configuration but cannot work on this machine.
 
 use super::config::{ConfigFile, Job};
-use super::runner::saved_environment;
 use super::schedule::{Schedule, local_offset_minutes as offset};
 use super::sources;
+use super::variables::saved_environment;
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::input::{profile, secret};

@@ -231,7 +231,7 @@ pub struct Hooks {
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "Vec<String>", extend("default" = [])))]
     pub(crate) strict: BTreeSet<Hook>,
-    /// Time limit for each hook.
+    /// Time limit for each hook. Above an hour, it is also how long the backup may make no progress.
     #[serde(default = "at_most", deserialize_with = "duration")]
     #[cfg_attr(test, schemars(with = "String", extend("default" = "10m")))]
     pub timeout: Duration,

@@ -22,6 +22,7 @@ pub mod shared;
 pub mod config;
 pub mod config_source;
 pub mod due;
+mod masking;
 mod process;
 pub mod schedule;
 #[cfg_attr(windows, path = "../windows/shell.rs")]
@@ -30,6 +31,7 @@ pub mod sources;
 mod speed;
 pub mod state;
 mod turns;
+pub(crate) mod variables;
 mod watch;
 
 pub use shared::Scope;
@@ -103,6 +105,7 @@ pub fn serve<'a>(
             stop: Sender::new(false),
             publish_at: tokio::time::Instant::now().into(),
         };
+        agent.mask_earlier_causes();
         let scheduler = Scheduler { agent, activity: Sender::default() };
         let mut jobs = pin!(scheduler.run());
         let ended = tokio::select! {

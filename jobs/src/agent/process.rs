@@ -1,10 +1,12 @@
 //! Runs a hook or a command of a job, and keeps the end of its output as the cause of a failure.
 
+use super::masking::Secrets;
 use super::shell;
 use crate::exit::{self, Exit};
 use farshore_core::__private::os::{self, FileExt, ProcessGroup};
 use serde_json::Value;
 use std::fs::File;
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -12,6 +14,8 @@ use tokio::process::{Child, Command};
 
 /// Grace period between SIGINT and SIGKILL.
 const KILL_GRACE: Duration = Duration::from_secs(30);
+/// How long the rest of a group may outlive its interrupted leader.
+const GROUP_GRACE: Duration = Duration::from_secs(1);
 const FOLLOW_EVERY: Duration = Duration::from_millis(200);
 /// Of more new output than this, only the end is read.
 const READ_BYTES_MAX: u64 = 256 << 10;
@@ -26,6 +30,7 @@ pub(super) struct Line<'a> {
 }
 
 /// How a process has ended.
+#[derive(Default)]
 pub(super) struct Ended {
     pub code: u8,
     /// Whether it was interrupted from here.
@@ -47,21 +52,26 @@ impl Ended {
 }
 
 /// Runs a process until it ends or `stop` resolves. `on_output` gets each line of standard error, and of
-/// standard output too unless `on_data` takes those.
+/// standard output too unless `on_data` takes those. Neither it nor the result gets any of the `secrets`.
 pub(super) async fn run(
     mut command: Command,
+    secrets: &Secrets,
     stop: impl Future<Output = ()>,
     on_output: &dyn Fn(Line<'_>),
     on_data: Option<&mut dyn FnMut(String)>,
 ) -> Result<Ended, Exit> {
-    let mut output = Capture::new(on_output);
+    let mut output = Capture::new(secrets, on_output);
     let stdout = if on_data.is_some() { Stdio::piped() } else { output.stdio() };
-    let spawned =
-        command.stdin(Stdio::null()).stdout(stdout).stderr(output.stdio()).kill_on_drop(true).spawn();
-    let mut child = spawned.map_err(|why| {
-        Exit::failure(format!("cannot start {}: {why}", command.as_std().get_program().display()))
-    })?;
-    let group = ProcessGroup::of(&child);
+    command.stdin(Stdio::null()).stdout(stdout).stderr(output.stdio()).kill_on_drop(true);
+    let mut stop = pin!(stop);
+    // The start blocks if the working directory is on a hung mount.
+    let (mut child, group) = tokio::select! {
+        biased;
+        started = tokio::task::spawn_blocking(move || start(command)) => started.map_err(Exit::failure)??,
+        () = &mut stop => {
+            return Ok(Ended { code: exit::INTERRUPTED, was_stopped: true, ..Ended::default() });
+        }
+    };
     let mut data = child.stdout.take().map(|stdout| BufReader::new(stdout).split(b'\n')).zip(on_data);
     let waited = async {
         while let Some((lines, on_data)) = &mut data
@@ -81,6 +91,14 @@ pub(super) async fn run(
     Ok(Ended { code: code_of(status), was_stopped, tail: output.tail, path_errors: output.path_errors })
 }
 
+fn start(mut command: Command) -> Result<(Child, Option<ProcessGroup>), Exit> {
+    let child = command.spawn().map_err(|why| {
+        Exit::failure(format!("cannot start {}: {why}", command.as_std().get_program().display()))
+    })?;
+    let group = ProcessGroup::of(&child);
+    Ok((child, group))
+}
+
 /// Output in an unnamed file. With a pipe, a service that a hook starts would die of SIGPIPE once the
 /// agent has ended. Without space for the file, the process inherits the agent's output.
 struct Capture<'a> {
@@ -89,12 +107,20 @@ struct Capture<'a> {
     offset: u64,
     tail: String,
     path_errors: u64,
+    secrets: &'a Secrets,
     on_line: &'a dyn Fn(Line<'_>),
 }
 
 impl<'a> Capture<'a> {
-    fn new(on_line: &'a dyn Fn(Line<'_>)) -> Self {
-        Capture { file: unnamed_file().ok(), offset: 0, tail: String::new(), path_errors: 0, on_line }
+    fn new(secrets: &'a Secrets, on_line: &'a dyn Fn(Line<'_>)) -> Self {
+        Capture {
+            file: unnamed_file().ok(),
+            offset: 0,
+            tail: String::new(),
+            path_errors: 0,
+            secrets,
+            on_line,
+        }
     }
 
     fn stdio(&self) -> Stdio {
@@ -132,7 +158,7 @@ impl<'a> Capture<'a> {
                 .filter(|json| json["message_type"].is_string())
                 .unwrap_or_default();
             self.path_errors += u64::from(json["message_type"] == "error");
-            let line = readable(&line, &json).replace(char::is_control, " ");
+            let line = self.secrets.mask(&readable(&line, &json)).replace(char::is_control, " ");
             (self.on_line)(Line { text: &line, is_warning: json["message_type"] == "warning" });
             self.keep(line.trim());
         }
@@ -175,15 +201,14 @@ fn code_of(status: Option<ExitStatus>) -> u8 {
 /// Asks a process and its group to stop, and kills them after the grace period.
 async fn end(child: &mut Child, group: Option<&ProcessGroup>) -> Option<ExitStatus> {
     group.inspect(|group| group.interrupt());
-    match tokio::time::timeout(KILL_GRACE, child.wait()).await {
-        Ok(status) => status.ok(),
-        Err(_) => {
-            group.inspect(|group| group.kill());
-            let _ = child.start_kill();
-            // A process that waits for a hung mount may never end.
-            tokio::time::timeout(KILL_GRACE, child.wait()).await.ok()?.ok()
-        }
+    if tokio::time::timeout(KILL_GRACE, child.wait()).await.is_ok() {
+        tokio::time::sleep(GROUP_GRACE).await;
     }
+    // A shell's background commands ignore the interruption, and outlive it.
+    group.inspect(|group| group.kill());
+    let _ = child.start_kill();
+    // A process that waits for a hung mount may never end.
+    tokio::time::timeout(KILL_GRACE, child.wait()).await.ok()?.ok()
 }
 
 #[cfg(test)]
@@ -194,7 +219,7 @@ mod tests {
     async fn the_cause_is_the_end_of_both_outputs() {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", r"seq 100000; printf 'pg_dump:\033 refused' >&2; exit 7"]);
-        let ended = run(command, std::future::pending(), &|_| {}, None).await.unwrap();
+        let ended = run(command, &Secrets::default(), std::future::pending(), &|_| {}, None).await.unwrap();
         assert!(ended.code == 7 && ended.tail.len() < 300, "{}", ended.tail);
         assert!(ended.tail.ends_with("99999 | 100000 | pg_dump:  refused"), "{}", ended.tail);
     }

@@ -140,7 +140,7 @@ impl Backup<'_> {
         let Backup { runner, run, lease, .. } = *self;
         let code = || [("FARSHORE_EXIT_CODE", state.outcome.code().to_string())];
         match step {
-            Step::Lease if lease.acquire().await? => {
+            Step::Lease if self.unless_stopped(lease.acquire()).await?? => {
                 tracing::info!(job = %runner.job.name, "{ELSEWHERE}");
                 return Ok(Event::Elsewhere);
             }
@@ -180,6 +180,7 @@ impl Backup<'_> {
             biased;
             done = work => Ok(done),
             () = self.runner.stopped(Some(self.run)) => Err(Exit::code(exit::INTERRUPTED, "it was interrupted")),
+            exit = self.runner.hung(self.run) => Err(exit),
         }
     }
 

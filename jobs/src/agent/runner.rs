@@ -1,16 +1,20 @@
 //! Starts the hooks and the `farshore` commands of one job, in the job's directory and environment.
 
 use super::config::{ConfigFile, Hook, Job};
+use super::due::{Due, Plan};
+use super::masking::Secrets;
 use super::process::{self, Ended};
+use super::schedule::local_offset_minutes as offset;
 use super::shared::{Agent, Scope};
 use super::state::{Kind, Recorder};
-use super::turns::Turn;
+use super::turns::{STALLED, Turn};
+use super::variables::saved_environment;
 use super::{lease, origin, shell};
 use crate::args::Global;
 use crate::exit::{self, Exit};
-use farshore_bucket::environment::Environment;
+use crate::output::text::period;
 use farshore_core::__private::os;
-use farshore_sdk::{files, local_cluster};
+use farshore_sdk::local_cluster;
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -40,15 +44,6 @@ pub(super) struct Active<'a> {
     /// Whether its result will be reported to the cluster.
     pub will_report: Cell<bool>,
     was_cancelled: Cell<bool>,
-}
-
-/// Reads a job's `environment_file`.
-pub(crate) fn saved_environment(job: &Job) -> Result<Option<Environment>, Exit> {
-    let read = |path: &PathBuf| {
-        Environment::parse(&files::read(path)?)
-            .map_err(|why| Exit::failure(format!("{}: {why}", path.display())))
-    };
-    job.environment_file.as_ref().map(read).transpose()
 }
 
 impl<'a> Runner<'a> {
@@ -86,6 +81,25 @@ impl<'a> Runner<'a> {
         }
     }
 
+    /// Resolves with the failure of a run that makes no progress, once its job is due again. A dump may be
+    /// silent for as long as a hook may take.
+    pub async fn hung(&self, run: &Active<'_>) -> Exit {
+        let is_due = |mut since_ms: u64, now_ms: u64| {
+            let config = self.agent.config();
+            let plan = config.job(self.job.name.as_str()).unwrap_or(self.job).plan().ok().flatten();
+            let next =
+                plan.map(|plan| Plan { run_missed: true, ..plan }.next(&mut since_ms, now_ms, &offset));
+            !matches!(next, Some(Due::At(_)))
+                || self.job.watch.is_some()
+                || self.config.state_of(self.job).run_request().is_pending()
+        };
+        let idle = run.turn.hung(STALLED.max(self.job.hooks.timeout), &*self.agent.clock, is_due).await;
+        let idle = period(idle.as_millis() as u64);
+        Exit::failure(format!(
+            "it made no progress for {idle} and was ended; look for a hung mount or command"
+        ))
+    }
+
     pub fn was_stopped(&self, run: &Active) -> bool {
         self.agent.is_stopping() || run.was_cancelled()
     }
@@ -120,6 +134,8 @@ impl<'a> Runner<'a> {
             command.env(origin::RUN_VARIABLE, serde_json::to_string(&own).map_err(Exit::failure)?);
         }
         command.args(args).env(JOBS_FILE_VARIABLE, &self.agent.file);
+        // So its dump command ends with it, and has no terminal to wait for.
+        os::detach(command.as_std_mut());
         for (name, value) in variables(&self.global) {
             match value {
                 Some(value) => command.env(name, value),
@@ -157,7 +173,7 @@ impl<'a> Runner<'a> {
         self.farshore_until(args, run, stop, on_line).await
     }
 
-    /// Like [`Self::farshore`], but only `stop` ends the command.
+    /// Like [`Self::farshore`], but only `stop` or a hang ends the command.
     pub async fn farshore_until(
         &self,
         args: Vec<OsString>,
@@ -167,9 +183,16 @@ impl<'a> Runner<'a> {
     ) -> Result<Ended, Exit> {
         run.turn.progress(false);
         let on_output = |line: process::Line<'_>| self.log(run, &line);
-        process::run(self.command(args, run)?, stop, &on_output, Some(on_line))
-            .await
-            .map_err(|exit| self.explain(exit))
+        let mut hung = None;
+        let stop = async {
+            tokio::select! {
+                () = stop => {}
+                exit = self.hung(run) => hung = Some(exit),
+            }
+        };
+        let command = self.command(args, run)?;
+        let ended = process::run(command, &Secrets::of(self.job), stop, &on_output, Some(on_line)).await;
+        hung.map_or(ended.map_err(|exit| self.explain(exit)), Err)
     }
 
     /// `schedule run` prints the cause of a failure or a gap at its end, so it echoes only warnings.
@@ -237,7 +260,8 @@ impl<'a> Runner<'a> {
             }
         };
         let on_output = |line: process::Line<'_>| _ = run.inspect(|run| self.log(run, &line));
-        let ended = process::run(command, stop, &on_output, None).await.map_err(|exit| self.explain(exit))?;
+        let ended = process::run(command, &Secrets::of(self.job), stop, &on_output, None).await;
+        let ended = ended.map_err(|exit| self.explain(exit))?;
         let (code, what) = match (ended.was_stopped, ended.code) {
             (false, exit::OK) => return Ok(Ok(())),
             (false, code) => (code, "failed".into()),

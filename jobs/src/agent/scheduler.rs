@@ -22,7 +22,7 @@ use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -119,6 +119,7 @@ impl Scheduler {
     async fn run_job(&self, config: Arc<ConfigFile>, at: usize) -> Name {
         let job = &config.jobs[at];
         let store = &self.agent.store;
+        store.follow_schedule(job, self.changed_ms());
         // Both schedules were validated when the file was read.
         let plan = job.plan().unwrap_or(None);
         let drill = job.drill_plan().unwrap_or(None);
@@ -166,6 +167,13 @@ impl Scheduler {
         job.name.clone()
     }
 
+    /// When the configuration was last changed.
+    fn changed_ms(&self) -> u64 {
+        let modified = self.agent.file.metadata().and_then(|file| file.modified()).ok();
+        let since_epoch = modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+        SystemClock.now_ms().min(since_epoch.as_millis() as u64)
+    }
+
     /// Reports a run that was killed with its agent, and runs its `finally` hook.
     async fn clean_up_after_kill(&self, runner: &Runner<'_>) {
         let name = &runner.job.name;
@@ -189,9 +197,13 @@ impl Scheduler {
             state.run_request().take();
             return (Action::Postpone, Ok(()));
         }
+        // `schedule run` keeps the timer out, so it stands in for it while its own run hangs.
+        let is_stalled = |job: &Job| self.agent.turns.stalled(&job.name).is_some();
+        let only_requests =
+            self.agent.scope == Scope::Requested && !runner.config.jobs.iter().any(is_stalled);
         let (action, waits_for) = match due {
             _ if is_requested(runner.config, runner.job) => (Action::Backup { changed: false }, Ok(None)),
-            _ if self.agent.scope == Scope::Requested => return (Action::Wait(SLEEP_MAX), Ok(())),
+            _ if only_requests => return (Action::Wait(SLEEP_MAX), Ok(())),
             _ if runner.job.paused => (Action::Postpone, Ok(None)),
             Action::Wait(_) => (due, Ok(None)),
             _ => (due, runner.waits_for().await),

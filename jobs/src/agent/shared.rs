@@ -1,6 +1,7 @@
 //! What the jobs of one agent share.
 
 use super::config::{ConfigFile, Job};
+use super::masking::Secrets;
 use super::state::Store;
 use super::turns::Turns;
 use crate::args::Global;
@@ -108,6 +109,17 @@ impl Agent {
 
     pub fn postpone_publishing(&self) {
         self.publish_at.set(Instant::now() + PUBLISH_RETRY);
+    }
+
+    /// Masks the causes that an earlier release has left for the notifications and for the cluster's status.
+    pub fn mask_earlier_causes(&self) {
+        let config = self.config();
+        let all = Vec::from_iter(config.jobs.iter().map(Secrets::of));
+        let mask = |text: &str| all.iter().fold(text.to_owned(), |text, secrets| secrets.mask_cause(&text));
+        self.notifier.mask(mask);
+        if let Some(job) = config.jobs.first() {
+            local_cluster::mask_causes(config.global(&self.global, job).profile(), mask);
+        }
     }
 
     pub fn config_findings(&self) -> Vec<Finding> {

@@ -1,6 +1,7 @@
 //! Detects changes below a set of paths. The only user of the `notify` crate.
 
 use super::config::Watch;
+use super::turns::STALLED;
 use farshore_client::__private::{Sources, unread_mounts};
 use farshore_client::files::own;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
@@ -170,12 +171,12 @@ impl Changes {
             let paths = self.paths.clone();
             let ignored = self.ignored.clone();
             let sources = self.sources.clone();
-            let notifications = tokio::task::spawn_blocking(move || {
-                Notifications::of(&paths, ignored, &unread_mounts(sources))
-            })
-            .await;
+            let register = move || Notifications::of(&paths, ignored, &unread_mounts(sources));
+            // On a hung mount, the backup goes on to hang too, and is then reported and ended.
+            let notifications = tokio::time::timeout(STALLED, tokio::task::spawn_blocking(register)).await;
             // If registering fails, the old watcher still covers most paths.
-            self.notifications = notifications.ok().flatten().or(self.notifications.take());
+            self.notifications =
+                notifications.ok().and_then(Result::ok).flatten().or(self.notifications.take());
             self.registered_at = Some(Instant::now());
         }
         while self

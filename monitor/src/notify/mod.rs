@@ -98,6 +98,11 @@ impl Notifier {
         self.update(|state, _| state.resume(&Target::recipients(targets), hold));
     }
 
+    /// Rewrites the texts that the state has of jobs.
+    pub fn mask(&self, mask: impl Fn(&str) -> String) {
+        self.update(|state, _| state.mask(mask));
+    }
+
     fn targets(&self) -> Vec<Target> {
         self.state.lock().expect("lock poisoned").targets.clone()
     }

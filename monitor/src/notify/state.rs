@@ -153,6 +153,22 @@ impl State {
         (self.targets, self.dirty) = (targets.to_vec(), !old.is_empty());
     }
 
+    /// Rewrites the texts that it has of jobs.
+    pub fn mask(&mut self, mask: impl Fn(&str) -> String) {
+        let mut problems = Vec::from_iter(self.problems.values_mut().map(|tracked| &mut tracked.problem));
+        let mut texts = Vec::new();
+        for Outbox { changes, summary, .. } in self.outboxes.values_mut() {
+            problems.extend(changes.values_mut().map(|entry| &mut entry.problem));
+            texts.extend(summary.iter_mut().flatten());
+        }
+        texts.extend(problems.into_iter().filter(|found| found.is_of_job()).map(|found| &mut found.text));
+        for text in texts {
+            let masked = mask(text);
+            self.dirty |= masked != *text;
+            *text = masked;
+        }
+    }
+
     /// Records the problems that were found. Any other for which `was_checked` holds is gone.
     pub fn observe(
         &mut self,

@@ -266,6 +266,17 @@ fn causes(profile: Option<&Path>) -> Vec<JobCause> {
     files.into_iter().flatten().flatten().filter_map(|file| read_json(&file.path())).collect()
 }
 
+/// Rewrites the text of each recorded cause.
+#[doc(hidden)]
+pub fn mask_causes(profile: Option<&Path>, mask: impl Fn(&str) -> String) {
+    let files = causes_dir(profile).and_then(|dir| dir.read_dir().ok());
+    for path in files.into_iter().flatten().flatten().map(|file| file.path()) {
+        let Some(cause) = read_json::<JobCause>(&path) else { continue };
+        let masked = JobCause { text: mask(&cause.text), ..cause };
+        let _ = files::update(&path, &serde_json::json!(masked).to_string(), true);
+    }
+}
+
 /// Records why a job has failed, or with `None` that it has not. The job's history has the cause in any case.
 pub fn note_cause(
     profile: Option<&Path>,

@@ -21,6 +21,7 @@ pub use runs::{Kind, Run, RunRecords, RunResult};
 pub use store::{Memory, Store, is_claimed};
 
 use super::config::{ConfigFile, Job};
+use super::masking::Secrets;
 use crate::exit::Exit;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
@@ -81,7 +82,7 @@ impl<'a> JobState<'a> {
     }
 
     pub fn run_records(self) -> RunRecords {
-        RunRecords::of(self.dir, &self.job.name)
+        RunRecords::of(self.dir, &self.job.name).masking(Secrets::of(self.job))
     }
 
     /// Restores the job's repository in place.

@@ -4,6 +4,7 @@
 use super::gaps::Gaps;
 use super::runs::{KILLED, Kind, Run, RunRecords};
 use crate::agent::config::Job;
+use crate::agent::masking::Secrets;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
 use farshore_client::__private::COLLAPSED_TAG;
@@ -71,7 +72,7 @@ impl Failure {
     fn describe(&self, job: &Job) -> (String, String) {
         let run = self.run.map(|run| format!(" {run}")).unwrap_or_default();
         let next = format!("read its log: farshore schedule log {}{run}", job.name);
-        (format!("with exit code {}: {}", self.code, self.cause), next)
+        (format!("with exit code {}: {}", self.code, Secrets::of(job).mask_cause(&self.cause)), next)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The last runs of each job: `runs/JOB/NUMBER.json`, and its log beside it. A run locks its log, so that
 //! readers can tell whether it was killed. No failure to write here fails a backup.
 
+use crate::agent::masking::Secrets;
 use crate::exit::{self, Exit};
 use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::host::{WallClock, real::SystemClock};
@@ -96,11 +97,17 @@ impl Run {
 pub struct RunRecords {
     dir: PathBuf,
     job: Name,
+    secrets: Secrets,
 }
 
 impl RunRecords {
     pub(super) fn of(state: &Path, job: &Name) -> Self {
-        RunRecords { dir: state.join(DIR).join(job.as_str()), job: job.clone() }
+        RunRecords { dir: state.join(DIR).join(job.as_str()), job: job.clone(), secrets: Secrets::default() }
+    }
+
+    /// Masks these in what it reads, since earlier releases recorded them.
+    pub(super) fn masking(self, secrets: Secrets) -> Self {
+        RunRecords { secrets, ..self }
     }
 
     pub(super) fn rename(self, new: &Name) -> Result<(), String> {
@@ -138,6 +145,7 @@ impl RunRecords {
     fn read(&self, number: u64) -> Option<Run> {
         let is_alive = files::is_locked(&self.path(number, "log"));
         let mut run: Run = serde_json::from_slice(&fs::read(self.path(number, "json")).ok()?).ok()?;
+        run.cause = run.cause.map(|cause| self.secrets.mask_cause(&cause));
         if run.exit_code.is_none() && is_alive {
             run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
         } else if run.exit_code.is_none() {
@@ -157,7 +165,7 @@ impl RunRecords {
         let bytes = fs::read(self.path(number, "log"));
         let bytes = bytes
             .map_err(|why| Exit::failure(format!("job {} has no log of run {number}: {why}", self.job)))?;
-        Ok(String::from_utf8_lossy(&bytes).into())
+        Ok(self.secrets.mask(&String::from_utf8_lossy(&bytes)))
     }
 
     /// Records the start of a run. With `echoes`, its output also goes to standard error.

@@ -2,6 +2,8 @@
 
 use super::results::Results;
 use super::runs::RunRecords;
+use crate::agent::config::Job;
+use crate::agent::schedule::{Schedule, local_offset_minutes as offset};
 use crate::exit::Exit;
 use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
@@ -46,6 +48,9 @@ pub struct Memory {
 pub struct Record {
     #[serde(flatten)]
     pub memory: Memory,
+    /// The schedule whose times were served; empty for none. `None` in the state of a release.
+    #[serde(default)]
+    schedule: Option<String>,
     /// The sources that had data at the last good backup.
     #[serde(default)]
     with_data: BTreeSet<String>,
@@ -61,6 +66,16 @@ impl Record {
     pub fn new(now_ms: u64) -> Self {
         let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
         Record { memory, results: Some(Results::new(now_ms)), ..Record::default() }
+    }
+
+    /// Up to when the job's present schedule is served. The times that a new one had before `changed_ms` were
+    /// not missed, unless the old one has missed a run too.
+    pub fn served_ms(&self, job: &Job, changed_ms: u64) -> u64 {
+        let served_ms = self.memory.served_ms;
+        let old = self.schedule.as_deref().filter(|old| *old != job.schedule.as_deref().unwrap_or_default());
+        let Some(old) = old else { return served_ms };
+        let next = old.parse::<Schedule>().ok().and_then(|old| old.after(served_ms, &offset));
+        if next.is_some_and(|at| at <= changed_ms) { served_ms } else { served_ms.max(changed_ms) }
     }
 
     pub(super) fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
@@ -145,6 +160,14 @@ impl Store {
             save(&self.file, &jobs);
             *known = jobs;
         }
+    }
+
+    /// Takes up a job's schedule, which was last changed at `changed_ms`.
+    pub(crate) fn follow_schedule(&self, job: &Job, changed_ms: u64) {
+        let mut record = self.record(&job.name);
+        record.memory.served_ms = record.served_ms(job, changed_ms);
+        record.schedule = Some(job.schedule.clone().unwrap_or_default());
+        self.replace(&job.name, record);
     }
 
     /// Fails if the logs stay behind.
@@ -259,6 +282,24 @@ mod tests {
         for now in [10, 11] {
             let begun = Memory { served_ms: 10, drilled_ms: 10, ..Memory::default() };
             assert_eq!(open(&[&a], now).unwrap().get(&a), begun, "restored state is reset only once");
+        }
+    }
+
+    #[test]
+    fn a_new_schedule_has_missed_nothing_unless_the_old_one_has() {
+        const HOUR: u64 = 3_600_000;
+        let midnight = farshore_core::units::parse_date("2026-06-01").unwrap();
+        let job = |at: &str| {
+            let text = format!("state = '/s'\n[[job]]\nname = 'a'\npaths = ['/x']\nschedule = '{at} UTC'");
+            crate::agent::config::Config::parse(&text).unwrap().jobs.remove(0)
+        };
+        for (new, changed, served) in [("02:30", 9, 9), ("02:30", 33, 0), ("00:00", 9, 0)] {
+            let dir = tempfile::tempdir().unwrap();
+            let name = job(new).name;
+            let store = Store::open(dir.path(), std::iter::once(name.clone()), midnight).unwrap().unwrap();
+            store.follow_schedule(&job("00:00"), midnight);
+            store.follow_schedule(&job(new), midnight + changed * HOUR);
+            assert_eq!(store.get(&name).served_ms, midnight + served * HOUR, "{new} after {changed} hours");
         }
     }
 

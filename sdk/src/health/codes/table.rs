@@ -449,7 +449,8 @@ pub(super) const TABLE: [Entry; 48] = [
         about: About {
             name: "JOB_STALLED",
             severity: Severity::Warn,
-            meaning: "A run has made no progress for an hour. Other jobs no longer wait for it.",
+            meaning: "A run has made no progress for an hour. Other jobs do not wait for it. When its job is \
+                next due, it is ended and tried again.",
             metrics: &[],
             command: "farshore schedule log JOB",
         },
