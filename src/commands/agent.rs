@@ -20,6 +20,10 @@ use farshore_sdk::health::jobs::{INCOMPLETE, row};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
+use std::time::Duration;
+
+/// How long a starting agent waits for the checks of its configuration.
+const CHECKS_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs the sub-command.
 pub async fn run(command: AgentCommand, global: &Global) -> Result<u8, Exit> {
@@ -63,9 +67,7 @@ async fn serve(path: &Path, global: &Global) -> Result<u8, Exit> {
         }
         _ => ConfigFile::read(path)?,
     };
-    agent::check::warnings(&config, global, SystemClock.now_ms())
-        .iter()
-        .for_each(|warning| tracing::warn!("{warning}"));
+    log_warnings(config.clone(), global.clone()).await;
     tracing::info!(jobs = config.jobs.len(), "agent started");
     for job in config.jobs.iter().filter(|job| job.keep.is_empty()) {
         tracing::warn!(job = %job.name, "no `keep`: only the repository's retention policy removes snapshots");
@@ -78,6 +80,16 @@ async fn serve(path: &Path, global: &Global) -> Result<u8, Exit> {
     }
     tracing::info!("agent stopped");
     Ok(exit::OK)
+}
+
+/// The checks look at the jobs' paths, and a hung mount must not keep the agent from starting.
+async fn log_warnings(config: ConfigFile, global: Global) {
+    let checks = tokio::task::spawn_blocking(move || {
+        for warning in agent::check::warnings(&config, &global, SystemClock.now_ms()) {
+            tracing::warn!("{warning}");
+        }
+    });
+    let _ = tokio::time::timeout(CHECKS_WAIT, checks).await;
 }
 
 async fn forget(job: &str, global: &Global) -> Result<u8, Exit> {
