@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from pathlib import Path
 
 from harness.account import Account
@@ -435,7 +436,11 @@ def web(cluster):
     """Requests made from the description of the HTTP interface: every answer has to fit it."""
     addr = json.loads((cluster.home / "dev/cluster.json").read_text())["nodes"][0]["http"]
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
-    command = [HOME / "python/bin/schemathesis", "run", f"http://{addr}/v1/openapi.json", "--checks", checks, "--max-examples", "10"]
+    profile = tomllib.loads((cluster.home / "dev/profile.toml").read_text())
+    (cluster.home / "client.pem").write_text(profile["cert"] + profile["key"])
+    command = [HOME / "python/bin/schemathesis", "run", f"https://{addr}/v1/openapi.json", "--checks", checks, "--max-examples", "10"]
+    # The node's certificate names the cluster, not this address.
+    command += ["--request-cert", cluster.home / "client.pem", "--tls-verify", "false"]
     # It leaves its notes where it is started.
     done = subprocess.run(command, capture_output=True, text=True, cwd=cluster.home)
     if done.returncode:

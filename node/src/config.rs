@@ -254,8 +254,8 @@ struct RawConfig {
     /// [Upgrade](../install.md).
     /// Default: the highest level of this release.
     feature_level_max: Option<u32>,
-    /// `host:port` of the HTTP interface. On a loopback address it is open to every local user;
-    /// elsewhere it requires a certificate of the cluster. See [Monitor](../cluster/monitor.md).
+    /// `host:port` of the HTTP interface. It requires a certificate of the cluster, except for
+    /// metrics and probes on a loopback address. See [Monitor](../cluster/monitor.md).
     /// Default: none.
     http: Option<String>,
     /// Clients that are administrators from the start. The node obeys only them while it has no

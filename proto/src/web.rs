@@ -18,6 +18,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -54,8 +55,25 @@ impl Service<http::Request<Body>> for InProcess {
 pub enum Authentication {
     /// Requires a certificate of the cluster.
     Locked(Arc<Tls>),
-    /// No authentication: every local connection counts as this caller.
-    Loopback(Caller),
+    /// Like `Locked`, but a connection without TLS counts as this caller.
+    Loopback(Arc<Tls>, Caller),
+}
+
+/// The first byte of a TLS handshake. No HTTP method starts with it.
+const TLS_HANDSHAKE: u8 = 22;
+
+impl Authentication {
+    async fn accept(self, stream: Box<dyn ByteStream>) -> Result<(Box<dyn ByteStream>, Caller), TlsError> {
+        match self {
+            Authentication::Locked(tls) => tls.accept_web(stream).await,
+            Authentication::Loopback(tls, anonymous) => {
+                let mut stream = BufReader::new(stream);
+                let is_tls = stream.fill_buf().await.is_ok_and(|bytes| bytes.starts_with(&[TLS_HANDSHAKE]));
+                let stream: Box<dyn ByteStream> = Box::new(stream);
+                if is_tls { tls.accept_web(stream).await } else { Ok((stream, anonymous)) }
+            }
+        }
+    }
 }
 
 /// Serves until dropped. `answer` gets requests with the [`Caller`] among their extensions.
@@ -103,19 +121,14 @@ async fn connection<S, B>(
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let (stream, caller) = match auth {
-        Authentication::Loopback(caller) => (stream, caller),
-        Authentication::Locked(tls) => {
-            let handshake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), tls.accept_web(stream));
-            let outcome = tokio::select! {
-                () = handshake_slot.evicted() => return,
-                outcome = handshake => outcome,
-            };
-            match outcome.unwrap_or_else(|_| Err(TlsError::Handshake("too slow".into()))) {
-                Ok(accepted) => accepted,
-                Err(error) => return admission.refuse(&from, &error),
-            }
-        }
+    let handshake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), auth.accept(stream));
+    let outcome = tokio::select! {
+        () = handshake_slot.evicted() => return,
+        outcome = handshake => outcome,
+    };
+    let (stream, caller) = match outcome.unwrap_or_else(|_| Err(TlsError::Handshake("too slow".into()))) {
+        Ok(accepted) => accepted,
+        Err(error) => return admission.refuse(&from, &error),
     };
     let _slot = match admission.admit(&caller) {
         Ok(slot) => slot,
@@ -199,15 +212,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_caller_leaves_slots_for_others() {
         let world = World::new(1);
-        let _serving = serve_nothing(&world, Authentication::Loopback(Caller::Client("one".into()))).await;
+        let auth = Authentication::Loopback(world.node().1, Caller::Client("one".into()));
+        let _serving = serve_nothing(&world, auth).await;
         let mut open = Vec::new();
         for _ in 0..=WEB_CONNECTIONS_PER_CALLER_MAX {
-            open.push(world.net.dial("node:80").await.unwrap());
+            let mut stream = world.net.dial("node:80").await.unwrap();
+            stream.write_all(b"GET ").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            open.push(stream);
         }
         let mut last = open.pop().unwrap();
         let hung_up = tokio::time::timeout(Duration::from_millis(WEB_HEADER_MS / 2), last.read_u8());
         assert!(hung_up.await.unwrap().is_err());
-        open[0].write_all(b"GET / HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();
+        open[0].write_all(b"/ HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();
         assert_eq!(open[0].read_u8().await.unwrap(), b'H');
     }
 }

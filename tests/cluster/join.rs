@@ -148,6 +148,24 @@ fn a_node_answers_http() {
     check_routes_and_scrape();
 }
 
+/// Asks a node over TLS, with the certificate in the cluster's profile.
+fn get_as_client(dev: &Dev, addr: &str, path: &str) -> (u16, String) {
+    let profile = farshore_client::local::profile(&dev.dir().join("profile.toml")).unwrap();
+    let work = temp_dir();
+    fs::write(work.path().join("ca.pem"), &profile.ca_cert).unwrap();
+    fs::write(work.path().join("client.pem"), format!("{}{}", profile.cert, profile.key)).unwrap();
+    let mut curl = Command::new("curl");
+    curl.args(["-sS", "--noproxy", "*", "--cacert", "ca.pem", "--cert", "client.pem", "-w", "%{http_code}"]);
+    curl.args([
+        "--connect-to",
+        &format!("::{addr}"),
+        &format!("https://node.{}.farshore{path}", profile.cluster),
+    ]);
+    let output = crate::harness::runner::passed(curl.current_dir(work.path()).output().unwrap());
+    let (body, code) = output.split_at(output.len() - 3);
+    (code.parse().unwrap(), body.into())
+}
+
 /// Returns the leader's metrics.
 fn check_routes_and_scrape() -> String {
     let work = temp_dir();
@@ -158,7 +176,7 @@ fn check_routes_and_scrape() -> String {
     let nodes = dev.nodes();
     let addr = nodes[0]["http"].as_str().unwrap();
     let json = |path: &str| {
-        let (code, body) = get(addr, &format!("GET {path}"));
+        let (code, body) = get_as_client(&dev, addr, path);
         assert_eq!(code, 200, "{path}: {body}");
         serde_json::from_str::<Value>(&body).unwrap()
     };
@@ -172,9 +190,13 @@ fn check_routes_and_scrape() -> String {
     assert!(snapshot()["locked_until"].is_string(), "the repository's lock counts, too");
     assert_eq!(json("/v1/openapi.json")["openapi"], "3.1.0");
     assert!(json("/v1/clients").is_array());
-    // Unauthenticated loopback access is read-only.
-    assert_eq!(get(addr, "POST /v1/scrub/pause").0, 403);
-    assert_eq!(get(addr, "GET /v1/repositories/none/snapshots").0, 404);
+    assert_eq!(get_as_client(&dev, addr, "/v1/repositories/none/snapshots").0, 404);
+    for (path, methods) in json("/v1/openapi.json")["paths"].as_object().unwrap() {
+        let method = if methods["post"].is_null() { "GET" } else { "POST" };
+        let code = get(addr, &format!("{method} {}", path.replace("{name}", "dev"))).0;
+        let is_open = ["/metrics", "/healthz", "/readyz"].contains(&path.as_str());
+        assert_eq!(code, if is_open { 200 } else { 403 }, "{path} without a certificate");
+    }
     assert_eq!(get(addr, "GET /").0, 404);
 
     let leads = |node: &&Value| {

@@ -42,7 +42,7 @@ pub struct Api {
     pub node: NodeId,
     /// The node's TLS configuration, for the certificate metric.
     pub tls: Option<Arc<Tls>>,
-    /// Whether the listener is on loopback, where callers are not authenticated.
+    /// Whether the listener is on loopback, where a caller without a certificate counts as the node.
     pub local: bool,
 }
 

@@ -29,17 +29,20 @@ use json::{Accepted, ErrorBody};
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
 
+/// All that a loopback address serves without a certificate.
+const OPEN_PATHS: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
+
 /// Gives the nodes of this process their HTTP interface.
 pub fn services() -> Services {
     Services { http: Some(|node, addr| Box::pin(listen(node, addr))), watch: None }
 }
 
-/// Serves HTTP until the result is dropped. A loopback address gives read access without
-/// authentication. Any other address requires a certificate of the cluster.
+/// Serves HTTP until the result is dropped. A caller needs a certificate of the cluster, except for
+/// the metrics and the probes on a loopback address.
 async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let shared = node.shared();
     let door = if is_loopback(addr) {
-        Authentication::Loopback(Caller::Node(node.id()))
+        Authentication::Loopback(node.tls().clone(), Caller::Node(node.id()))
     } else {
         Authentication::Locked(node.tls().clone())
     };
@@ -80,17 +83,24 @@ fn router(api: Api) -> Router {
 }
 
 async fn answer(route: &Route, api: Api, params: &RawPathParams, request: Request<Body>) -> Response<Body> {
+    let Some(caller) = request.extensions().get::<Caller>().cloned() else {
+        return error_response(StatusCode::FORBIDDEN, "the caller is not authenticated");
+    };
+    let is_anonymous = api.local && caller == Caller::Node(api.node);
+    if is_anonymous && !OPEN_PATHS.contains(&route.endpoint.path) {
+        return error_response(
+            StatusCode::FORBIDDEN,
+            "this path needs a client certificate; use https on this port, see docs/cluster/monitor.md",
+        );
+    }
     // Check the Host header against DNS rebinding: a web page can point its own name at loopback.
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    if api.local && !host.is_some_and(is_loopback) {
+    if is_anonymous && !host.is_some_and(is_loopback) {
         return error_response(
             StatusCode::FORBIDDEN,
             "the Host header must be localhost or a loopback address",
         );
     }
-    let Some(caller) = request.extensions().get::<Caller>().cloned() else {
-        return error_response(StatusCode::FORBIDDEN, "the caller is not authenticated");
-    };
     let named = params.iter().next().map(|(_, value)| value.to_owned()).unwrap_or_default();
     match (route.run)(api.handler_for(caller), named).await {
         Ok(Reply::Json(value)) => json_response(StatusCode::OK, &value),
