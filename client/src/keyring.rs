@@ -37,7 +37,7 @@ impl KeyRing {
     pub fn use_slot(&self, unlocked: Unlocked) {
         *self.unlocked.lock().unwrap_or_else(PoisonError::into_inner) = unlocked;
     }
-    fn unlocked(&self) -> Unlocked {
+    pub(crate) fn unlocked(&self) -> Unlocked {
         self.unlocked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -142,7 +142,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     // running.
     let by_new = |args: &[&str]| ok(with(&dev, &[("PASSWORD_FILE", &new)], args));
     let rotated = json_line(&by_new(&["key", "rotate", "--json"]), "keys_rotated");
-    assert_eq!((&rotated["epoch"], rotated["keys"].as_array().unwrap().len()), (&json!(1), 3));
+    assert_eq!((&rotated["epoch"], rotated["keys"].as_array().unwrap().len()), (&json!(3), 3));
     fs::write(source.join("dir/later"), noise(1, 3_000_000)).unwrap();
     by_new(&["backup", source.to_str().unwrap()]);
     fs::write(source.join("dir/much"), noise(2, 60_000_000)).unwrap();
@@ -150,7 +150,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     running.envs(dev.env()).env_remove("FARSHORE_PASSWORD").env("FARSHORE_PASSWORD_FILE", &second);
     let running = running.args(["backup", source.to_str().unwrap()]).stdout(Stdio::piped()).spawn().unwrap();
     let said = by_new(&["key", "rotate"]);
-    assert!(said.starts_with("started key epoch 2; new data can be opened with 3 keys"), "{said}");
+    assert!(said.starts_with("started key epoch 4; new data can be opened with 3 keys"), "{said}");
     ok(running.wait_with_output().unwrap());
     for (way, target) in [(("PASSWORD_FILE", &second), "again-1"), (("RECOVERY_KEY_FILE", &paper), "again-2")]
     {

@@ -1,7 +1,8 @@
 //! Key management: unlocking a repository and listing, adding, removing and rotating its keys.
 //!
 //! Every change is a compare-and-set on the whole slot list. A new slot is test-opened before and
-//! after the write, so that a bad slot cannot lock the owner out.
+//! after the write, so that a bad slot cannot lock the owner out. The write that retires a secret
+//! also starts a new epoch, because older exports keep its slot.
 
 use super::put_only::PutOnly;
 use super::repository::Repository;
@@ -10,7 +11,7 @@ use crate::api::await_confirmation;
 use crate::backup;
 use crate::crypto::{
     Epochs, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotContent, SlotInfo, SlotNote, Unlocked,
-    WrongSecret, describe, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
+    WrongSecret, describe, is_rewrappable, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
 use crate::error::{Error, Result};
 use crate::files::Source;
@@ -19,7 +20,7 @@ use crate::keyring::epochs_of;
 use crate::progress::Progress;
 use farshore_core::catalogue::{RepoChange, RepoRecord};
 use farshore_core::host::compute;
-use farshore_core::id::RepoId;
+use farshore_core::id::{RepoId, hex};
 use farshore_core::limits::KEY_SLOTS_MAX;
 use farshore_core::policy::Policy;
 use std::path::Path;
@@ -82,6 +83,26 @@ impl Access {
         match self {
             Access::Whole(repository) => Ok(repository),
             Access::PutOnly(put) => Err(Error::PutOnly(put.name().to_string())),
+        }
+    }
+
+    /// A keyed hash that stands for `name` where nodes can read it. All keys give the same.
+    #[doc(hidden)]
+    pub fn pseudonym(&self, name: &str) -> Result<String> {
+        let keys = match self {
+            Access::Whole(repository) => repository.repo_keys(),
+            Access::PutOnly(put) => put.sealing_keys()?,
+        };
+        Ok(hex(&keys.tag(&format!("\0pseudonym {name}"))[..4]))
+    }
+
+    /// A key file that stands for the passphrase in use, in this repository alone and until that is
+    /// changed. It needs no slot of its own, and does not reveal the passphrase.
+    #[doc(hidden)]
+    pub fn derived_key_file(&self) -> [u8; 32] {
+        match self {
+            Access::Whole(repository) => repository.0.ring.unlocked().slot_key(),
+            Access::PutOnly(put) => put.unlocked.slot_key(),
         }
     }
 
@@ -237,21 +258,31 @@ impl Repository {
         Ok(info)
     }
 
-    /// Atomically replaces the key in use with a new one, and switches this handle to it.
+    /// Atomically replaces the key in use with a new one, and switches this handle to it. It also
+    /// [rotates](Self::rotate_keys), so the old secret opens no later backup. Given the same secret,
+    /// it only renews the slot.
     pub async fn change_key(&self, new: &NewKey) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.reload().await?;
         let root = &unlocked.root;
-        let (slot, _) = self.client().new_slot(record.id, root, root, new).await?;
-        let mut slots = record.key_slots.clone();
-        let own = slots.iter_mut().find(|bytes| slot_id(bytes) == unlocked.slot);
+        let (slot, opened) = self.client().new_slot(record.id, root, root, new).await?;
+        let mut changed = record.clone();
+        let own = changed.key_slots.iter_mut().find(|bytes| slot_id(bytes) == unlocked.slot);
         *own.expect("it was opened just now") = slot;
-        let (info, opened) = self.write_slots(&record, slots, root, root, new).await?;
-        self.0.ring.use_slot(opened);
-        Ok(info)
+        if new.secret == unlocked.secret {
+            let (info, opened) = self.write_slots(&record, changed.key_slots, root, root, new).await?;
+            self.0.ring.use_slot(opened);
+            return Ok(info);
+        }
+        // The old secret may have been added twice.
+        while let Ok(twin) = self.client().open_with::<MasterKey>(&changed, unlocked.secret.clone()).await {
+            changed.key_slots.retain(|bytes| slot_id(bytes) != twin.slot);
+        }
+        let (_, keys) = self.rotate(&record, &changed.key_slots, &opened, &new.note).await?;
+        keys.into_iter().find(|slot| slot.id == opened.slot).ok_or_else(|| slot_error("after it was stored"))
     }
 
-    /// Removes the key with this id prefix. The key in use cannot be removed, so one always
-    /// remains.
+    /// Atomically removes the key with this id prefix and [rotates](Self::rotate_keys), so it opens
+    /// no later backup. The key in use cannot be removed, so one always remains.
     pub async fn remove_key(&self, id: &str) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.reload().await?;
         let known = describe(record.id, &unlocked.root, &record.key_slots);
@@ -271,9 +302,28 @@ impl Repository {
                 gone.id
             )));
         }
-        let slots = record.key_slots.iter().filter(|bytes| slot_id(bytes) != gone.id).cloned().collect();
-        self.set_slots(&record, slots).await?;
-        Ok(gone)
+        let mut slots = record.key_slots.clone();
+        slots.retain(|bytes| slot_id(bytes) != gone.id);
+        let blocks = |bytes: &&Vec<u8>| {
+            !is_ring(bytes)
+                && slot_id(bytes) != unlocked.slot
+                && !is_rewrappable(record.id, &unlocked.root, bytes)
+        };
+        let blocking = Vec::from_iter(record.key_slots.iter().filter(blocks).map(|bytes| slot_id(bytes)));
+        // Otherwise each of two such keys would block the removal of the other.
+        if blocking.contains(&gone.id)
+            && let Some(other) = blocking.into_iter().find(|id| *id != gone.id)
+        {
+            self.set_slots(&record, slots).await?;
+            return Err(Error::Invalid(format!(
+                "key {} is removed, but its holder can read new backups, because key {other} prevents a rotation: \
+                 remove that too, or have its holder run `farshore key passwd`",
+                gone.id
+            )));
+        }
+        let note =
+            SlotNote { user: String::new(), host: String::new(), created_ms: self.host().clock.now_ms() };
+        self.rotate(&record, &slots, &unlocked, &note).await.map(|_| gone)
     }
 
     /// Starts a new key epoch. New data is sealed with keys that only holders of a current key can
@@ -284,33 +334,46 @@ impl Repository {
     /// before.
     pub async fn rotate_keys(&self, note: &SlotNote) -> Result<(u16, Vec<SlotInfo>)> {
         let (record, unlocked) = self.0.ring.reload().await?;
+        self.rotate(&record, &record.key_slots, &unlocked, note).await
+    }
+
+    /// Replaces the record's slots by `kept`, rewrapped for a new epoch, and switches this handle to
+    /// the one of them that is `unlocked`.
+    async fn rotate(
+        &self,
+        record: &RepoRecord,
+        kept: &[Vec<u8>],
+        unlocked: &Unlocked,
+        note: &SlotNote,
+    ) -> Result<(u16, Vec<SlotInfo>)> {
         let repo = record.id;
         let entropy = self.host().entropy.as_ref();
         let root = MasterKey::new(entropy);
         let secret = MasterKey::new(entropy);
-        let epochs = epochs_of(&record, &unlocked)?.and_another(secret);
+        let epochs = epochs_of(record, unlocked)?.and_another(secret);
         let epochs = epochs.ok_or_else(|| {
-            Error::Invalid("this repository has reached the maximum number of key rotations".into())
+            Error::Invalid(
+                "this repository has reached the maximum number of key rotations; `farshore copy` its snapshots into a new one"
+                    .into(),
+            )
         })?;
-        let old: Vec<_> = record.key_slots.iter().filter(|bytes| !is_ring(bytes)).cloned().collect();
+        let old: Vec<_> = kept.iter().filter(|bytes| !is_ring(bytes)).cloned().collect();
         if old.len() >= KEY_SLOTS_MAX {
             return Err(Error::Invalid(format!("the repository has {KEY_SLOTS_MAX} keys; remove one first")));
         }
-        let put = PutKeys::of(&RepoKeys::of(repo, &epochs), self.settings_in(&record)?.plain());
-        let slots = rewrap(repo, &old, &unlocked, (&root, &put), note, entropy);
+        let put = PutKeys::of(&RepoKeys::of(repo, &epochs), self.settings_in(record)?.plain());
+        let slots = rewrap(repo, &old, unlocked, (&root, &put), note, entropy);
         let mut slots = slots.map_err(|why| Error::Invalid(why.to_string()))?;
         slots.push(epochs.seal(repo, &root, entropy));
         let opens = |slots: &[Vec<u8>]| {
-            let again = reopen(repo, slots, &unlocked).ok().filter(|again| again.root == root);
+            let again = reopen(repo, slots, unlocked).ok().filter(|again| again.root == root);
             again.filter(|again| Epochs::open(repo, &again.root, slots).as_ref() == Ok(&epochs))
         };
-        if opens(&slots).is_none() {
-            return Err(slot_error("right after creation"));
-        }
-        self.set_slots(&record, slots).await?;
+        let opened = opens(&slots).ok_or_else(|| slot_error("right after creation"))?;
+        self.set_slots(record, slots).await?;
+        self.0.ring.use_slot(opened);
         let (written, _) = self.0.ring.reload().await?;
-        let now = opens(&written.key_slots).ok_or_else(|| slot_error("after it was stored"))?;
-        self.0.ring.use_slot(now);
+        opens(&written.key_slots).ok_or_else(|| slot_error("after it was stored"))?;
         Ok((epochs.newest(), describe(repo, &root, &written.key_slots)))
     }
 

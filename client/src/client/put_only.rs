@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub struct PutOnly {
     client: Client,
     record: Arc<RepoRecord>,
-    unlocked: Arc<Unlocked<PutKeys>>,
+    pub(super) unlocked: Arc<Unlocked<PutKeys>>,
 }
 
 impl PutOnly {

@@ -33,6 +33,7 @@ pub use put::PutKeys;
 pub use recovery::BadRecoveryKey;
 pub use ring::{Epochs, is_ring};
 pub use secret::{KdfParams, Secret, SlotKind};
+pub(crate) use slot::is_rewrappable;
 pub use slot::{
     SlotContent, SlotId, SlotInfo, SlotNote, Unlocked, Unwrappable, WrongSecret, describe, open_slots,
     open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,

@@ -148,6 +148,11 @@ impl Secret {
         self.bytes.is_empty()
     }
 
+    /// Takes its bytes as the key of a slot.
+    pub(super) fn as_slot_key(&self) -> Option<SlotKey> {
+        self.bytes.as_slice().try_into().ok().map(SlotKey)
+    }
+
     /// Derives the key of the slot with this salt; `None` if the costs are out of bounds. Only
     /// passphrases are stretched: 256 random bits cannot be guessed, and a recovery may run on a
     /// small machine.

@@ -102,6 +102,15 @@ pub struct Unlocked<K = MasterKey> {
     /// Id of the slot.
     pub slot: SlotId,
     pub(super) key: SlotKey,
+    /// The secret that has opened it.
+    pub(crate) secret: Secret,
+}
+
+impl<K> Unlocked<K> {
+    /// The slot's key. If a passphrase has opened the slot, a key file with these bytes opens it too.
+    pub(crate) fn slot_key(&self) -> [u8; 32] {
+        self.key.0
+    }
 }
 
 impl<K> fmt::Debug for Unlocked<K> {
@@ -306,15 +315,21 @@ pub fn open_slots_of<K: SlotContent>(
 ) -> Result<Unlocked<K>, WrongSecret> {
     let mut work = 0;
     for bytes in slots.iter().take(KEY_SLOTS_MAX) {
-        let fits = |slot: &Slot<'_>| slot.kind == secret.kind() && slot.put_only == K::PUT_ONLY;
-        let Some(slot) = decode(bytes).filter(fits) else { continue };
-        work += slot.kdf.work_kib();
-        if work > KDF_WORK_ALL_KIB_MAX {
-            break;
-        }
-        let Some(key) = secret.slot_key(slot.kdf, slot.salt) else { continue };
+        let Some(slot) = decode(bytes).filter(|slot| slot.put_only == K::PUT_ONLY) else { continue };
+        let key = match (secret.kind(), slot.kind) {
+            (SlotKind::KeyFile, SlotKind::Passphrase) => secret.as_slot_key(),
+            (given, wanted) if given != wanted => continue,
+            _ => {
+                work += slot.kdf.work_kib();
+                if work > KDF_WORK_ALL_KIB_MAX {
+                    break;
+                }
+                secret.slot_key(slot.kdf, slot.salt)
+            }
+        };
+        let Some(key) = key else { continue };
         if let Some(root) = open_slot(repo, &slot, &key) {
-            return Ok(Unlocked { root, slot: slot_id(bytes), key });
+            return Ok(Unlocked { root, slot: slot_id(bytes), key, secret: secret.clone() });
         }
     }
     Err(WrongSecret)
@@ -346,7 +361,7 @@ pub enum Unwrappable {
     /// A slot of version 1 has no public key.
     #[error(
         "key {0} uses the format of an earlier release and can only be upgraded with its own secret: have its holder run `farshore key \
-         passwd`, or remove it"
+         passwd` and repeat their present passphrase, or remove it"
     )]
     Old(SlotId),
     /// No holder of the root key wrote this slot, or it was altered.
@@ -358,6 +373,11 @@ pub enum Unwrappable {
     /// The slot in use has been removed.
     #[error("the key in use is not a key of the repository any more")]
     Gone,
+}
+
+/// Whether a holder of `root` can rewrap this slot without its secret.
+pub(crate) fn is_rewrappable(repo: RepoId, root: &MasterKey, bytes: &[u8]) -> bool {
+    decode(bytes).and_then(|slot| open_note(repo, root, &slot)?.1).is_some()
 }
 
 /// Rewraps every slot with a new root key, or with `put` for put-only slots. The slot of `by` is

@@ -91,7 +91,7 @@ async fn a_key_removed_by_way_of_a_node_that_lies_is_gone() {
     assert_eq!(honest.keys().await.unwrap().len(), 1);
     // A rotation that the compromised node hides is not undone.
     honest.rotate_keys(&note()).await.unwrap();
-    assert_eq!(fooled.newest_keys().await.unwrap().epoch(), 1);
+    assert_eq!(fooled.newest_keys().await.unwrap().epoch(), 2);
     assert!(fooled.rotate_keys(&note()).await.is_err());
 }
 
@@ -144,10 +144,10 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
         let other = open(&repository, secret.clone()).await.unwrap();
         assert_eq!(other.keys_of().epoch(), 1);
     }
-    // After removal and rotation, saved old secrets open nothing of the new epoch.
+    // After a removal, saved old secrets open nothing of the new epoch.
     let gone = before[1].slot.id.to_string();
     repository.remove_key(&gone).await.unwrap();
-    assert_eq!(repository.rotate_keys(&note()).await.unwrap().0, 2);
+    assert_eq!(repository.keys_of().epoch(), 2);
     let (record, now) = repository.0.ring.reload().await.unwrap();
     let slots = &record.key_slots;
     assert!(open_slots(record.id, slots, &secrets[0]).is_err() && reopen(record.id, slots, &kept).is_err());
@@ -159,8 +159,75 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
     let other = open(&repository, secrets[1].clone()).await.unwrap();
     assert_eq!(other.rotate_keys(&note()).await.unwrap().0, 3);
     repository.change_key(&new_key(Secret::passphrase("new"))).await.unwrap();
-    assert_eq!(repository.rotate_keys(&note()).await.unwrap().0, 4);
+    assert_eq!(repository.rotate_keys(&note()).await.unwrap().0, 5);
     assert_eq!(other.keys().await.unwrap().len(), 2);
+}
+
+/// An export keeps the slots from before the change.
+#[tokio::test]
+async fn a_changed_passphrase_opens_no_later_epoch_and_all_other_keys_do() {
+    let repository = Planter::new(1 << 20).await.repository().await;
+    let old = Secret::passphrase("secret");
+    let others = [Secret::new_key_file(&OsEntropy).0, Secret::new_recovery_key(&OsEntropy).0];
+    for secret in others.iter().chain([&old]) {
+        repository.add_key(&new_key(secret.clone())).await.unwrap();
+    }
+    let put = Secret::passphrase("put");
+    repository.add_put_only_key(&new_key(put.clone())).await.unwrap();
+    let (exported, _) = repository.0.ring.reload().await.unwrap();
+
+    repository.change_key(&new_key(Secret::passphrase("new"))).await.unwrap();
+    let (record, _) = repository.0.ring.reload().await.unwrap();
+    let kept = open_slots(record.id, &exported.key_slots, &old).unwrap();
+    assert!(epochs_of(&record, &kept).is_err());
+    assert!(open(&repository, old).await.is_err(), "its second slot is gone too");
+    assert_eq!(repository.keys_of().epoch(), 1);
+    for secret in others {
+        assert_eq!(open(&repository, secret).await.unwrap().keys_of().epoch(), 1);
+    }
+    assert_eq!(open_slots_of::<PutKeys>(record.id, &record.key_slots, &put).unwrap().root.epoch(), 1);
+}
+
+/// Adds a slot in the first format for each passphrase, and returns their ids.
+async fn add_old_slots(repository: &Repository, passphrases: &[&str]) -> Vec<String> {
+    let (record, unlocked) = repository.0.ring.reload().await.unwrap();
+    let old = |text: &&str| wrap_1(&unlocked.root, &(*text).into(), KdfParams::CHEAPEST, &OsEntropy).unwrap();
+    let slots = Vec::from_iter(passphrases.iter().map(old));
+    repository.set_slots(&record, [record.key_slots.clone(), slots.clone()].concat()).await.unwrap();
+    slots.iter().map(|bytes| slot_id(bytes).to_string()).collect()
+}
+
+#[tokio::test]
+async fn a_slot_of_an_earlier_release_is_neither_locked_out_nor_in_the_way_for_good() {
+    let repository = Planter::new(1 << 20).await.repository().await;
+    let leaving = repository.add_key(&new_key("leaving".into())).await.unwrap().id.to_string();
+    let ids = add_old_slots(&repository, &["ann", "bob", "eve"]).await;
+    let (before, _) = repository.0.ring.reload().await.unwrap();
+    let changed = repository.change_key(&new_key("new".into())).await.unwrap_err();
+    for refused in [changed, repository.remove_key(&leaving).await.unwrap_err()] {
+        assert!(refused.to_string().contains(&ids[0]), "{refused}");
+    }
+    assert_eq!(repository.0.ring.reload().await.unwrap().0.key_slots, before.key_slots);
+
+    open(&repository, "ann".into()).await.unwrap().change_key(&new_key("ann".into())).await.unwrap();
+    let why = repository.remove_key(&ids[2]).await.unwrap_err().to_string();
+    assert!(why.contains("is removed, but") && why.contains(&ids[1]), "{why}");
+    // The last of them can rotate with its own secret.
+    open(&repository, "bob".into()).await.unwrap().remove_key(&leaving).await.unwrap();
+    for secret in ["secret", "ann", "bob"] {
+        assert_eq!(open(&repository, secret.into()).await.unwrap().keys_of().epoch(), 1);
+    }
+    assert!(open(&repository, "eve".into()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_derived_key_file_lasts_as_long_as_its_passphrase() {
+    let repository = Planter::new(1 << 20).await.repository().await;
+    let derived = Secret::key_file(&Access::from(&repository).derived_key_file()).unwrap();
+    repository.rotate_keys(&note()).await.unwrap();
+    assert_eq!(open(&repository, derived.clone()).await.unwrap().keys_of().epoch(), 1);
+    repository.change_key(&new_key("new".into())).await.unwrap();
+    assert!(open(&repository, derived).await.is_err());
 }
 
 #[tokio::test]
@@ -176,6 +243,8 @@ async fn an_unauthenticated_slot_or_a_full_list_blocks_rotation() {
     assert_eq!(thief.vouched, Some(false));
     assert!(why.contains(&thief.id.to_string()) && why.contains("remove it"), "{why}");
     repository.remove_key(&thief.id.to_string()).await.unwrap();
+    assert_eq!(repository.keys_of().epoch(), 1);
+    let repository = Planter::new(1 << 20).await.repository().await;
     while repository.keys().await.unwrap().len() < KEY_SLOTS_MAX {
         repository.add_key(&new_key(Secret::new_key_file(&OsEntropy).0)).await.unwrap();
     }
