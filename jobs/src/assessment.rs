@@ -84,9 +84,7 @@ impl Assessment {
             findings.retain(|found| found.cause != NO_BACKUP);
             findings.extend(idle.map(|backup| without_backup(&backup.repository)));
         }
-        let own_names =
-            own_jobs.iter().map(|job| (Subject::job(&job.name, &job.repository), &*job.cluster_name));
-        MachineBackup::add_fleet(&mut machines, &fleet, &findings, &Vec::from_iter(own_names));
+        MachineBackup::add_fleet(&mut machines, &fleet, &findings, &own_jobs);
         let Health { severity, summary: verdict, findings, .. } = all.judge(findings, !only_operates);
         let timer_called_ms = file.as_ref().ok().and_then(view::timer_called_ms);
         Ok(Assessment {
@@ -152,7 +150,7 @@ impl Assessment {
 }
 
 fn is_same(own: &JobView, known: &KnownJob) -> bool {
-    own.repository == known.repo_name && own.cluster_name == known.job.name.as_str()
+    own.is_known_as(known.job.name.as_str(), &known.repo_name)
 }
 
 /// The findings of the cluster and of this machine. A job's own machine describes a problem better.
@@ -163,7 +161,7 @@ fn merge(
     mut own: Vec<Finding>,
 ) -> Vec<Finding> {
     for job in own_jobs {
-        let [theirs, ours] = [&job.cluster_name, &job.name].map(|name| Subject::job(name, &job.repository));
+        let ours = Subject::job(&job.name, &job.repository);
         let is_described = |found: &Finding| {
             // The cluster has the other codes only from this machine, which may know better by now.
             !matches!(found.code, Code::JobFailed | Code::JobIncomplete | Code::RpoMissed | Code::DrillFailed)
@@ -172,7 +170,7 @@ fn merge(
                         || (own.code, found.code) == (Code::SourceCollapsed, Code::JobIncomplete)
                 })
         };
-        all.retain(|found| found.subject != theirs || !is_described(found));
+        all.retain(|found| !job.is_subject_of(found) || !is_described(found));
         // Another machine may have run a job that it shares.
         if known.iter().any(|known| is_same(job, known) && known.job.saved.is_some()) {
             own.retain(|found| found.code != Code::JobNew || found.subject != ours);

@@ -1,7 +1,7 @@
 //! Reads and writes the file of jobs.
 
-use crate::agent::config::{ConfigFile, invalid};
-use crate::agent::config_source::keep_copy;
+use crate::agent::config::{ConfigFile, HEADER, invalid};
+use crate::agent::config_source::{keep_copy, known_paths};
 use crate::agent::runner::JOBS_FILE_VARIABLE;
 use crate::exit::Exit;
 use farshore_core::__private::os;
@@ -11,8 +11,6 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use toml_edit::DocumentMut;
-
-const HEADER: &str = "# Jobs of `farshore schedule`, which keeps your changes and comments.\n";
 
 pub struct JobsFile {
     pub path: PathBuf,
@@ -36,6 +34,14 @@ impl JobsFile {
         let text = read_if_present(&path)?;
         let config = ConfigFile::parse_any(&text.clone().map_or_else(|| template(&path), Ok)?);
         Ok(JobsFile { config: config.map_err(|why| invalid(&path, &why))?, path, text })
+    }
+
+    /// The usual file and this user's others, as far as they are valid.
+    pub(crate) fn all() -> Vec<Self> {
+        let usual = Self::read(None).ok();
+        let mut others = known_paths();
+        others.retain(|path| usual.as_ref().is_none_or(|usual| usual.path != *path));
+        usual.into_iter().chain(others.iter().filter_map(|path| Self::read(Some(path)).ok())).collect()
     }
 
     pub fn is_usual(&self) -> bool {

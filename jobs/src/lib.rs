@@ -20,9 +20,11 @@ mod control;
 
 mod record;
 
+mod alias;
 mod assessment;
 mod credentials;
 mod environment;
+mod machines;
 
 mod edit;
 #[cfg_attr(windows, path = "windows/timer.rs")]
@@ -35,7 +37,6 @@ mod systemd;
 mod wakeups;
 
 mod agent;
-mod machines;
 
 use farshore_cli::__private::{args, exit, input, output};
 use farshore_install::__private as install;
@@ -55,7 +56,7 @@ pub mod __private {
         pub use crate::control::{Notes, accept, cancel, drop_left_out, is_running, remove, set_paused};
     }
     pub mod credentials {
-        pub use crate::credentials::renew;
+        pub use crate::credentials::{renew, retire_passphrase, revoke_lost};
     }
     pub mod edit {
         pub use crate::edit::{ACCEPT, EXCLUDE, KEEP, describe_keep};

@@ -10,6 +10,7 @@ pub use totals::Totals;
 
 use crate::output::json::Time;
 use crate::output::text::ago;
+use crate::view::JobView;
 use farshore_client::__private::fleet::Fleet;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::Bytes;
@@ -99,20 +100,29 @@ impl MachineBackup {
         }
     }
 
-    /// Gives each row its findings and its machine's settings. `own` has the cluster's names of this user's jobs.
-    pub(crate) fn add_fleet(rows: &mut [Self], fleet: &Fleet, findings: &[Finding], own: &[(Subject, &str)]) {
+    /// Gives each row its findings and its machine's settings, and those of this user's jobs their names.
+    pub(crate) fn add_fleet(rows: &mut [Self], fleet: &Fleet, findings: &[Finding], own: &[JobView]) {
         let mut by_subject = BTreeMap::<String, Vec<Finding>>::new();
         for finding in findings {
-            let subject =
-                match (&finding.subject, own.iter().find(|(subject, _)| *subject == finding.subject)) {
-                    (Subject::Job { repo, .. }, Some((_, name))) => Subject::job(name, repo),
-                    _ if finding.code == Code::BackupForgotten => machine_subject(&finding.instance),
-                    (subject, _) => subject.clone(),
-                };
+            let is_about = |job: &&JobView| {
+                job.is_subject_of(finding) || finding.subject == Subject::job(&job.name, &job.repository)
+            };
+            let subject = match own.iter().find(is_about) {
+                Some(job) => Subject::job(&job.cluster_name, &job.repository),
+                None if finding.code == Code::BackupForgotten => machine_subject(&finding.instance),
+                None => finding.subject.clone(),
+            };
             by_subject.entry(subject.into()).or_default().push(finding.clone());
         }
         for row in rows {
-            let job = row.known.as_ref().map(|known| Subject::job(known.job.name.as_str(), &row.repository));
+            let mut name = row.known.as_ref().map(|known| known.job.name.as_str());
+            if let Some(job) =
+                name.and_then(|name| own.iter().find(|job| job.is_known_as(name, &row.repository)))
+            {
+                row.job = job.full_name.rsplit('.').next().map(String::from);
+                name = Some(job.cluster_name.as_str());
+            }
+            let job = name.map(|name| Subject::job(name, &row.repository));
             let subjects = job.into_iter().chain([machine_subject(&row.repository)]);
             row.findings = subjects
                 .filter_map(|subject| by_subject.get(&subject.to_string()))

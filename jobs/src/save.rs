@@ -1,6 +1,6 @@
 //! Creates and changes a job: in the file, in the cluster, and in the timer.
 
-use crate::agent::config::{ConfigFile, Job, backup_args};
+use crate::agent::config::{ConfigFile, DERIVED_NAME_BYTES_MAX, Job, backup_args};
 use crate::agent::lease::{client_name, send_report};
 use crate::agent::{check, open_state, shell, sources};
 use crate::args::{Global, JobArgs, SettingKind, unused_backup_flags};
@@ -13,7 +13,7 @@ use crate::input::{backup_options, disk_source, dump, paths, profile};
 use crate::install::local::sheet;
 use crate::monitor::notify::{Message, Target, send};
 use crate::record;
-use crate::{credentials, edit, environment, succession, timer};
+use crate::{alias, credentials, edit, environment, succession, timer};
 use farshore_client::__private::describe_mounts;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
@@ -30,7 +30,6 @@ use toml_edit::DocumentMut;
 const HOUR_MS: u64 = 3_600_000;
 /// The daily jobs of invited machines start within this many hours after midnight.
 const WINDOW_HOURS: u64 = 4;
-const DERIVED_NAME_BYTES_MAX: usize = 40;
 
 /// Creates or changes a job, and returns its name. Nothing is written unless the job can work.
 pub async fn save(
@@ -56,7 +55,8 @@ pub async fn save(
     let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
     check_source(job, old.as_ref(), global, &mut notes)?;
-    notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, job, global, may_prompt)).await?);
+    let ensured = credentials::ensure(&mut document, file, (&config, job), global, may_prompt);
+    notes.info.extend(Box::pin(ensured).await?);
     if old.is_none() {
         let config = file::parse(&document)?;
         let others = succession::ids_of_others(&config, job, &config.global(global, job)).await;
@@ -65,6 +65,10 @@ pub async fn save(
     }
     let config = file::parse(&document)?;
     let job = config.job(name.as_str())?;
+    match &old {
+        Some(old) => alias::keep(&mut document, old)?,
+        None => Box::pin(alias::assign(&mut document, (&config, job), global)).await?,
+    }
     if let Some(saved) =
         environment::pin(&mut document, file, (&config, job), &args, global, &mut notes.warnings)?
     {
@@ -72,6 +76,7 @@ pub async fn save(
         notes.info.extend(saved.describe(environment::runs_commands(&config, job)));
     }
     file.write(&document)?;
+    let job = &file.config.job(name.as_str())?.clone();
     // A running agent does this itself.
     if let Some(store) = open_state(&file.config)? {
         old.iter().chain([job]).for_each(|job| store.follow_schedule(job, SystemClock.now_ms()));
@@ -275,7 +280,7 @@ fn name_of(config: &ConfigFile, args: &JobArgs, is_command: bool) -> Result<Name
         (None, [job, others @ ..]) if others.is_empty() || only_notifies => Ok(job.name.clone()),
         (None, [_, ..]) => Err(Exit::failure("several jobs fit; choose one with --name")),
         (None, []) if source.is_empty() => Err(Exit::failure("give the paths to back up")),
-        // A command's arguments may hold a password, and nodes can read the name.
+        // A command's arguments may hold a password, and notifications show the name.
         (None, []) => new_name(config, if is_command { &source[..1] } else { &source }),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
-use crate::agent::lease::cluster_name;
+use crate::agent::lease::{cluster_name, full_name};
 use crate::agent::schedule::local_offset_minutes as offset;
 use crate::agent::shared::{is_shared, subject, undelivered_by};
 use crate::agent::state::{self, Heartbeat, Kind, Run};
@@ -31,6 +31,9 @@ pub struct JobView {
     pub name: String,
     /// The name by which the cluster and other machines know it.
     pub cluster_name: String,
+    /// That name with its id in place of an alias.
+    #[serde(skip)]
+    pub full_name: String,
     /// Name of its repository.
     pub repository: String,
     /// The paths that it backs up.
@@ -113,6 +116,7 @@ impl JobView {
             is_held: config.state_of(job).hold().is_some(),
             needs_consent: config.state_of(job).has(state::Hold::Commands),
             cluster_name: cluster_name(job, &global).into(),
+            full_name: full_name(job, &global).into(),
             repository: global.repo.unwrap_or_default(),
             paths: job.paths.iter().map(|path| path.display().to_string()).collect(),
             schedule: job.schedule.clone(),
@@ -143,6 +147,16 @@ impl JobView {
         } else {
             Vec::new()
         }
+    }
+
+    /// Whether this is what the cluster, or one of its findings, calls the job.
+    pub fn is_known_as(&self, name: &str, repository: &str) -> bool {
+        self.repository == repository && (self.cluster_name == name || self.full_name == name)
+    }
+
+    /// Whether a finding of the cluster is about this job.
+    pub fn is_subject_of(&self, finding: &Finding) -> bool {
+        matches!(&finding.subject, Subject::Job { name, repo } if self.is_known_as(name, repo))
     }
 
     pub fn when(&self) -> &str {

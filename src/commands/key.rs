@@ -33,11 +33,16 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
              run farshore key add --recovery, open the repository with the new key, and remove the old one",
         ));
     }
-    if let KeyCommand::Passwd { all: true, new } = command {
-        return Box::pin(change_all(new, global)).await;
-    }
+    // `invite` gives the operator's passphrase to each machine's repository.
+    let is_named = global.given.iter().any(|given| matches!(&*given.long, "repo" | "repository-file"));
+    let command = match command {
+        KeyCommand::Passwd { all, new } if all || !is_named => {
+            return Box::pin(change_all(new, all, global)).await;
+        }
+        command => command,
+    };
     let repository = profile::open(global).await?;
-    if matches!(&command, KeyCommand::Rotate | KeyCommand::Add(_)) {
+    if matches!(&command, KeyCommand::Rotate | KeyCommand::Add(_) | KeyCommand::Remove(_)) {
         others::note_each(&repository, "changes", global).await;
     }
     match command {
@@ -47,6 +52,7 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
             write(&repository, new_secret(&args.new).await?, args.new, how, global).await
         }
         KeyCommand::Passwd { new, .. } => {
+            credentials::retire_passphrase(global).await;
             let code = Box::pin(change(&repository, new_secret(&new).await?, new, global)).await?;
             let advice = |other: &str| {
                 format!(
@@ -88,8 +94,7 @@ async fn change(
     };
     let code = write(repository, secret, args, Write::Change, global).await?;
     match credentials::renew(&new).await {
-        Ok(true) => print_info(global, "This machine's jobs use it from now on."),
-        Ok(false) => {}
+        Ok(notes) => notes.iter().for_each(|note| print_info(global, note)),
         Err(exit) => warn(
             global,
             &format!(
@@ -98,24 +103,38 @@ async fn change(
             ),
         ),
     }
+    let not_revoked = |exit: Exit| {
+        let next = "find it with `farshore key list`, and remove it";
+        Exit::code(
+            exit.code,
+            format!("the key is changed, but a lost machine's jobs may still have one: {exit}; {next}"),
+        )
+    };
+    let revoked = credentials::revoke_lost(&new).await.map_err(not_revoked)?;
+    revoked.iter().for_each(|note| print_info(global, note));
     Ok(code)
 }
 
-/// The own repository comes last, so that the same command goes on after an interruption.
-async fn change_all(args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
+/// Changes each repository that the old secret opens. With `needs_all`, any other is an error. The own
+/// repository comes last, so that the same command goes on after an interruption.
+async fn change_all(args: NewKeyArgs, needs_all: bool, global: &Global) -> Result<u8, Exit> {
     let client = &profile::connect(global).await?;
-    let mut names = others::repositories(client).await?;
+    let mut names = match others::repositories(client).await {
+        Err(exit) if exit.code == exit::REFUSED && !needs_all => Vec::new(),
+        names => names?,
+    };
     let sealed = client.find_repository(profile::repo_name(global)?).await?;
     let old = &secret::candidates(global)?;
     let own = profile::unlock_with(old.clone(), |secret| client.unlock_with(sealed.clone(), secret)).await;
     let own = own.map_err(|exit| match exit.code {
-        exit::WRONG_CREDENTIAL => {
+        exit::WRONG_CREDENTIAL if needs_all => {
             Exit::code(exit.code, format!("{exit}; if an earlier run has changed this one, it has finished"))
         }
         _ => exit,
     })?;
     names.retain(|name| name != own.name().as_str());
-    let secret = match args.new_key_file.as_deref().filter(|path| path.exists()) {
+    credentials::retire_passphrase(global).await;
+    let secret = match args.new_key_file.as_deref().filter(|path| needs_all && path.exists()) {
         Some(path) => NewSecret { secret: secret::key_file(path)?, groups: None, passphrase: None },
         None => new_secret(&args).await?,
     };
@@ -124,12 +143,12 @@ async fn change_all(args: NewKeyArgs, global: &Global) -> Result<u8, Exit> {
     let changes =
         stream::iter(&names).map(|name| change_other(client, name, old, new, global)).buffered(AT_ONCE);
     let repeat = |exit: Exit| {
-        Exit::code(exit.code, format!("{exit}; repeat this command, with the same two passphrases"))
+        Exit::code(exit.code, format!("{exit}; repeat this command with --all and the same two passphrases"))
     };
     let has_new: Vec<bool> = changes.try_collect().await.map_err(repeat)?;
     change(&own, secret, args, global).await?;
     match Vec::from_iter(names.iter().zip(has_new).filter(|(_, has_new)| !has_new).map(|(name, _)| name)) {
-        left if left.is_empty() => Ok(exit::OK),
+        left if left.is_empty() || !needs_all => Ok(exit::OK),
         left => Err(Exit::code(
             exit::WRONG_CREDENTIAL,
             format!(
@@ -155,7 +174,10 @@ async fn change_other(
         matches!(profile::client_error(exit), Some(Error::WrongPassword(_) | Error::PutOnly(_)))
     };
     let text = match profile::unlock_with(old.clone(), unlock).await {
-        Ok(repository) => repository.change_key(new).await.map(|_| "changed")?,
+        Ok(repository) => {
+            let named = |error: Error| Exit::code(error.exit_code(), format!("repository {name}: {error}"));
+            repository.change_key(new).await.map(|_| "changed").map_err(named)?
+        }
         Err(exit) if !is_wrong(&exit) => return Err(exit),
         Err(_) => match unlock(new.secret.clone()).await.map_err(Exit::from) {
             Err(exit) if is_wrong(&exit) => return Ok(false),

@@ -61,6 +61,7 @@ mod versions;
 use crate::args::{Cli, ClusterCommand, Command, NodeCommand};
 use crate::exit::{self, Exit};
 use crate::input::{profile, signals};
+use crate::jobs::credentials;
 use crate::output::terminal::warn;
 use farshore_sdk::home::Defaults;
 use farshore_sdk::local_cluster;
@@ -130,6 +131,11 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         return Err(Exit::failure("--as-of needs --store, `copy --from-store` or `setup --recover`"));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
+    let may_retire_passphrase = match &cli.command {
+        Command::Backup(args) => !args.dry_run,
+        Command::Schedule(args) => !args.dry_run,
+        command => matches!(command, Command::Key(_)) || could_be_stale && !is_offline,
+    };
     let result = match cli.command {
         Command::Schedule(args) => Box::pin(schedule::run(args, &global)).await,
         Command::Status(filter) => status::run(&filter, &global).await,
@@ -170,6 +176,9 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Unlock => Ok(exit::OK),
         command => Box::pin(hosting::run(command, &global)).await,
     };
+    if may_retire_passphrase && result.is_ok() {
+        credentials::retire_passphrase(&global).await;
+    }
     match result {
         // Library errors identify nodes by id, but operators know them by name.
         Err(exit)

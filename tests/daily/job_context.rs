@@ -335,9 +335,9 @@ fn machines_with_the_same_line_have_their_own_jobs() {
     let jobs: Vec<serde_json::Value> =
         serde_json::from_str(&repo.ok(&["agent", "status", "--json"])).unwrap();
     let has_failed = |end: &str| {
-        jobs.iter().find(|job| job["job"].as_str().unwrap().ends_with(end)).unwrap()["failed"].is_object()
+        jobs.iter().find(|job| job["job"].as_str().unwrap().contains(end)).unwrap()["failed"].is_object()
     };
-    assert_eq!([has_failed(".db.source"), has_failed(".web.source")], [true, false]);
+    assert_eq!([has_failed(".db.id-"), has_failed(".web.id-")], [true, false]);
     jobs.iter()
         .filter(|job| job["repo"] == *repo.env()["FARSHORE_REPOSITORY"])
         .for_each(|job| _ = repo.ok(&["agent", "forget", job["job"].as_str().unwrap()]));

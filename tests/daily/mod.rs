@@ -16,6 +16,7 @@ mod on_demand;
 mod preview;
 mod refusals;
 mod schedule;
+mod secrets;
 mod serving;
 mod sftp;
 mod system;

@@ -61,7 +61,7 @@ fn the_crontab_line_runs_a_job_once_its_condition_holds() {
     assert_eq!(tick()["last_run"]["exit_code"], 0);
     let saved = home.ok(&["ls", "latest"]);
     assert!(
-        saved.contains("source/file") && !saved.contains(".passphrase") && !saved.contains(".shard"),
+        saved.contains("source/file") && !saved.contains("secrets/") && !saved.contains(".shard"),
         "{saved}"
     );
 }

@@ -35,8 +35,8 @@ fn a_second_machine_gets_a_repository_of_its_own() {
     server.ok(&["schedule", "source"]);
     server.write("new", "another passphrase");
     let printed = server.text(&["key", "passwd", "--new-password-file=new"]);
-    assert!(
-        printed.contains("-r laptop key passwd") && printed.contains("jobs use it from now on"),
-        "{printed}"
-    );
+    assert!(printed.contains("repository laptop: changed"), "{printed}");
+    server.fails(&["-r", "laptop", "snapshots"], 12, "wrong password");
+    passed(guest(&["schedule", "run", "source"]));
+    server.ok(&["schedule", "run", "source"]);
 }

@@ -178,7 +178,8 @@ def run_a_job(windows, linux):
     assert (papers / "hook.txt").read_text().strip() == "my-papers"
     windows.run("schedule", "run", "my-papers")
     assert "Last backup" in windows.run("status")
-    assert "my-papers" in linux.run("agent", "status")
+    known = linux.run("agent", "status")
+    assert ".id-" in known and "my-papers" not in known
     windows.run("schedule", "pause", "my-papers")
     papers.rename(windows.work / "lost")
     windows.run("restore", "--all", "--target=/")

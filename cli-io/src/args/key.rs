@@ -14,16 +14,18 @@ pub enum KeyCommand {
   farshore key add --recovery
   farshore key add --put-only --new-key-file server.key")]
     Add(KeyAddArgs),
-    /// Remove a key other than the one in use
+    /// Remove a key other than the one in use, and rotate the encryption keys
     #[command(after_help = "Examples:
   farshore key remove 9b3e71d0")]
     Remove(KeyRemoveArgs),
-    /// Replace the key in use with a new one
+    /// Replace the key in use with a new one, and rotate the encryption keys
+    ///
+    /// Unless a repository is named, this changes every one that the present key opens.
     #[command(after_help = "Examples:
   farshore key passwd
   farshore key passwd --all --new-password-file new.txt")]
     Passwd {
-        /// Also in every other repository that the present one opens, such as those of invited machines
+        /// Change every repository, such as those of invited machines, and fail if one has another key
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -31,8 +33,7 @@ pub enum KeyCommand {
     },
     /// Encrypt new data with fresh encryption keys
     ///
-    /// Keys that were removed earlier cannot decrypt data stored after the rotation. Existing data
-    /// is not re-encrypted.
+    /// `key passwd` and `key remove` do this too. Existing data is not re-encrypted.
     #[command(after_help = "Examples:
   farshore key rotate")]
     Rotate,

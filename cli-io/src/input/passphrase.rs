@@ -8,6 +8,11 @@ use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
 use std::io::{BufRead, IsTerminal};
 use std::path::Path;
+use std::process::Stdio;
+use std::sync::OnceLock;
+
+/// What the user has typed at this process's first prompt.
+static TYPED: OnceLock<String> = OnceLock::new();
 
 /// A passphrase, with the ways in which its source can be interpreted.
 pub struct Passphrase {
@@ -88,7 +93,20 @@ fn prompt_for(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
     if new && ask("repeat the passphrase: ")? != first {
         return Err(credential_error("the two passphrases differ; nothing was changed"));
     }
+    TYPED.get_or_init(|| first.clone());
     Ok(Passphrase::exactly(&first, "the terminal"))
+}
+
+/// Whether the user has shown that `copy` is not their only copy of its passphrase: by typing that, or by
+/// giving it in a variable or in a file elsewhere. A command does not count, because it may read the copy.
+pub fn is_known_to_user(copy: &Path, global: &Global) -> bool {
+    let (Ok(saved), Ok(copy)) = (std::fs::read_to_string(copy), copy.canonicalize()) else { return false };
+    let file = global.password_file.as_ref().and_then(|file| file.canonicalize().ok());
+    let file = file.filter(|file| file.is_file() && file.parent() != copy.parent());
+    let texts = TYPED.get().into_iter().chain(&global.password).map(|text| Passphrase::exactly(text, ""));
+    let given = texts.chain(file.and_then(|file| from_file(&file).ok()));
+    let mut forms = given.flat_map(|given| given.others.into_iter().chain(given.primary));
+    forms.any(|text| saved.strip_suffix('\n') == Some(text.as_str()))
 }
 
 fn from_file(path: &Path) -> Result<Passphrase, Exit> {
@@ -100,14 +118,18 @@ fn from_file(path: &Path) -> Result<Passphrase, Exit> {
 
 fn from_command(command: &str) -> Result<Passphrase, Exit> {
     let failed = |why: String| credential_error(format!("passphrase command failed: {why}"));
-    let output = os::shell(command)
-        .stderr(std::process::Stdio::inherit())
-        .output()
-        .map_err(|e| failed(e.to_string()))?;
-    if !output.status.success() {
-        return Err(failed(output.status.to_string()));
+    let child = os::shell(command).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let mut child = child.map_err(|e| failed(e.to_string()))?;
+    let output = read_bounded(child.stdout.take().expect("it is piped"), TEXT_FILE_BYTES_MAX);
+    if output.is_err() {
+        let _ = child.kill();
     }
-    Ok(Passphrase::in_file(&output.stdout, "the passphrase command"))
+    let status = child.wait().map_err(|e| failed(e.to_string()))?;
+    let output = output.map_err(|e| failed(format!("cannot read its output: {e}")))?;
+    if !status.success() {
+        return Err(failed(status.to_string()));
+    }
+    Ok(Passphrase::in_file(&output, "the passphrase command"))
 }
 
 fn non_empty(text: &str, source: &str) -> Result<String, Exit> {

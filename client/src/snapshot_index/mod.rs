@@ -347,7 +347,10 @@ impl SnapshotIndex {
     /// The snapshots that are in one series with `member`. Without an installation, the name of their job in
     /// the cluster must show that. One that has lost its job's tag is left out, and so escapes its retention.
     pub fn series_of<'a>(&'a self, member: &'a Saved) -> impl Iterator<Item = &'a Saved> {
-        let tag = member.scope.origin.job.as_ref().map(|(_, name)| format!("job-{name}"));
+        // The agent's last tag has the job's full name, also where the cluster knows only an alias.
+        let last = member.info().tags.iter().rfind(|tag| tag.starts_with("job-"));
+        let tag =
+            member.scope.origin.job.as_ref().map(|(_, name)| last.cloned().unwrap_or(format!("job-{name}")));
         self.saved.iter().filter(move |one| {
             let is_identified = one.installation().and(member.installation()).is_some();
             one.series() == member.series()

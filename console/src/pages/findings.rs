@@ -76,7 +76,7 @@ fn of_fleet(finding: &Finding, all: &Assessment) -> Option<Markup> {
 }
 
 fn is_about(finding: &Finding, job: &JobView) -> bool {
-    finding.subject == Subject::job(&job.cluster_name, &job.repository)
+    job.is_subject_of(finding)
 }
 
 fn of_job(code: Code, job: &JobView) -> Option<Markup> {

@@ -92,7 +92,7 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
         div.rules { @for (label, flag) in RULES.iter().zip(KEEP) { label { (label) input name=(flag.0) inputmode="numeric" value=(values.text(flag.0)); } } }
         p.dim { "Each run moves the job's other snapshots to the trash. With no rule, all stay." }
         @if !has_secret {
-            label { "Passphrase" input type="password" name="passphrase" required; small.dim { "It is saved where only you can read it." } }
+            label { "Passphrase" input type="password" name="passphrase" required; small.dim { "It is not saved. The jobs get a key of their own." } }
         }
         div.row { button.primary { "Save" } a.button href="./jobs" { "Cancel" } }
     };

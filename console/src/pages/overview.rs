@@ -69,7 +69,7 @@ fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment)
     // Catalogue time stands still while nothing is written.
     let now = report.status().catalogue_ms.max(SystemClock.now_ms());
     let activity = html! {
-        div.columns { @if report.stores().is_empty() { (repair_card(report)) } (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
+        div.columns { @if report.stores().is_empty() { (repair_card(report)) } (drill_card(console, report, all.known_jobs.as_deref().unwrap_or_default(), now)) }
     };
     [
         verdict(console, all, is_first_backup),
@@ -134,13 +134,13 @@ fn repair_card(report: &Report) -> Markup {
 }
 
 /// The newest drill that an agent has reported or this console has run.
-fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
+fn drill_card(console: &Console, report: &Report, jobs: &[KnownJob], now: u64) -> Markup {
     let of_jobs = jobs.iter().filter_map(|known| {
         let drill = known.job.drill?;
         Some((
             drill.at_ms,
             drill.passed,
-            html! { "Job " (name(known.job.name.as_str())) ", in " (span(drill.took_ms)) "." },
+            html! { "Job " (name(report.machine().job_name(known.job.name.as_str()))) ", in " (span(drill.took_ms)) "." },
         ))
     });
     let own = console.tasks.of_kind(Kind::Drill).into_iter().filter_map(|task| {

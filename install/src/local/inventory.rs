@@ -33,6 +33,7 @@ pub(super) async fn describe(client: &Client, global: &Global) -> Result<String,
         for name in
             jobs.iter().filter(|known| known.repo == repository.id).map(|known| known.job.name.as_str())
         {
+            let name = report.machine().job_name(name);
             // The jobs of the machine that has the cluster do not name it.
             let (machine, job) =
                 name.rsplit_once('.').map_or((own_name(), name), |(machine, job)| (machine.into(), job));

@@ -9,7 +9,7 @@ use crate::exit::Exit;
 use crate::monitor::notify::{DEFAULT_HOLD, Target};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
-use farshore_core::id::{SnapshotId, hash_parts};
+use farshore_core::id::{SnapshotId, hash_parts, hex};
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
 use farshore_sdk::files;
@@ -22,6 +22,11 @@ use std::time::Duration;
 
 /// Default interval between scans of watched paths that report no change.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// The first line of a file that `schedule` has created.
+pub(crate) const HEADER: &str = "# Jobs of `farshore schedule`, which keeps your changes and comments.\n";
+/// Longest name that a job gets from its paths.
+pub(crate) const DERIVED_NAME_BYTES_MAX: usize = 40;
 
 /// The whole configuration of an agent.
 #[derive(serde::Deserialize, Clone, Debug)]
@@ -114,6 +119,13 @@ pub struct Job {
     /// What its snapshots and the cluster know the job by, so that `name` can change. Default: the name.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub id: Option<Name>,
+    /// What the cluster gets in place of the id, because nodes and stores can read it. Default: a hash if
+    /// `schedule` may have taken the id from a path, and otherwise the id.
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    pub(crate) alias: Option<Name>,
+    /// Whether `schedule` may have taken its id from a path.
+    #[serde(skip)]
+    pub(crate) is_named_after_source: bool,
     /// The state directory of its file.
     #[serde(skip)]
     pub state: PathBuf,
@@ -377,14 +389,19 @@ impl ConfigFile {
         let mut ids = BTreeSet::from_iter(
             config.jobs.iter().filter(|job| *job.id() == job.name).map(|job| job.name.clone()),
         );
+        let mut aliases = BTreeSet::new();
         for job in &mut config.jobs {
             job.state.clone_from(&config.state);
+            job.alias = job.alias.take().filter(|alias| aliases.insert(alias.clone()));
+            // Its first releases wrote no id.
+            let is_of_schedule = job.id.is_some() || text.starts_with(HEADER);
             if *job.id() != job.name && !ids.insert(job.id().clone()) {
                 job.id = None;
                 ids.insert(job.name.clone())
                     .then_some(())
                     .ok_or(format!("job {} needs an id of its own", job.name))?;
             }
+            job.is_named_after_source = is_of_schedule && job.has_id_in_source();
             job.drill = job.drill.take().or(test.clone());
             if !names.insert(job.name.clone()) {
                 return Err(format!("two jobs are named {}", job.name));
@@ -398,6 +415,38 @@ impl ConfigFile {
 impl Job {
     pub fn id(&self) -> &Name {
         self.id.as_ref().unwrap_or(&self.name)
+    }
+
+    /// What stands for its id in the cluster.
+    pub(crate) fn cluster_id(&self) -> Name {
+        let default = || if self.is_named_after_source { self.hashed_id() } else { self.id().clone() };
+        self.alias.clone().unwrap_or_else(default)
+    }
+
+    /// The alias of a job that an earlier release has created. The labels of its snapshots have an unkeyed
+    /// hash of its name already.
+    pub(crate) fn hashed_id(&self) -> Name {
+        let hash = hash_parts(&[b"job alias".as_slice(), self.id().as_str().as_bytes()]);
+        format!("id-{}", hex(&hash[..4])).parse().expect("it is a valid name")
+    }
+
+    /// Whether each word of its id is a number, or occurs in a path of its source.
+    fn has_id_in_source(&self) -> bool {
+        let mut paths = self.paths.clone();
+        if let Some(backup) = if paths.is_empty() { self.backup() } else { None } {
+            paths.extend(backup.input_files());
+            paths.extend(backup.disks.qmp);
+            paths.extend(self.dump_command().first().map(PathBuf::from));
+        }
+        let text =
+            Vec::from_iter(paths.iter().map(|path| path.to_string_lossy())).join("/").to_ascii_lowercase();
+        let words = Vec::from_iter(text.split(|c: char| !c.is_ascii_alphanumeric()));
+        let id = self.id().as_str();
+        let may_be_cut = id.len() >= DERIVED_NAME_BYTES_MAX;
+        id.split('-').all(|part| {
+            part.bytes().all(|byte| byte.is_ascii_digit())
+                || words.iter().any(|word| *word == part || may_be_cut && word.starts_with(part))
+        })
     }
 
     fn validate(&self) -> Result<(), String> {

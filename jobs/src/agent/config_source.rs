@@ -39,11 +39,32 @@ fn copy_path(path: &Path) -> Result<PathBuf, Exit> {
     Ok(home::state_dir()?.join(format!("valid-{}.toml", hex(&hash[..4]))))
 }
 
+/// The texts of the copies, or of the notes of their paths.
+fn kept(extension: &str) -> Vec<String> {
+    let entries = home::state_dir().ok().and_then(|dir| dir.read_dir().ok());
+    let paths = entries.into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = paths.filter(|path| path.extension().is_some_and(|end| end == extension));
+    paths.filter_map(|path| files::read(&path).ok()).collect()
+}
+
+/// Each file that this user's timers have run or `schedule` has written, as it was last valid.
+pub(crate) fn copies() -> Vec<ConfigFile> {
+    kept("toml").iter().filter_map(|text| ConfigFile::parse_any(text).ok()).collect()
+}
+
+/// The paths of those files. Earlier releases did not note them.
+pub(crate) fn known_paths() -> Vec<PathBuf> {
+    kept("path").into_iter().map(PathBuf::from).collect()
+}
+
 /// Updates the copy of a valid file. A service that has none needs no home directory, and gets none.
 pub(crate) fn keep_copy(path: &Path, text: &str, may_create: bool) {
     let kept = copy_path(path).and_then(|copy| match copy.parent() {
         Some(dir) if may_create || copy.exists() => {
-            files::make_dir(dir).and_then(|()| files::update(&copy, text, true))
+            files::make_dir(dir)?;
+            files::update(&copy, text, true)?;
+            let path = std::path::absolute(path).map_err(Exit::failure)?;
+            files::update(&copy.with_extension("path"), &path.to_string_lossy(), true)
         }
         _ => Ok(()),
     });

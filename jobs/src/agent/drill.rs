@@ -1,7 +1,7 @@
 //! Runs a job's restore drill, or the small restore test of the summary.
 
 use super::config::{Drill, Hook, drill_args};
-use super::lease::{cluster_name, send_report};
+use super::lease::{full_name, send_report};
 use super::run::finish;
 use super::runner::{Active, Runner};
 use super::state::{Failure, Kind, Run};
@@ -87,7 +87,7 @@ async fn restore(runner: &Runner<'_>, run: &Active<'_>, drill: &Drill, flags: &[
             enough.notify_one();
         }
     };
-    let args = drill_args(job, &cluster_name(job, &runner.global), flags);
+    let args = drill_args(job, &full_name(job, &runner.global), flags);
     let ended = runner.farshore(args, run, enough.notified(), &mut on_line).await?;
     let result = match ended.code {
         exit::OK => Ok(()),

@@ -6,13 +6,14 @@ use crate::exit::Exit;
 use crate::input::profile::{connect, read_profile, repo_name};
 use crate::install::identity::Identity;
 use farshore_client::__private::{fleet, machine_of};
-use farshore_client::Client;
+use farshore_client::{Client, Error};
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::{RepoId, hash_parts, hex};
 use farshore_core::limits::NAME_BYTES_MAX;
 use farshore_core::topology::Name;
 use farshore_proto::tls::{Caller, identify_pem};
+use farshore_sdk::{files, local_cluster};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -23,11 +24,20 @@ const LEASE_MS: u64 = 300_000;
 /// How often the lease is renewed.
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The name by which the cluster knows a job.
+/// The name by which the cluster knows a job. No part of it comes from a path.
 pub(crate) fn cluster_name(job: &Job, global: &Global) -> Name {
+    name_with(&job.cluster_id(), job, global)
+}
+
+/// That name with the job's id in place of an alias. It is for this machine, and for the encrypted tags.
+pub(crate) fn full_name(job: &Job, global: &Global) -> Name {
+    name_with(job.id(), job, global)
+}
+
+fn name_with(id: &Name, job: &Job, global: &Global) -> Name {
     match job.per_machine.then(|| client_name(global)).flatten() {
-        Some(client) => qualify(&client, &host(job), job.id()),
-        None => job.id().clone(),
+        Some(client) => qualify(&client, &host(job), id),
+        None => id.clone(),
     }
 }
 
@@ -75,6 +85,7 @@ fn qualify(client: &str, host: &str, job: &Name) -> Name {
 /// One run's dealings with the cluster. It connects when it first needs to.
 pub(crate) struct Lease<'a> {
     global: &'a Global,
+    job: Job,
     pub name: Name,
     pub run: [u8; 16],
     promised_ms: Option<u64>,
@@ -89,6 +100,7 @@ impl<'a> Lease<'a> {
         let promised_ms = job.promised_ms();
         Lease {
             global,
+            job: job.clone(),
             name,
             run,
             promised_ms,
@@ -119,8 +131,42 @@ impl<'a> Lease<'a> {
     pub async fn report(&self, report: JobReport) -> Result<bool, Exit> {
         let (client, repo) = self.connect().await?;
         let taken_until = client.operator()?.report_job(repo, &self.name, report).await?;
-        self.is_known.store(true, Ordering::Relaxed);
+        if !self.is_known.swap(true, Ordering::Relaxed)
+            && let Err(exit) = self.drop_former_names(&client, repo).await
+        {
+            tracing::warn!(job = %self.job.name, error = %exit.message, "cannot remove the job's former name");
+        }
         Ok(taken_until.is_some())
+    }
+
+    /// Removes what the cluster knows under an earlier name of the job, which would become overdue. A name is
+    /// sent only if the cluster has it already.
+    async fn drop_former_names(&self, client: &Client, repo: RepoId) -> Result<(), Exit> {
+        let Lease { job, global, .. } = self;
+        let full = full_name(job, global);
+        if full != self.name {
+            local_cluster::note_alias(global.profile(), &self.name, &full);
+        }
+        let hashed = name_with(&job.hashed_id(), job, global);
+        let done = job.state.join(format!("alias-{}", job.id()));
+        let operator = client.operator()?;
+        match operator.jobs(Some(repo)).await {
+            Ok(known) => {
+                for name in [full, hashed] {
+                    if name != self.name && known.iter().any(|known| known.job.name == name) {
+                        operator.report_job(repo, &name, JobReport::Gone).await?;
+                    }
+                }
+            }
+            // The role `put` cannot list jobs. With this alias, an earlier release has sent the full name.
+            Err(Error::Refused(_)) if self.name == hashed && !done.exists() => {
+                operator.report_job(repo, &full, JobReport::Gone).await?;
+                files::write(&done, "", false)?;
+            }
+            Err(Error::Refused(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
     /// Whether the cluster is known to apply retention to the job's repository.

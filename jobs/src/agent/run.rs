@@ -2,7 +2,7 @@
 //! memory is released and its crash cannot kill the agent.
 
 use super::config::{Hook, backup_args, forget_args, tag};
-use super::lease::Lease;
+use super::lease::{Lease, full_name};
 use super::publish::Publisher;
 use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
@@ -198,11 +198,12 @@ impl Backup<'_> {
             Err(_) => Some(Cause::Source),
             Ok(()) => (!job.dump_command().is_empty()).then_some(Cause::Command),
         };
-        let own_tag = tag(&lease.name);
+        let full_name = full_name(job, &runner.global);
+        let own_tag = tag(&full_name);
         let mut flags = self.further.to_vec();
         run.will_report.set(lease.is_known());
         let failed_tag = if sources.is_err() { BackupResult::Failed.tag() } else { None };
-        for tag in (lease.name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
+        for tag in (full_name != job.name).then_some(&*own_tag).into_iter().chain(failed_tag) {
             flags.extend(["--tag", tag]);
         }
         let mut summary = None;

@@ -33,7 +33,9 @@ pub(super) fn watched(agent: &Agent) -> (Cluster, Jobs) {
     for job in &config.jobs {
         let global = config.global(&agent.global, job);
         if is_shared(job, &global) {
-            shared.entry(global.repo.unwrap_or_default()).or_default().insert(job.id().to_string());
+            // The cluster lists it by the first name, and findings have the second.
+            let names = [job.cluster_id().to_string(), job.id().to_string()];
+            shared.entry(global.repo.unwrap_or_default()).or_default().extend(names);
         }
     }
     (Cluster::of_profile(global(agent, &config)), Jobs::Own(shared))

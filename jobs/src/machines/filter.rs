@@ -43,6 +43,7 @@ impl Filter {
             [&*row.machine, &*row.repository]
                 .into_iter()
                 .chain(job)
+                .chain(row.job.as_deref())
                 .any(|name| pattern.matches(&[name.as_bytes()]))
         };
         (self.states.is_empty() || self.states.iter().any(|state| has_state(row, state)))

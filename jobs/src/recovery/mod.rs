@@ -22,7 +22,7 @@ use crate::output::terminal::{is_for_console, print_info, sanitize};
 use crate::output::zone;
 use crate::record::{self, Record, has_saved};
 use crate::view::describe_source;
-use crate::{credentials, edit, environment, save, timer};
+use crate::{alias, credentials, edit, environment, save, timer};
 use farshore_client::__private::{HomeMove, SnapshotIndex};
 use farshore_client::Repository;
 use farshore_client::local::user_name;
@@ -102,7 +102,10 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
         missing =
             [recorded.add_settings(&mut document, file), recorded.add_cluster_targets(global)?].concat();
     }
-    moved.iter().try_for_each(|moved| home::move_jobs(&mut document, moved))?;
+    if let Some(moved) = &moved {
+        file::parse(&document)?.jobs.iter().try_for_each(|job| alias::keep(&mut document, job))?;
+        home::move_jobs(&mut document, moved)?;
+    }
     let config = file::parse(&document)?;
     let jobs = Vec::from_iter(
         config.jobs.iter().filter(|job| added.contains(&job.name) || restored.contains(&job.name)),
@@ -115,13 +118,14 @@ pub async fn run(file: &mut JobsFile, choices: &Choices, global: &Global) -> Res
     for job in jobs.iter().filter(is_foreign).filter(|job| !commands(job, file).is_empty()) {
         config.state_of(job).place(Hold::Commands)?;
     }
-    if let Some(first) = jobs.first() {
-        notes.info.extend(Box::pin(credentials::ensure(&mut document, &config, first, global, true)).await?);
-    }
     if let Some(snapshot) = snapshot
         && !jobs.is_empty()
     {
         take_over(&config, index, snapshot, record.as_ref())?;
+    }
+    if let Some(first) = jobs.first() {
+        let ensured = credentials::ensure(&mut document, file, (&config, first), global, true);
+        notes.info.extend(Box::pin(ensured).await?);
     }
     for job in &jobs {
         recorded.iter().try_for_each(|recorded| recorded.keep_host(&mut document, job))?;

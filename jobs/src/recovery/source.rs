@@ -56,10 +56,9 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
         let client = profile::connect(global).await?;
         let repo = client.find_repository(profile::repo_name(global)?).await?.id();
         let known = client.operator()?.jobs(Some(repo)).await?;
-        let last = known
-            .iter()
-            .find(|known| known.job.name == lease::cluster_name(job, global))
-            .and_then(|known| known.job.saved);
+        let names = [lease::cluster_name(job, global), lease::full_name(job, global)];
+        let last =
+            known.iter().filter(|known| names.contains(&known.job.name)).find_map(|known| known.job.saved);
         let is_known = |last: JobSaved| {
             config
                 .state_of(job)

@@ -107,8 +107,9 @@ impl View {
         let good = |is_trash| self.labels(repo, is_trash, |row| !has_failed(&row.label.tags));
         let series = |row: &Candidate| Lineage::of(&row.tags).job.ok_or(row.group);
         let mut trash = good(true)?;
+        let jobs = if trash.is_empty() { Vec::new() } else { self.jobs_of(repo)? };
         // Most were forgotten by retention, and their job's last snapshot shows that without a listing.
-        for job in if trash.is_empty() { Vec::new() } else { self.jobs_of(repo)? } {
+        for job in &jobs {
             let last = job.saved.map(|saved| self.snapshot_row(repo, saved.snapshot)).transpose()?.flatten();
             if let Some(last) = last.filter(|last| !has_failed(&last.label.tags) && !is_unconfirmed(last)) {
                 let own = series(&unmarked_candidate(&last));
@@ -125,6 +126,10 @@ impl View {
         let mut newest = BTreeMap::new();
         newest.extend(left.iter().flat_map(keys));
         trash.retain(|row| newest.get(&series(row)) < Some(&row.committed_ms));
+        // A job that the cluster no longer knows may go on under an alias.
+        let is_known =
+            |row: Result<u64, _>| jobs.iter().any(|job| row == Ok(Lineage::job_key(job.name.as_str())));
+        trash.retain(|row| is_known(series(row)) || newest.get(&Err(row.group)) < Some(&row.committed_ms));
         Ok(trash.iter().max_by_key(|row| row.committed_ms).map(|row| row.id))
     }
 

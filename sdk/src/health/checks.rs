@@ -84,7 +84,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -
     findings.extend(check_clock_jump(status, details));
     findings.extend(check_frozen_writes(status));
     findings.extend(check_scrub(status));
-    findings.extend(status.late_jobs.iter().map(jobs::late));
+    findings.extend(status.late_jobs.iter().map(|job| jobs::late(job, machine)));
     findings.extend(details.failed_jobs.iter().filter_map(|job| jobs::last_run(job, machine)));
     findings.extend(details.facts.values().flat_map(|facts| &facts.forgotten).map(jobs::forgotten));
     findings.extend(check_budget(status));

@@ -132,7 +132,9 @@ fn of_job(known: &KnownJob, reported: Option<&Reported>, local: &Machine) -> Vec
             None => {
                 let what = format!("reports that {}", code.headline());
                 all.push(
-                    Subject::job(name, repo).finding(code, &what, advice(code, repo)).because(code.name()),
+                    Subject::job(local.job_name(name), repo)
+                        .finding(code, &what, advice(code, repo))
+                        .because(code.name()),
                 );
             }
         }

@@ -19,12 +19,16 @@ pub fn is_failure(code: u32) -> bool {
     ![0, INCOMPLETE, BACKUPS_GONE, BACKUPS_UNREADABLE].map(u32::from).contains(&code)
 }
 
-pub fn late(job: &LateJob) -> Finding {
+fn subject(job: &LateJob, machine: &Machine) -> Subject {
+    Subject::job(machine.job_name(&job.job), &job.repo)
+}
+
+pub fn late(job: &LateJob, machine: &Machine) -> Finding {
     let failed = job.failed.filter(|code| is_failure(*code));
     let failed =
         failed.map(|code| format!("; its last run failed with exit code {code}")).unwrap_or_default();
     let what = format!("is overdue by {}{failed}", period(job.late_ms));
-    Subject::job(&job.job, &job.repo).finding(Code::RpoMissed, &what, ADVICE)
+    subject(job, machine).finding(Code::RpoMissed, &what, ADVICE)
 }
 
 pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup) -> Finding {
@@ -37,7 +41,7 @@ pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup
 
 /// The finding of a last run that failed or was incomplete.
 pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
-    let subject = Subject::job(&job.job, &job.repo);
+    let subject = subject(job, machine);
     let code = job.failed?;
     let (health, what) = match is_failure(code) {
         // The stores have findings of their own.
@@ -68,12 +72,12 @@ pub(super) fn summarize(known: &KnownJob) -> LateJob {
 /// All findings of a job. A status lists only some jobs, and no drills.
 pub fn findings(known: &KnownJob, machine: &Machine) -> impl Iterator<Item = Finding> + use<> {
     let job = summarize(known);
-    let subject = Subject::job(&job.job, &job.repo);
+    let subject = subject(&job, machine);
     let drill = known.job.drill.filter(|drill| !drill.passed);
     let is_new = known.job.saved.is_none() && job.failed.is_none() && job.late_ms == 0;
     let all = [
         last_run(&job, machine),
-        (job.late_ms > 0).then(|| late(&job)),
+        (job.late_ms > 0).then(|| late(&job, machine)),
         drill.map(|_| subject.finding(Code::DrillFailed, "did not pass its restore drill", ADVICE)),
         is_new.then(|| subject.finding(Code::JobNew, "has no backup yet", ADVICE)),
     ];

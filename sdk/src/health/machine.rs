@@ -21,6 +21,8 @@ pub struct Machine {
     /// Whether another machine has recovered its stores.
     pub(crate) is_taken_over: bool,
     pub(crate) causes: Vec<JobCause>,
+    /// The names of its jobs, by the aliases that the cluster has.
+    pub(crate) aliases: std::collections::BTreeMap<String, String>,
     pub(crate) expiring_keys: Vec<super::finding::Finding>,
 }
 
@@ -70,6 +72,11 @@ pub(crate) struct JobCause {
 impl Machine {
     pub(super) fn advice_for_busy_port(&self) -> String {
         format!("stop that program, which `ss -ltnp` names, or change the port in {}/up.toml", self.dir)
+    }
+
+    /// The name to show for one that the cluster has for a job.
+    pub fn job_name<'a>(&'a self, in_cluster: &'a str) -> &'a str {
+        self.aliases.get(in_cluster).map_or(in_cluster, String::as_str)
     }
 
     /// The cause of a failure that the cluster has recorded.

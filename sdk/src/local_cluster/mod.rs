@@ -136,7 +136,7 @@ pub fn is_off(profile: Option<&Path>) -> bool {
 pub async fn report(client: &Client, profile: Option<&Path>) -> Result<Report, Error> {
     let report = load_report(client).await?;
     let machine = up(profile).and_then(|dir| describe(&dir)).unwrap_or_default();
-    let report = report.on_machine(Machine { causes: causes(profile), ..machine });
+    let report = report.on_machine(Machine { causes: causes(profile), aliases: aliases(profile), ..machine });
     Ok(if is_locked_out(&report, profile).await { report.after_takeover() } else { report })
 }
 
@@ -248,6 +248,7 @@ fn describe(dir: &Path) -> Option<Machine> {
         dir_flag: dir_flag(dir),
         is_taken_over: false,
         causes: Vec::new(),
+        aliases: Default::default(),
     })
 }
 
@@ -274,6 +275,26 @@ pub fn mask_causes(profile: Option<&Path>, mask: impl Fn(&str) -> String) {
         let Some(cause) = read_json::<JobCause>(&path) else { continue };
         let masked = JobCause { text: mask(&cause.text), ..cause };
         let _ = files::update(&path, &serde_json::json!(masked).to_string(), true);
+    }
+}
+
+fn aliases_dir(profile: Option<&Path>) -> Option<PathBuf> {
+    Some(causes_dir(profile)?.with_file_name("job-aliases"))
+}
+
+fn aliases(profile: Option<&Path>) -> std::collections::BTreeMap<String, String> {
+    let files = aliases_dir(profile).and_then(|dir| dir.read_dir().ok());
+    files.into_iter().flatten().flatten().filter_map(|file| read_json(&file.path())).collect()
+}
+
+/// Records the name that a job's alias stands for, so that this machine's findings can show it.
+#[doc(hidden)]
+pub fn note_alias(profile: Option<&Path>, alias: &Name, name: &Name) {
+    let Some(dir) = aliases_dir(profile) else { return };
+    let text = serde_json::json!([alias.as_str(), name.as_str()]).to_string();
+    let path = dir.join(format!("{alias}.json"));
+    if let Err(error) = files::make_dir(&dir).and_then(|()| files::update(&path, &text, true)) {
+        tracing::debug!(error = %error.message, "the status will show the job's alias");
     }
 }
 

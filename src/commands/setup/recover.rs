@@ -6,6 +6,7 @@ use crate::input::{prompt, secret};
 use crate::install::local::approval;
 use crate::install::local::run::preview_recovery;
 use crate::jobs::control::Notes;
+use crate::jobs::credentials;
 use crate::jobs::file::JobsFile;
 use crate::jobs::recovery::{self, Choices};
 use crate::output::progress::Line;
@@ -72,8 +73,10 @@ impl Approval {
             &Global { password: self.passphrase.get().unwrap_or(&global.password).clone(), ..global.clone() };
         let recovered = async {
             let mut file = JobsFile::read(None)?;
-            let notes = recovery::note(&file.config, global).await?;
+            let mut notes = recovery::note(&file.config, global).await?;
             if recovery::is_intact(&file.config) {
+                // The recovered catalogue may be older than the jobs' key.
+                notes.info.extend(credentials::renew(global).await.unwrap_or_default());
                 return Ok(notes);
             } else if !secret::is_given(global) && (self.passphrase.get().is_some() || !prompt::is_possible())
             {

@@ -114,3 +114,25 @@ fn a_command_that_is_backed_up_gets_no_flags_of_the_backup() {
     assert!(args.ends_with(&["--kind", "full", "--", "pg_dump", "-a"].map(OsString::from)), "{args:?}");
     assert_eq!(job.dump_command(), ["pg_dump", "-a"]);
 }
+
+#[test]
+fn only_a_name_that_schedule_may_have_taken_from_a_path_is_hidden() {
+    let cluster_id = |header: &str, name: &str, source: &str| {
+        let text = format!("{header}state = '/s'\n[[job]]\nname = '{name}'\nschedule = 'daily'\n{source}\n");
+        ConfigFile::parse(&text).unwrap().jobs[0].cluster_id().to_string()
+    };
+    let long = "x".repeat(DERIVED_NAME_BYTES_MAX);
+    for (name, source) in [
+        ("my-papers", "paths = ['/home/My Papers']"),
+        ("my-papers-2", "paths = ['/etc', '/home/my_papers/new']"),
+        ("work", "id = 'papers'\npaths = ['/papers']"),
+        (long.as_str(), format!("paths = ['/{long}yz']").as_str()),
+        ("dump-shop-sh", "flags = ['--stdin-from-command', '--', '/opt/dump-shop.sh']"),
+        ("list", "flags = ['--files-from', '/etc/list']"),
+    ] {
+        assert!(cluster_id(HEADER, name, source).starts_with("id-"), "{name}");
+    }
+    assert_eq!(cluster_id(HEADER, "nightly", "paths = ['/etc']"), "nightly");
+    assert_eq!(cluster_id(HEADER, "etc", "paths = ['/etc']\nalias = 'etc'"), "etc");
+    assert_eq!(cluster_id("", "etc", "paths = ['/etc']"), "etc", "it was written by hand");
+}
