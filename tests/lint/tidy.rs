@@ -31,7 +31,7 @@ fn crate_of(file: &str) -> (&'static str, &'static str) {
 }
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 37] = [
+const HOMES: [(&str, &[&str]); 36] = [
     ("lettre", &["monitor/src/notify/mail.rs"]),
     ("toml_edit", &["jobs/src/", "sdk/src/provision/node_config.rs"]),
     ("reed_solomon_erasure", &["core/src/erasure/"]),
