@@ -1,7 +1,7 @@
 //! Repairs snapshots after a loss beyond the policy. Whatever the remaining shards of a lost pack still
 //! give is stored again, and the other paths become the gaps of a new snapshot.
 
-use crate::check::{Report, Trouble};
+use crate::check::{DamagedPack, Report, Trouble};
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::list::Snapshot;
@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long the nodes may take to report the next of the losses that a check has found.
 const REPORT_WAIT: Duration = Duration::from_secs(90);
+/// The same after a mere check, which loses nothing if it gives up.
+const REPORT_WAIT_BRIEF: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_secs(1);
 
 /// A loss that no absent node can undo.
@@ -32,23 +34,47 @@ impl Repository {
     pub async fn confirm_damage(&self, report: &Report) -> Result<Option<Damage>> {
         let nodes = self.client().topology().await?.nodes;
         check_none_is_absent(report, &nodes)?;
-        let mut awaited =
+        let awaited =
             BTreeSet::from_iter(report.damaged.iter().filter(|pack| !pack.readable).map(|pack| pack.no));
         if awaited.is_empty() && report.broken.is_empty() && report.unreadable == 0 {
             return Ok(None);
         }
         // Until then, deduplication would keep the salvaged chunks in their lost packs.
-        let mut deadline = Instant::now() + REPORT_WAIT;
+        let packs = self.await_lost(awaited, &nodes, REPORT_WAIT).await?;
+        Ok(Some(Damage { snapshots: report.broken.iter().map(|broken| broken.id).collect(), packs }))
+    }
+
+    /// Waits briefly until the catalogue has recorded the losses that a check has found. Nodes recheck a shard
+    /// before they report it, and until then a backup would build on the lost data instead of uploading it.
+    pub async fn await_recorded_losses(&self, report: &Report) -> Result<()> {
+        let is_lost = |pack: &&DamagedPack| {
+            !pack.readable
+                && !pack.shards.is_empty()
+                && pack.shards.iter().all(|shard| shard.trouble != Trouble::Unreachable)
+        };
+        let awaited = BTreeSet::from_iter(report.damaged.iter().filter(is_lost).map(|pack| pack.no));
+        if !awaited.is_empty() {
+            let nodes = self.client().topology().await?.nodes;
+            self.await_lost(awaited, &nodes, REPORT_WAIT_BRIEF).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the lost packs once they include the `awaited` ones, or none was added for `patience`.
+    async fn await_lost(
+        &self,
+        mut awaited: BTreeSet<PackNo>,
+        nodes: &[NodeRecord],
+        patience: Duration,
+    ) -> Result<BTreeSet<PackNo>> {
+        let mut deadline = Instant::now() + patience;
         loop {
-            let packs = self.lost_packs(&nodes).await?;
+            let packs = self.lost_packs(nodes).await?;
             if !awaited.is_disjoint(&packs) {
-                (awaited, deadline) = (&awaited - &packs, Instant::now() + REPORT_WAIT);
+                (awaited, deadline) = (&awaited - &packs, Instant::now() + patience);
             }
             if awaited.is_empty() || Instant::now() >= deadline {
-                return Ok(Some(Damage {
-                    snapshots: report.broken.iter().map(|broken| broken.id).collect(),
-                    packs,
-                }));
+                return Ok(packs);
             }
             sleep(POLL).await;
         }

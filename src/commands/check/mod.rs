@@ -5,7 +5,7 @@ mod summary;
 
 use crate::args::{CheckArgs, Global};
 use crate::exit::{self, Exit};
-use crate::input::signals::run_with_progress;
+use crate::input::signals::{interruptible, run_with_progress};
 use crate::input::{profile, secret};
 use crate::others;
 use crate::output::json;
@@ -83,6 +83,10 @@ async fn check(repository: &Repository, args: &CheckArgs, global: &Global) -> Re
             pack.readable && pack.problems.is_empty() && pack.shards.iter().all(|shard| shard.node.is_empty())
         };
         report.damaged.retain(|pack| !only_lacks_shards(pack));
+    } else {
+        // The advice is to back up again. A failure to wait must not hide the report.
+        let recorded = async { Ok(repository.await_recorded_losses(&report).await.is_ok()) };
+        interruptible(recorded).await?;
     }
     if let (Some(file), Some(next)) = (&args.cursor, report.next) {
         std::fs::write(file, format!("{}\n", next.0))
