@@ -166,7 +166,8 @@ fn files_are_restored_into_a_bucket_that_is_in_use() {
     }
     let before = setup.server.below("");
     passed(restore(&["--dry-run", "--delete", "--overwrite=always", "--exclude", "odd*"]));
-    failed(restore(&["--dry-run", "--include=differs"]), 1, "newer than the snapshot");
+    failed(restore(&["--dry-run", "--include=differs"]), 1, "no backup may have it");
+    failed(restore(&["--delete", "--include=extra"]), 1, "no backup may have it");
     assert!(setup.server.below("") == before);
 
     setup.server.bucket().refused.insert("t/large".into(), "AccessDenied");
@@ -211,7 +212,7 @@ fn an_agent_backs_up_a_bucket() {
     let last_run_long_ago = r#"{"cloud": {"served_ms": 1000000000000}}"#;
     fs::write(setup.work.path().join("state/agent.json"), last_run_long_ago).unwrap();
     let mut agent = setup.command().args(["agent", "run", "--config", "agent.toml"]).spawn().unwrap();
-    wait_for("the job has run", || passed(setup.run(&["snapshots"])).contains("/s3/b/src"));
+    wait_for("the job has run", || setup.run(&["ls", "latest"]).status.success());
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert_eq!(passed(setup.run(&["dump", "latest", "/s3/b/src/file"])), "bytes");
@@ -232,8 +233,9 @@ fn urls_work_in_every_argument_and_headers_are_compared_both_ways() {
 
     let other = Objects::start();
     other.bucket().objects.insert("a".into(), with("x-amz-meta-extra"));
-    let restore =
-        |target: &str, flag: &str| setup.run(&["restore", "latest:s3://b/src", "--target", target, flag]);
+    let restore = |target: &str, flag: &str| {
+        setup.run(&["restore", "latest:s3://b/src", "--overwrite=always", "--target", target, flag])
+    };
     let target = format!("s3://b?endpoint={}", other.url);
     failed(restore(&target, "--exclude=s3://b/src/dot."), 0, "restored without its tags");
     assert_eq!(other.below(""), [("a".into(), Object::of("a"))].into(), "no `%%`, and no extra header");

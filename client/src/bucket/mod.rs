@@ -9,7 +9,7 @@
 //! An existing object of the right size is read and compared, and kept if it is equal. With `--resume` or
 //! `--overwrite if-changed`, the ETag that the backup saw is enough. `--verify` reads every object back,
 //! and also finds missing, extra and changed headers. `--delete` removes nothing if the snapshot or the
-//! restore is incomplete. An object that is newer than the snapshot is replaced or deleted only with
+//! restore is incomplete. An object that differs from the snapshot is replaced or deleted only with
 //! `--overwrite always`.
 //!
 //! A failed or interrupted upload is aborted. One that a killed process left is aborted when that object

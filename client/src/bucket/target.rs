@@ -251,22 +251,21 @@ impl<'a> Run<'a> {
                 self.progress.event(Event::Kept { path: file.path.as_bytes(), bytes: size_of(&file.entry) });
                 return None;
             }
-            if !self.may_destroy(&file.path, &existing) {
+            if !self.may_destroy(&file.path) {
                 return None;
             }
         }
         Some(Step::Entry(file.path, file.entry))
     }
 
-    /// Reports an object that was written after the backup began. A bucket cannot set it aside, so it stays.
-    fn may_destroy(&self, path: &RelPath, existing: &Record) -> bool {
-        let is_newer = existing.modified >= (self.snapshot.info.scan_start_ms / 1_000) as i64;
-        let stays = is_newer && !self.options.discard_unsaved;
-        if stays {
-            let why = "it stays, because it is newer than the snapshot; choose another prefix, or give --overwrite always";
+    /// Reports an object that the snapshot lacks in this form. A bucket cannot set it aside, so it stays.
+    fn may_destroy(&self, path: &RelPath) -> bool {
+        if !self.options.discard_unsaved {
+            let why =
+                "it stays, because no backup may have it; choose another prefix, or give --overwrite always";
             self.problem(path.as_bytes(), why);
         }
-        !stays
+        self.options.discard_unsaved
     }
 
     /// An object's time is that of its upload, so only its ETag or its bytes show that it is equal.
@@ -375,7 +374,7 @@ impl<'a> Run<'a> {
             let is_extra = self.selector.admits(&path)
                 && saved.matches(&in_snapshot.parts().collect::<Vec<_>>())
                 && !is_unseen(&absolute(&root, &path))
-                && self.may_destroy(&path, record);
+                && self.may_destroy(&path);
             if is_extra { Some((path, key_of(&whole[url.bucket_path().len() + 1..])?)) } else { None }
         };
         let mut reader = index.reader();
