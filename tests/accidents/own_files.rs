@@ -47,11 +47,15 @@ async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
     Backup::new(&repository, [&root]).exclude(home.path("b").to_str().unwrap()).run().await.unwrap();
     let latest = repository.latest().await.unwrap();
     let restore = |into: &Path| {
-        Restore::new(&repository, &latest, into).path(&root).options(|options, _| options.delete = true).run()
+        let restore = Restore::new(&repository, &latest, into).path(&root);
+        restore
+            .options(|options, _| options.delete = true)
+            .options(|options, _| options.discard_unsaved = true)
+            .run()
     };
 
     let before = files(&root);
-    home.write("b/node1/extra", "");
+    home.write("source/extra", "");
     assert_eq!(restore(&root).await.unwrap().problems, 0);
     assert_eq!(before.symmetric_difference(&files(&root)).next(), None);
     for inside in [home.path("a/node1/shards"), home.cluster().join("pki.given-up-1798000000000")] {

@@ -159,7 +159,11 @@ async fn a_saved_stream_is_whole_and_reads_back_from_any_position() {
     assert!(stream("a/..", b"x").run().await.unwrap_err().to_string().contains("is a directory"));
     assert!(repository.snapshots(&Default::default()).await.unwrap().is_empty());
 
-    for len in [0, 100, bytes.len()] {
+    stream("empty", b"").run().await.unwrap();
+    let empty = repository.open_file(&repository.latest().await.unwrap(), "/empty").await;
+    assert_eq!(empty.err().unwrap().exit_code(), 3, "a stream that gave nothing is a gap");
+
+    for len in [1, 100, bytes.len()] {
         stream("dir/file", &bytes[..len]).run().await.unwrap();
         let latest = repository.latest().await.unwrap();
         let mut all = Vec::new();
