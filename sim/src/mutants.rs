@@ -121,6 +121,7 @@ pub fn bound_of(defect: Defect) -> Bound {
         Defect::BaseNotLive => Place::Pinned("patched-file-outlives-base"),
         Defect::CompactUnpaid => Place::Pinned("compaction-over-budget"),
         Defect::ListIndex => Place::Pinned("store-emptied"),
+        Defect::DropUnverified => Place::Worlds(Profile::Bitrot),
         Defect::CodeForAbsent
         | Defect::DropStronger
         | Defect::ReuseUnreadable
