@@ -252,7 +252,7 @@ def use(run, home):
     run("restore", one, "--target", home / "back", "--overwrite", "never", "-vv")
     (home / "back/extra").write_text("")
     run("restore", f"{two}:{tree}", "--target", home / "back", "--delete", "-vv")
-    run("restore", two, "--target", home / "back", "--dry-run", "--near", "cloud-a/north")
+    run("restore", two, "--target", home / "back", "--dry-run", "--near", "cloud-a/north", code=3)
     run("restore", "ffffffff", "--target", home / "back", code=1)
     run("check", "--read-data", "--against", tree)
     run("backup", tree)

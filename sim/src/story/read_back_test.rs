@@ -159,9 +159,10 @@ async fn an_erasure_does_not_weaken_what_it_keeps() {
     home.forget(&old).await;
     home.set_refusal(2, Some(Refusal::Garbles(8_000)));
     home.command(async |agent| {
-        let planned = agent.repository(0).erase(true, Arc::new(Silent)).await.unwrap();
+        let options = |dry_run| farshore_client::erase::Options { dry_run, empty_trash: true };
+        let planned = agent.repository(0).erase(options(true), Arc::new(Silent)).await.unwrap();
         assert_eq!(planned.rebundled, 1);
-        agent.repository(0).erase(false, Arc::new(Silent)).await.unwrap();
+        agent.repository(0).erase(options(false), Arc::new(Silent)).await.unwrap();
     })
     .await;
     for others in [[0, 2], [1, 2]] {
