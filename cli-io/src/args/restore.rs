@@ -65,7 +65,7 @@ pub struct RestoreArgs {
     /// Set owners and ACL entries by this machine's names, even if the target has or gets its own accounts
     #[arg(long)]
     pub ownership_by_name: bool,
-    /// Set owners and ACL entries by their saved numbers, whoever has those now
+    /// Set owners and ACL entries by their saved numbers, even if other accounts have those now
     #[arg(long, conflicts_with = "ownership_by_name")]
     pub ownership_by_number: bool,
     /// Do not read from the nodes of this region; may be repeated

@@ -16,7 +16,7 @@ pub struct WriteMode {
     /// Look up the names of owners and ACL entries on this machine, even if the target belongs to another
     /// system, or gets the saved accounts.
     pub owners_by_name: bool,
-    /// Give owners and ACL entries their saved numbers, whoever has those now.
+    /// Give owners and ACL entries their saved numbers, even if other accounts have those now.
     pub owners_by_number: bool,
 }
 

@@ -62,11 +62,13 @@ pub struct Prepared {
     pub open: Option<Box<dyn TargetFile>>,
 }
 
+/// An open file, and [which of its chunks match](match_chunks).
+type Matches = (Arc<dyn ReadAt>, Vec<Option<Bytes>>);
+
 /// How the existing file compares with the one to write.
 #[derive(Default)]
 pub struct OldFile {
-    /// The open file, and [which chunks match](match_chunks).
-    matches: Option<(Arc<dyn ReadAt>, Vec<Option<Bytes>>)>,
+    matches: Option<Matches>,
     /// Whether it has the same contents, so that replacing it loses nothing.
     pub is_equal: bool,
 }
