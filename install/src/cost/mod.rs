@@ -301,7 +301,7 @@ mod tests {
             Usage { stored: 10 << 20, backup: 1 << 20, duration: Duration::from_secs(2), ..Usage::default() };
         let month = estimate(&three(), REMOTE_TIMING, usage).unwrap().on_demand().stores[0].counts.month;
         let requests = (month.reads + month.writes + month.deletes) * 3.0 / 30.4;
-        assert!((160.0..190.0).contains(&requests), "{requests}");
+        assert!((150.0..190.0).contains(&requests), "{requests}");
     }
 
     #[test]

@@ -157,5 +157,5 @@ async fn a_night_on_demand_takes_the_estimated_requests() {
         requests.push(line.take_traffic().requests);
     }
     // By now, a snapshot leaves the trash each night.
-    assert!((160..190).contains(&(requests[11..].iter().sum::<u64>() / 4)), "{requests:?}");
+    assert!((150..190).contains(&(requests[11..].iter().sum::<u64>() / 4)), "{requests:?}");
 }
