@@ -20,7 +20,8 @@ async fn with_narrow_pack(bytes: usize) -> (Home, Arc<Line>) {
 async fn a_widening_that_outlasts_its_claim_is_sent_once() {
     let (mut home, line) = with_narrow_pack(10_000_000).await;
     home.limit = Some(30_000);
-    home.keep_running(sleep(Duration::from_secs(1_100))).await.unwrap();
+    // The new shards take 500 seconds to send, and as long to read back.
+    home.keep_running(sleep(Duration::from_secs(1_700))).await.unwrap();
     let traffic = line.take_traffic();
     assert!((15_000_000..16_000_000).contains(&traffic.bytes_up), "{traffic:?}");
     for node in 0..6 {
