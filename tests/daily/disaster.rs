@@ -430,7 +430,7 @@ fn a_plain_setup_finishes_a_killed_recovery_with_its_settings_and_jobs() {
         let mistyped = home.command().env("FARSHORE_PASSWORD", "mistyped").arg("setup").output();
         failed(mistyped.unwrap(), 12, "`farshore setup` again");
         let status = home.text(&["status"]);
-        assert!(status.contains(" - source other "), "{status}");
+        assert!(status.contains(" - id-") && status.contains(" other ok "), "{status}");
 
         let said = home.text(command);
         let settings = fs::read_to_string(settings).unwrap();

@@ -69,7 +69,7 @@ fn candidate(name: &[u8]) -> Option<Candidate> {
         "nodes" | "sockets" => Candidate::ClusterData,
         "pki" | "profile.toml" | "up.toml" | "cluster.json" | "nodes.json" | "notify.json" | "env"
         | "lock" | "on-demand.toml" | "start.log" | "maintained" | "presence.json" | "failed-jobs"
-        | "recovery-sheet.txt" => Candidate::ClusterSetting,
+        | "job-aliases" | "recovery-sheet.txt" => Candidate::ClusterSetting,
         "secrets" => Candidate::User(SECRETS),
         "jobs" => Candidate::User(JOBS),
         name if name == STORE_NOTE.0 || RESCUE_FILES.contains(&name) => Candidate::StoreNote,
