@@ -39,6 +39,7 @@ pub(super) async fn describe(client: &Client, global: &Global) -> Result<String,
                 name.rsplit_once('.').map_or((own_name(), name), |(machine, job)| (machine.into(), job));
             machines.entry(machine).or_default().push(job);
         }
+        machines.values_mut().for_each(|jobs| jobs.sort_unstable());
         text += &format!("  {}\n", repository.name);
         text.extend(machines.iter().map(|(machine, jobs)| format!("      {machine}: {}\n", jobs.join(", "))));
         let policy = client.find_repository(&repository.name).await?.policy();
