@@ -130,8 +130,9 @@ fn delete_spares_what_the_same_exclude_has_left_out_of_the_backup() {
     for pattern in
         [&format!("{source}/private"), "source/private", "private", &format!("{source}/*/only-copy")]
     {
-        ["source/private/only-copy", "source/extra"].iter().for_each(|name| home.write(name, "x"));
-        home.ok(&["backup", &source, "--exclude", pattern, "--exclude=extra"]);
+        home.write("source/private/only-copy", "x");
+        home.ok(&["backup", &source, "--exclude", pattern]);
+        home.write("source/extra", "x");
         home.ok(&[
             "restore",
             &format!("latest:{source}"),
