@@ -86,10 +86,12 @@ fn patterns_that_miss_are_named_and_generic_ones_are_not() {
     let named = said.lines().filter_map(|line| line.split_once("the exclude pattern ")?.1.split(' ').next());
     assert_eq!(Vec::from_iter(named), ["/scratch", "/typo", "a"], "{said}");
     for what in ["latest", "--all"] {
-        let said = run(&format!("restore {what} -t back -i file -i file -i 'f*' -i 'a [raw]' -i /typo"));
+        let said = run(&format!("restore {what} -t back -i file -i file -i 'f*' -i 'a [raw]'"));
         let named =
             said.lines().filter_map(|line| line.split_once("the include pattern ")?.1.split(';').next());
-        assert_eq!(Vec::from_iter(named), ["a [raw]", "/typo"], "{said}");
+        assert_eq!(Vec::from_iter(named), ["a [raw]"], "{said}");
+        let absent = home.run(&["restore", what, "-t", "back", "-i", "file", "-i", "/typo"]);
+        crate::harness::runner::failed(absent, 1, "typo");
     }
 }
 
