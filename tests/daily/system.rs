@@ -1,7 +1,7 @@
 //! Whole systems: file system snapshots, mounts, accounts, and patterns that match nothing.
 
 use crate::harness::home::{Home, STORES};
-use crate::harness::runner::passed;
+use crate::harness::runner::{failed, passed};
 use farshore_client::testing::skip;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -91,7 +91,7 @@ fn patterns_that_miss_are_named_and_generic_ones_are_not() {
             said.lines().filter_map(|line| line.split_once("the include pattern ")?.1.split(';').next());
         assert_eq!(Vec::from_iter(named), ["a [raw]"], "{said}");
         let absent = home.run(&["restore", what, "-t", "back", "-i", "file", "-i", "/typo"]);
-        crate::harness::runner::failed(absent, 1, "typo");
+        failed(absent, 1, "typo");
     }
 }
 

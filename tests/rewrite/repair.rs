@@ -68,9 +68,11 @@ fn every_other_file_is_saved_and_the_check_passes() {
         expected.retain(|path, (_, bytes)| {
             bytes.is_none() || !(is_listed(path) || is_listed(path.rsplit_once('/').unwrap().0))
         });
-        assert!(site.contents(&repaired) == expected, "{said}");
+        let code = if repaired == original { 0 } else { 3 };
+        assert!(site.contents_with_code(&repaired, code) == expected, "{said}");
     }
-    let saved = site.contents("latest").into_keys().filter(|path| path.contains("/second/")).count();
+    let saved =
+        site.contents_with_code("latest", 3).into_keys().filter(|path| path.contains("/second/")).count();
     assert!((13..=15).contains(&saved), "three quarters of the pack are readable: {said}");
     wait_for("the check passes", || site.up.run(&["check", "--read-data"]).status.success());
     wait_for("the lost packs are gone", || {

@@ -1,6 +1,6 @@
 //! `up` over three directories, with a source and a view of the stores that does not use the catalogue.
 
-use crate::harness::runner::passed;
+use crate::harness::runner::{failed, passed};
 use crate::harness::up::Up;
 use crate::harness::{block_on, json_line, temp_dir};
 use farshore_client::crypto::{RepoKeys, open_slots};
@@ -79,8 +79,17 @@ impl Site {
 
     /// The metadata and contents of each entry, by its path.
     pub fn contents(&self, snapshot: &str) -> BTreeMap<String, (Value, Option<Vec<u8>>)> {
+        self.contents_with_code(snapshot, 0)
+    }
+
+    /// The same if the restore is to exit with this code.
+    pub fn contents_with_code(
+        &self,
+        snapshot: &str,
+        code: i32,
+    ) -> BTreeMap<String, (Value, Option<Vec<u8>>)> {
         let target = temp_dir();
-        self.ok(&["restore", snapshot, "--target", target.path().to_str().unwrap()]);
+        failed(self.up.run(&["restore", snapshot, "--target", target.path().to_str().unwrap()]), code, "");
         let entry = |line: &str| {
             let node: Value = serde_json::from_str(line).unwrap();
             let path = node["path"].as_str()?.to_owned();
