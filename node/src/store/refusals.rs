@@ -138,6 +138,15 @@ impl ShardStore {
         self.refusals.lock().refused.clone()
     }
 
+    /// Fails while the store refuses writes, so that no shard is rebuilt in vain. A full store may still
+    /// replace a corrupt shard.
+    pub(crate) fn check_accepts_writes(&self) -> Result<(), StoreError> {
+        match self.refused() {
+            Refused { writes: Some(why), is_full: false, .. } => Err(StoreError::Refused(why)),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn has_resumed_writes(&self, within: Duration) -> bool {
         self.refusals.lock().resumed_at.is_some_and(|at| at.elapsed() < within)
     }

@@ -55,18 +55,28 @@ async fn compaction_keeps_the_old_pack_until_the_new_one_reads_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_garbled_shard_does_not_count_as_repaired() {
-    let (home, _) = with_data(Home::with_buckets(3, &office_line()).await).await;
+async fn a_garbled_shard_does_not_count_as_repaired_and_is_not_sent_every_night() {
+    let line = office_line();
+    let (home, _) = with_data(Home::with_buckets(3, &line).await).await;
     let good = home.data_shards(0).await;
     home.disk(0).remove(&good[0].0).await.unwrap();
     home.set_refusal(0, Some(Refusal::Garbles(50_000)));
     home.pass_days(1);
     home.status().await;
     assert!(is_reported(&home).await);
-    for _ in 0..3 {
-        home.pass_days(1);
-        assert_eq!(home.status().await.under_target, 1);
-    }
+    let traffic_of_three_days = async || {
+        line.take_traffic();
+        for _ in 0..3 {
+            home.pass_days(1);
+            assert_eq!(home.status().await.under_target, 1);
+        }
+        line.take_traffic()
+    };
+    // A shard has 300 kB. The store is probed with as much on days 1, 3 and 9.
+    let traffic = traffic_of_three_days().await;
+    assert!(traffic.bytes_up < 900_000, "{traffic:?}");
+    let traffic = traffic_of_three_days().await;
+    assert!(traffic.bytes_up < 300_000 && traffic.bytes_down < 1_500_000, "{traffic:?}");
 
     home.set_refusal(0, None);
     home.pass_days(7);

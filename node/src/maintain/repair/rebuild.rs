@@ -132,6 +132,7 @@ impl Builder {
         if let Some(hash) = self.store.verify_existing(&header).await? {
             return Ok(Built { kept: true, ..built(hash, Vec::new(), false) });
         }
+        self.store.check_accepts_writes()?;
         if order.sums.is_empty() {
             let hash = self.decode_from_shards(order, header, &meter, region_of, made).await?;
             return Ok(built(hash, Vec::new(), true));
