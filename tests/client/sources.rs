@@ -70,7 +70,11 @@ fn a_source_that_gives_nothing_ends_with_3(s: &Scratch) {
         let out = s.run("backup --json --files-from list").ends(3, "share");
         assert_eq!(json_line(&out, "summary")["sources_missing"], 1);
     }
-    s.run("backup here --exclude f").ends(0, "has no file");
+    for rule in ["--exclude f", "--exclude *", "--exclude-larger-than 0"] {
+        s.run(&format!("backup here {rule}")).ends(3, "here: everything in it is excluded");
+    }
+    fs::create_dir(s.path("empty")).unwrap();
+    s.run("backup empty").ends(0, "has no file");
 }
 
 fn another_path_is_recorded(s: &Scratch) {

@@ -13,6 +13,7 @@ use crate::format::scope::Rule;
 use crate::format::{ChunkSource, Content, DirIter, Entry, Node};
 use crate::progress::Event;
 use farshore_core::id::{ChunkId, Ordinal};
+use std::io;
 use std::sync::Arc;
 use std::vec::IntoIter;
 use tokio::sync::mpsc::Sender;
@@ -170,6 +171,8 @@ impl Comparison<'_> {
         let mut own = Sightings::default();
         let mut items = Vec::new();
         let mut steps = 0;
+        let mut has_entry = false;
+        let mut has_excluded = false;
         let above_root =
             OpenDir { page: Vec::new().into_iter(), is_last_page: false, parent: None, is_identical: false };
         let mut open = vec![above_root];
@@ -177,7 +180,9 @@ impl Comparison<'_> {
             let found = top.page.next();
             if let Some(Found::Entry { stat, .. }) = &found {
                 self.report.note_acls(&stat.meta);
+                has_entry |= stat.kind != FileKind::Dir;
             }
+            has_excluded |= matches!(found, Some(Found::Excluded(_) | Found::LeftOut(..)));
             match found {
                 Some(Found::Entry { name, stat, .. }) if stat.kind == FileKind::Dir => {
                     let inner = self.enter(top, name, stat.meta, &mut items).await;
@@ -209,6 +214,10 @@ impl Comparison<'_> {
         }
         if let Some(own) = own.describe() {
             self.report.event(Event::Notice { text: &format!("leaving out {own}") });
+        }
+        if has_excluded && !has_entry && !self.source.is_snapshot() {
+            let why = io::Error::other("everything in it is excluded");
+            paths.iter().for_each(|path| self.report.unreadable(path, &why));
         }
         self.report.event(Event::ScanDone);
         Ok(())

@@ -155,10 +155,7 @@ async fn report(
     let now = now.as_ref().map(Report::status);
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !dry_run {
-        terminal::warn(
-            global,
-            "the backup has no file: its paths are empty, or everything in them is excluded",
-        );
+        terminal::warn(global, "the backup has no file, because its paths are empty");
     }
     let outcome = Outcome {
         summary: &summary,
