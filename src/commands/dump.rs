@@ -38,7 +38,8 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
         ArchiveKind::Tar => Archive::Tar,
         ArchiveKind::Zip => Archive::Zip,
     };
-    let notices = Notices(global.clone());
+    // They name the gaps.
+    let notices = Notices(Global { quiet: false, ..global.clone() });
     let has_gaps = dump.has_gaps();
     match &args.target {
         Some(target) => into_file(dump, archive, target, &notices).await?,

@@ -2,6 +2,7 @@
 
 use crate::client::console::Console;
 use crate::harness::home::{Home, STORES};
+use crate::harness::runner::failed;
 use crate::harness::{json_line, wait_for};
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -88,6 +89,18 @@ fn whatever_differs_is_set_aside_once() {
     assert_eq!(restore(&home, "source", &["--in-place"]), [".farshore-newer/2-edited"]);
     assert_eq!(read(&home, "source/.farshore-newer/2-edited"), "newest");
     assert_eq!(home.path("source/edited").metadata().unwrap().ino(), inode);
+}
+
+#[test]
+fn quiet_hides_neither_a_gap_nor_what_was_set_aside() {
+    let home = running_home();
+    home.write("source/file", "saved");
+    failed(home.run(&["backup", "source", "absent"]), 3, "absent");
+    failed(home.run(&["dump", "--quiet", "latest", "/", "--target", "all.tar"]), 3, "a gap in snapshot");
+    failed(home.run(&["restore", "--quiet", "latest", "--target", "all"]), 3, "a gap in snapshot");
+    home.write("source/file", "newer");
+    let spec = format!("latest:{}", home.path("source").display());
+    failed(home.run(&["restore", "--quiet", &spec, "--target", "source"]), 0, ".farshore-newer");
 }
 
 #[test]

@@ -377,7 +377,8 @@ impl Progress for Meter {
             Event::Problem { path, why } => self.on_error(path, why),
             Event::Gone { path } => _ = self.counts().reading.remove(path),
             Event::ScanDone => self.on_scan_done(),
-            Event::Notice { text } => match (self.quiet, self.json) {
+            // A restore's notices name what it lacks and what it has set aside.
+            Event::Notice { text } => match (self.quiet && self.work != Work::Restore, self.json) {
                 (true, _) => {}
                 (false, true) => StderrLine::Warning { message: text, remark: None }.print(),
                 (false, false) => self.bar.suspend(|| eprintln!("{text}")),
