@@ -5,7 +5,7 @@
     COMMAND: repositories | exports | snapshots | ls SNAPSHOT[:PATH] | restore SNAPSHOT[:PATH] --target DIR
 
 SNAPSHOT is `latest` or the start of an id. The sections below are the steps of "From stores to files".
-Exit codes: 0 done, 1 failed, 2 wrong command line, 3 not all is restored, 12 wrong or no secret."""
+Exit codes: 0 done, 1 failed, 2 wrong command line, 3 not all is restored or whole, 12 wrong or no secret."""
 import sys
 
 # This file may lie in a store, where others could put a module that takes the place of a real one.
@@ -679,8 +679,9 @@ def create(name: str, chunks: Chunks, entry: Entry) -> None:
 
 class Walk:
     """Visits entries depth first, without recursion. By itself, it prints their paths."""
-    def __init__(self, chunks: Chunks, path: list[bytes]) -> None:
+    def __init__(self, chunks: Chunks, path: list[bytes], is_accepted: bool) -> None:
         self.chunks, self.path, self.failures, self.restored = chunks, path, 0, 0
+        self.is_accepted = is_accepted  # Whether the user has accepted all gaps and torn files.
     def report(self, problem: object, failure: bool = True) -> None:
         self.failures += failure
         warn(f"/{os.fsdecode(b'/'.join(self.path))}: {problem}")
@@ -743,7 +744,7 @@ class Restore(Walk):
             self.set_attributes("partial", entry)
             os.rename("partial", name)
         if entry.inconsistent:
-            self.report("it changed while it was backed up", failure=False)
+            self.report("it changed while it was backed up", failure=not self.is_accepted)
         try:
             if entry.nlink > 1:  # The private name stays, for the file's other links.
                 return os.link(name, entry.name, dst_dir_fd=self.fd, follow_symlinks=False)
@@ -829,7 +830,11 @@ def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: C
         chosen = [entry for entry in entries(chunks, root, give_up) if entry.name == wanted] if root else []
         check(chosen, f"the snapshot has no {path}; PATH is a full path, as the command `ls` prints it")
         root = chosen[0].root if chosen[0].type == DIRECTORY else b""
-    walk = (Restore if args.target else Walk)(chunks, names if root else names[:-1])
+    is_accepted = "farshore:accepted" in info.tags
+    walk = (Restore if args.target else Walk)(chunks, names if root else names[:-1], is_accepted)
+    asked = os.fsdecode(b"/".join([b"", *names, b""]))
+    has_gap = any(f"{gap}/".startswith(asked) or asked.startswith(f"{gap}/") for gap, _ in info.unreadable)
+    is_suspect = "failed" in map(RESULTS.get, found[0].tags) or has_gap and not is_accepted
     top = entries(chunks, root, walk.lost) if root else iter(chosen)
     if isinstance(walk, Restore):
         walk.into(args.target, top, chosen if root else [])
@@ -837,7 +842,7 @@ def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: C
         print(f"entries restored: {walk.restored}{failures}, target: {printable(args.target)}")
     else:
         walk.run(top)
-    return 3 if walk.failures else 0
+    return 3 if walk.failures or args.target and is_suspect else 0
 
 def run(args: argparse.Namespace) -> int:
     exports = find_exports(stripes := find_stripes(sorted(set(map(os.path.realpath, args.store)))))

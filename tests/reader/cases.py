@@ -242,6 +242,18 @@ def flip(path, offset):
         os.pwrite(file.fileno(), bytes([byte[0] ^ 1]), offset)
 
 
+def check_a_gap(life):
+    home = life.home
+    absent = life.work / "absent"
+    home.run("backup", life.source, absent, code=3)
+    home.wait_until_stopped()
+    assert_restores(home.stores, f"latest:{life.source}", describe(life.source))
+    done = read(home.stores, "restore", "latest", "--target", life.work / "with a gap", code=3)
+    assert str(absent) in done.stderr
+    home.run("forget", home.ids()[-1])
+    home.wait_until_stopped()
+
+
 def check_damage(life):
     stores = life.home.stores
     *_, latest = life.wanted.values()
@@ -308,7 +320,8 @@ def main():
         check_another_form(sys.argv[1], work / "forms")
         print("ok: check_another_form", flush=True)
         life = Life(sys.argv[1], work)
-        for check in [check_each_pair, check_secrets, check_rescue_files, check_damage, check_a_later_format]:
+        checks = [check_each_pair, check_secrets, check_rescue_files, check_a_gap, check_damage]
+        for check in [*checks, check_a_later_format]:
             check(life)
             print("ok:", check.__name__, flush=True)
 
