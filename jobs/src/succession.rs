@@ -94,9 +94,9 @@ fn lifted_rules(was: &BackupArgs, now: &BackupArgs) -> Vec<String> {
     let exceptions = missing(rules(now), &rules(was)).into_iter().filter(|rule| is_exception(rule));
     lifted.extend(exceptions.map(|rule| format!("what matches {rule}")));
     let limit = |args: &BackupArgs| args.exclusions.exclude_larger_than.as_ref()?.parse::<Bytes>().ok();
-    let raised = limit(was).filter(|was| limit(now).is_none_or(|now| now.0 > was.0));
-    let size = was.exclusions.exclude_larger_than.iter().filter(|_| raised.is_some());
-    lifted.extend(spell("--exclude-larger-than=", size));
+    if limit(was).is_some_and(|was| limit(now).is_none_or(|now| now.0 > was.0)) {
+        lifted.extend(spell("--exclude-larger-than=", was.exclusions.exclude_larger_than.iter()));
+    }
     if now.disks.disk.is_empty() && !was.disks.disk.is_empty() {
         lifted.push(format!("the disks other than {}", was.disks.disk.join(" and ")));
     }

@@ -97,7 +97,7 @@ impl Warnings {
             }
         });
         let nameless = self.shared.nameless.lock().expect("lock poisoned");
-        let nameless = nameless.iter().filter(|_| self.is_by_name);
+        let nameless = if self.is_by_name { Vec::from_iter(nameless.iter()) } else { Vec::new() };
         [
             name_some(unknown.iter().map(|(kind, name)| format!("{} {name}", word(*kind)))).map(|all| {
                 format!("these accounts do not exist here, and others have their numbers: {all}. Root has their files, and ACLs leave them out; create them and restore again, or give --ownership-by-number")
@@ -105,7 +105,7 @@ impl Warnings {
             name_some(changed).map(|all| {
                 format!("this machine's accounts were replaced: {all}. Its other files keep their numbers; test a login before you log out")
             }),
-            name_some(nameless.map(|(kind, number)| format!("{} {number}", word(*kind))))
+            name_some(nameless.iter().map(|(kind, number)| format!("{} {number}", word(*kind))))
                 .map(|all| format!("these ACL entries keep their numbers, because the snapshot has no name for them: {all}")),
         ]
     }

@@ -42,7 +42,7 @@ impl ExportGate<'_> {
                 packs.push(pack);
             }
         }
-        let Some(why) = failure.filter(|_| packs.is_empty()) else {
+        let (Some(why), true) = (failure, packs.is_empty()) else {
             *failing = None;
             return Ok(None);
         };
