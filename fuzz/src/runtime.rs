@@ -105,7 +105,7 @@ pub fn tree(version: u8) -> Tree {
 /// A file entry that is old enough for a backup to trust its timestamps.
 pub fn file(bytes: &[u8]) -> Entry {
     let time = FileTime::from_ms(1_000);
-    let meta = Meta { mode: 0o644, nlink: 1, mtime: time, ctime: time, ..Meta::default() };
+    let meta = Meta { mode: 0o640, nlink: 1, mtime: time, ctime: time, ..Meta::default() };
     Entry {
         stat: Stat { kind: FileKind::File { size: bytes.len() as u64 }, meta },
         bytes: bytes.to_vec().into(),
