@@ -238,8 +238,9 @@ fn gaps<'a>(saved: &'a Saved, lost: &Lost) -> PathMap<(Cause, &'a str)> {
     if info.has_unlisted_gaps() {
         add(&mut info.paths.iter(), Cause::Unread, "too many paths in it were unreadable to list them");
     }
-    // A stream that gave nothing leaves an empty file.
-    let cause = if saved.is_dump() && info.stats.total_bytes == 0 { Cause::Absent } else { Cause::Unread };
+    // A stream that gave nothing leaves a file without data, which may be compressed.
+    let is_stream = scope.kind == SourceKind::Dump || saved.is_dump() && info.stats.total_bytes == 0;
+    let cause = if is_stream { Cause::Absent } else { Cause::Unread };
     info.unreadable.iter().for_each(|gap| add(&mut [&gap.path].into_iter(), cause, &gap.why));
     if info.result() == BackupResult::Failed {
         let was_read = |path: &&Vec<u8>| info.unreadable.iter().all(|gap| gap.path != **path);
