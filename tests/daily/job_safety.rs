@@ -82,7 +82,9 @@ fn a_dump_that_fails_within_a_pipe_is_no_good_backup() {
     let pipe = "(echo half; exit 4) | gzip";
     home.fails(&["backup", "--stdin-from-command", "--", "sh", "-c", pipe], 1, "exit status: 4");
     home.install("dump", "false | gzip");
-    home.fails(&["backup", "--stdin-from-command", "--", "nice", "dump"], 3, "the input is empty");
+    home.fails(&["backup", "--stdin-from-command", "--", "nice", "dump"], 1, "exit status: 1");
+    home.fails(&["backup", "--stdin-from-command", "--", "sh", "-c", "dump"], 3, "the input is empty");
+    home.fails(&["dump", "latest", "/stdin"], 3, "a gap in snapshot");
     home.fails(&["schedule", "source", "--stdin-from-command", "--", "dump"], 1, "give only the command");
     home.ok(&["schedule", "--name=db", "--no-timer", "--stdin-from-command", "--", "sh", "-c", pipe]);
     home.fails(&["schedule", "run"], 1, "exit status: 4");

@@ -18,6 +18,8 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::process::{ChildStdout, Command};
 
 const SHELLS: [&str; 6] = ["sh", "dash", "ash", "bash", "ksh", "zsh"];
+/// They start the next program among their arguments, on this machine and as this user.
+const WRAPPERS: [&str; 6] = ["env", "nice", "ionice", "nohup", "timeout", "flock"];
 /// The options of `ssh` that take a value.
 const SSH_VALUES: &str = "BbcDEeFIiJLlmOoPpQRSWw";
 /// Their scripts are not the user's, and may rely on a pipe that ends early.
@@ -92,8 +94,26 @@ fn find_program(word: &Path, dir: &Path) -> Option<PathBuf> {
 fn with_pipefail(words: &[OsString]) -> Option<Vec<OsString>> {
     let words: Vec<String> =
         words.iter().map(|word| word.to_str().map(String::from)).collect::<Option<_>>()?;
-    let words = of_script_file(&words).or_else(|| of_inline_script(words))?;
+    let (wrappers, wrapped) = words.split_at(wrapped_command(&words));
+    let of_file = of_script_file(wrapped).map(|wrapped| [wrappers, &wrapped].concat());
+    let words = of_file.or_else(|| of_inline_script(words))?;
     Some(words.into_iter().map(OsString::from).collect())
+}
+
+/// Where the command starts that `nice` and its like run.
+fn wrapped_command(words: &[String]) -> usize {
+    let mut awaits_lock = false;
+    for (at, word) in words.iter().enumerate() {
+        if let Some(wrapper) = program_name(word).filter(|name| WRAPPERS.contains(name)) {
+            awaits_lock = wrapper == "flock";
+        } else if awaits_lock {
+            // The file to lock may be a script too.
+            awaits_lock = word.starts_with('-') || word.parse::<f64>().is_ok();
+        } else if at == 0 || find_program(Path::new(word), Path::new(".")).is_some() {
+            return at;
+        }
+    }
+    0
 }
 
 /// For `SCRIPT` and `sh SCRIPT`.
@@ -125,12 +145,18 @@ fn interpreter(script: &str) -> Option<Vec<String>> {
     words.iter().any(|word| is_shell(word)).then_some(words)
 }
 
-/// For `sh -c`, `su -c` and `ssh`, also behind `env`, `sudo`, `docker exec` or any other wrapper.
+/// For `sh -c`, `su -c`, `flock -c` and `ssh`, also behind `env`, `sudo`, `docker exec` or any other wrapper.
 fn of_inline_script(mut words: Vec<String>) -> Option<Vec<String>> {
     let script = (0..words.len()).find_map(|at| {
         let rest = &words[at + 1..];
         let (first, count) = match program_name(&words[at])? {
             "ssh" => ssh_command(rest).map(|first| (first, rest.len() - first))?,
+            // A `-c` after a program is that program's.
+            "flock"
+                if rest.iter().rev().nth(1)? == "-c" && wrapped_command(&words[at..words.len() - 1]) == 0 =>
+            {
+                (rest.len() - 1, 1)
+            }
             "su" | "runuser" => {
                 let mut own = rest.iter().take_while(|word| *word != "--");
                 (own.position(|word| word == "--command" || has_option(word, 'c'))? + 1, 1)
@@ -230,7 +256,7 @@ mod tests {
             let pipe = &format!("(echo \"it's half\"; exit {code}) | cat # why");
             let script =
                 |name, first| install(&dir.path().join(format!("{name}{code}")), &format!("{first}\n{pipe}"));
-            let commands: [&[&str]; 12] = [
+            let commands: [&[&str]; 15] = [
                 &["sh", "-c", pipe],
                 &["/bin/sh", "-ec", pipe],
                 &["sh", "-c", "-o", "nounset", "--", pipe],
@@ -242,6 +268,9 @@ mod tests {
                 &[&script("dash", "#!/bin/sh -")],
                 &[&script("bash", "#!/usr/bin/env bash"), "argument"],
                 &["sh", &script("plain", "")],
+                &["nice", "-n", "5", "timeout", "60", &script("wrapped", "#!/bin/sh")],
+                &["flock", &script("locked", "#!/bin/sh"), &script("locked", "#!/bin/sh")],
+                &["flock", "-w", "5", dir.path().to_str().unwrap(), "-c", pipe],
                 &["bash", "-u", &script("other", "")],
             ];
             for words in commands {
@@ -255,11 +284,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let text = r#"false; echo "$0" "$1" {a,b} 'c\td' | cat"#;
         let script = install(&dir.path().join("script"), &format!("#!/bin/sh\n{text}"));
-        let commands: [&[&str]; 6] = [
+        let commands: [&[&str]; 8] = [
             &["sh", "-c", text, "name", "one two"],
             &["sh", "-ec", text],
             &["bash", "-c", text],
             &[&script, "one two"],
+            &["nice", "cat", &script],
+            &["flock", &script, "echo", "-c", "select a || b"],
             &["echo", "runuser", "-u", "postgres", "--", "psql", "-c", "select a || b"],
             &["echo", "tar", "-C", "/etc/ssh", ".", "s|a|b|"],
         ];
