@@ -119,6 +119,8 @@ impl Secrets {
             self.0.extend(
                 word.split_once('=').filter(|(name, _)| is_password_name(name)).map(|pair| pair.1.into()),
             );
+            // A script may pass this on to a program that takes it as a password.
+            self.0.extend(word.trim_end_matches(';').strip_prefix("-p").map(String::from));
             self.add_text(word);
             option =
                 PASSWORD_OPTIONS.iter().find(|(name, _)| word.contains(name)).map(|known| known.1).or(option);
@@ -257,9 +259,10 @@ mod tests {
 
     #[test]
     fn other_values_are_masked_only_as_a_whole() {
-        let hook = "mkdir -p out; pg_dump --no-password orders; curl http://ping/0b1c2d3e-4f5a-6b7c-8d9e";
+        let hook = "mkdir -p out; ./dump.sh -pSEKp444; pg_dump --no-password orders; curl http://ping/0b1c2d3e-4f5a-6b7c-8d9e";
         let secrets = secrets("PGHOST=backup.example.org\nPGUSER=ann\nRETRIES=1", hook, &[]);
         for (said, masked) in [
+            ("called with -pSEKp444", "called with -p***"),
             ("ann cannot reach backup.example.org", "*** cannot reach ***"),
             ("no answer from ping/0b1c2d3e-4f5a-6b7c-8d9e", "no answer from ping/***"),
             ("of a script: amqp://me:pässword@mq, token=abc", "of a script: amqp://me:***@mq, token=***"),
