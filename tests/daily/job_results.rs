@@ -197,4 +197,9 @@ fn latest_passes_over_a_failed_run_and_reading_that_run_exits_with_3() {
     assert_eq!(dumped.stdout, b"cut");
     failed(dumped, 3, "is of a failed run");
     failed(home.run(&["restore", id, "--target", "back"]), 3, "is of a failed run");
+
+    home.write("other/file", "");
+    home.ok(&["backup", "other"]);
+    let good = &all[0]["id"].as_str().unwrap()[..8];
+    failed(home.run(&["dump", "latest", &path]), 1, &format!("but snapshot {good}"));
 }

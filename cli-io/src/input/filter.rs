@@ -7,6 +7,7 @@ use crate::output::zone;
 use farshore_client::__private::{is_within, source_of};
 use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
 use farshore_client::{Error, Repository};
+use farshore_core::retention::BackupResult;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
@@ -68,7 +69,8 @@ pub async fn name_other_snapshot(repository: &Repository, filter: &Filter, error
     let may_have = |snapshot: &&Snapshot| {
         snapshot.info.paths.iter().any(|source| is_within(wanted, source) || is_within(source, wanted))
     };
-    for other in all.iter().rev().filter(may_have).take(SEARCHED_MAX) {
+    let all = all.iter().filter(|snapshot| snapshot.info.result() != BackupResult::Failed);
+    for other in all.rev().filter(may_have).take(SEARCHED_MAX) {
         if repository.entry(other, wanted).await.is_ok() {
             let id = other.id.short();
             let source = source_of(&other.info);
