@@ -34,6 +34,15 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
             "refusing to write an archive to a terminal; redirect the output, or give --target FILE",
         ));
     }
+    if let Some(target) = args.target.as_ref().filter(|target| target.is_file())
+        && let source = [root.as_deref().unwrap_or_default(), &what].join(&b'/')
+        && os::normalize(&source) == paths::absolute(target.as_os_str())?
+    {
+        return Err(Exit::failure(format!(
+            "{} may have changed since the backup; `farshore restore` keeps it if so, or give another --target",
+            target.display()
+        )));
+    }
     let archive = match args.archive {
         ArchiveKind::Tar => Archive::Tar,
         ArchiveKind::Zip => Archive::Zip,

@@ -104,6 +104,17 @@ fn quiet_hides_neither_a_gap_nor_what_was_set_aside() {
 }
 
 #[test]
+fn a_dump_does_not_replace_the_file_that_was_saved() {
+    let home = running_home();
+    home.write("source/file", "saved");
+    home.ok(&["backup", "source"]);
+    home.write("source/file", "newer");
+    let spec = format!("latest:{}", home.path("source").display());
+    failed(home.run(&["dump", &spec, "file", "--target", "source/file"]), 1, "may have changed");
+    assert_eq!(read(&home, "source/file"), "newer");
+}
+
+#[test]
 fn delete_destroys_only_what_an_earlier_snapshot_has() {
     let home = running_home();
     let left_out = ["by.pattern", "ignored", "large", "marked/file", "old/by.pattern"];
