@@ -2,18 +2,18 @@
 //! tests of `farshore` and `farshore-sim` include this file.
 
 #[path = "released.rs"]
-mod released;
+pub mod released;
 
 use clap::{Arg, Command};
 use std::collections::BTreeSet;
 
-/// Panics if a command, flag, value or variable of a release is gone. An alias counts as being there.
-pub fn assert_still_offered(mut program: Command) {
+/// Panics if a command, flag, value or variable in the recorded list is gone. An alias counts as being there.
+pub fn assert_still_offered(recorded: &str, mut program: Command) {
     program.build();
     let name = program.get_name();
     let mut lines = BTreeSet::new();
     list(&program, name, &mut lines);
-    released::assert_still_offered(&format!("{name}.txt"), &lines);
+    released::assert_still_offered(recorded, &lines);
 }
 
 fn list(command: &Command, path: &str, lines: &mut BTreeSet<String>) {

@@ -62,5 +62,5 @@ fn released_json_fields_are_still_there() {
     for (file, schema) in &schemas.0 {
         schemas.list((file, schema), file.trim_end_matches(".schema.json"), &mut lines);
     }
-    assert_still_offered("json.txt", &lines);
+    assert_still_offered(include_str!("40afb746/json.txt"), &lines);
 }

@@ -1,29 +1,24 @@
-//! Compares a list of what today's build offers with the same list of every release.
-#![expect(clippy::disallowed_methods, reason = "tests read the recorded lists")]
+//! What the manual of the last release shows, apart from what the release notes have replaced.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Path, PathBuf};
 
-/// The directory of each release.
-pub fn releases() -> Vec<PathBuf> {
-    // The simulator's tests include this file too, from one directory below the root.
-    let mut roots = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let dir = roots.find_map(|root| fs::read_dir(root.join("tests/compat")).ok()).unwrap();
-    let found: Vec<_> = dir.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
-    assert!(!found.is_empty(), "tests/compat has no release");
-    found
+const RELEASE_NOTES: &str = include_str!("../../docs/release-notes.md");
+
+/// The lines of a recorded list that today's build must still offer.
+pub fn promised(list: &str) -> impl Iterator<Item = &str> {
+    list.lines().filter(|line| !is_replaced(line))
 }
 
-/// Panics if a release has a line in its `file` that `today` lacks. A release that has no such file
-/// yet gets today's list if `FARSHORE_RECORD_RELEASE` is set.
-pub fn assert_still_offered(file: &str, today: &BTreeSet<String>) {
-    for path in releases().iter().map(|release| release.join(file)) {
-        if !path.exists() && std::env::var_os("FARSHORE_RECORD_RELEASE").is_some() {
-            fs::write(&path, today.iter().map(|line| format!("{line}\n")).collect::<String>()).unwrap();
-        }
-        let released = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-        let gone: Vec<&str> = released.lines().filter(|line| !today.contains(*line)).collect();
-        assert!(gone.is_empty(), "{} has these, and today's build does not: {gone:#?}", path.display());
-    }
+/// Whether the first column of the release notes' table has the line's command, flag or JSON schema.
+fn is_replaced(line: &str) -> bool {
+    let words = Vec::from_iter(line.split([' ', '=', '.', '{', '[']));
+    let cells = RELEASE_NOTES.lines().filter_map(|row| row.strip_prefix("| ")?.split('|').next());
+    let mut replaced = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    replaced.any(|old| old.split(' ').all(|word| words.contains(&word)) || old.replace(' ', "-") == words[0])
+}
+
+/// Panics if a recorded list has a promised line that `today` lacks.
+pub fn assert_still_offered(list: &str, today: &BTreeSet<String>) {
+    let gone = Vec::from_iter(promised(list).filter(|line| !today.contains(*line)));
+    assert!(gone.is_empty(), "the release has these, and today's build does not: {gone:#?}");
 }

@@ -1,6 +1,5 @@
 //! Today's build opens the directories and stores that a release wrote (see `record`).
 
-use super::released::releases;
 use crate::harness::compare::assert_same;
 use crate::harness::runner::{assert_restores, failed, passed};
 use crate::harness::up::Up;
@@ -125,6 +124,14 @@ impl Stored {
         fs::write(tree.join(name), name).unwrap();
         tree.to_str().unwrap().into()
     }
+}
+
+/// The directory of each release.
+fn releases() -> Vec<PathBuf> {
+    let mut found = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat"));
+    found.retain(|path| path.is_dir());
+    assert!(!found.is_empty(), "tests/compat has no release");
+    found
 }
 
 fn client(home: &Path) -> Command {

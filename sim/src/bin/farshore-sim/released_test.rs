@@ -5,5 +5,8 @@ mod commands;
 
 #[test]
 fn released_commands_and_flags_are_still_there() {
-    commands::assert_still_offered(<super::Cli as clap::CommandFactory>::command());
+    commands::assert_still_offered(
+        include_str!("../../../../tests/compat/40afb746/farshore-sim.txt"),
+        <super::Cli as clap::CommandFactory>::command(),
+    );
 }
