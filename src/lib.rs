@@ -17,45 +17,25 @@
 extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
-#[doc(hidden)]
-#[cfg(unix)]
-pub mod readers;
-
-mod commands;
+pub mod commands;
 
 mod garbage;
 mod others;
 mod rewriting;
 
-#[doc(hidden)]
-pub use install::cost;
-
-use farshore_cli::__private::{args, exit, input, output, trace, version};
+use farshore_cli::{args, exit, input, output, trace, version};
 #[cfg(unix)]
-use farshore_console::__private as console;
-use farshore_install::__private as install;
-use farshore_jobs::__private as jobs;
-use farshore_monitor::__private as monitor;
+use farshore_console as console;
+use farshore_install as install;
+use farshore_jobs as jobs;
+use farshore_monitor as monitor;
 #[cfg(unix)]
-use farshore_operator::__private as operator;
-
-/// For tests that choose ports beside `farshore dev`.
-#[doc(hidden)]
-pub fn free_port() -> Result<std::net::TcpListener, Exit> {
-    directory::free_port()
-}
-
-/// For tests that choose ports beside `farshore dev`.
-#[doc(hidden)]
-pub fn reserve_port(port: u16) -> bool {
-    directory::reserve_port(port)
-}
+use farshore_operator as operator;
 
 use args::Command;
 use clap::error::ErrorKind;
 use exit::Exit;
 use farshore_sdk::process::{self, Workload};
-use farshore_sdk::provision::directory;
 use input::signals;
 use output::stderr::StderrLine;
 use output::stdout;

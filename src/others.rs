@@ -4,7 +4,7 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::output::terminal::{print_info, warn};
 use farshore_client::{Client, Repository};
-use farshore_sdk::__private::fleet::{SINGLE_MAX, some_names};
+use farshore_sdk::health::groups::{SINGLE_MAX, some_names};
 
 /// The names of all repositories, in order.
 pub(crate) async fn repositories(client: &Client) -> Result<Vec<String>, Exit> {

@@ -1,11 +1,11 @@
 //! What the local `Source` and `Target` of every system must do. `tests/windows/main.rs` runs it too.
 
 use bytes::Bytes;
-use farshore_client::client_host;
 use farshore_client::files::real_source::absolute;
 use farshore_client::files::{
     FileKind, FileTime, Meta, RealSource, RealTarget, RelPath, Source, Stat, Target, WholeFile, WriteMode,
 };
+use farshore_core::host::real::client_host;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use std::collections::BTreeSet;
 use std::fs;

@@ -20,7 +20,6 @@ const WITH_ENDPOINT: &str = "s3://BUCKET/PREFIX?endpoint=https://HOST";
 
 /// A place, without its options.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Address {
     /// A local path, which may be relative.
     Path(String),
@@ -30,7 +29,6 @@ pub enum Address {
     /// What rclone calls `REMOTE:PATH`.
     Rclone(String),
     /// A directory on an SFTP server.
-    #[doc(hidden)]
     Sftp(SftpAddress),
 }
 
@@ -168,7 +166,6 @@ pub fn absolute(path: &str) -> Result<PathBuf, String> {
 
 /// The options that say how a bucket is reached.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Access {
     /// The bucket's server.
     pub endpoint: Option<String>,

@@ -4,8 +4,8 @@
 use crate::environment::Environment;
 use async_trait::async_trait;
 use configparser::ini::Ini;
-use farshore_core::__private::os;
 use farshore_core::limits::{BUCKET_PROFILE_MS, BUCKET_REQUEST_MS};
+use farshore_core::os;
 use farshore_core::text::decode_string;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::{CredentialProvider, Error};

@@ -1,7 +1,7 @@
 //! The variables that configure a bucket's client: credentials, region and endpoint. Several stores
 //! of one provider need different values in one process.
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -36,7 +36,6 @@ impl Environment {
     }
 
     /// Like [`Self::parse`], for a file whose other variables may be meant for a shell.
-    #[doc(hidden)]
     pub fn parse_only(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<Self, String> {
         let is_other = |line: &str| {
             line.split_once('=')

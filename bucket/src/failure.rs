@@ -99,6 +99,11 @@ pub(crate) fn has_answer(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.is::<Answer>())
 }
 
+/// Whether a request has failed without an answer, as it does while the line is down.
+pub fn is_unanswered(error: &(dyn Error + 'static)) -> bool {
+    is_unavailable(error) && !has_answer(error)
+}
+
 /// Whether the server has no space left.
 pub fn is_full(error: &(dyn Error + 'static)) -> bool {
     causes(error)

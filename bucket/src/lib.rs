@@ -11,19 +11,19 @@ pub mod lock_period;
 
 pub mod rclone;
 
-mod sftp;
+pub mod sftp;
 
 mod plain;
 
 pub mod address;
 
-mod sftp_address;
+pub mod sftp_address;
 
 pub mod objects;
 
 mod exact;
 
-mod headers;
+pub mod headers;
 
 mod azure_order;
 
@@ -31,7 +31,7 @@ pub mod provider;
 
 mod aws_credentials;
 
-mod sas;
+pub mod sas;
 
 pub mod environment;
 
@@ -42,25 +42,3 @@ pub mod listing;
 pub mod failure;
 
 mod shared;
-
-/// For `farshore-fuzz`.
-#[doc(hidden)]
-pub use headers::{original as original_header, saved_form as saved_header};
-
-/// For the other crates of Farshore. Not part of the API.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::sas::sas_expiry_ms;
-    pub use crate::sftp::Sftp;
-    pub use crate::sftp_address::SftpAddress;
-
-    /// Whether a request has failed without an answer, as it does while the line is down.
-    pub fn is_unanswered(error: &(dyn std::error::Error + 'static)) -> bool {
-        crate::failure::is_unavailable(error) && !crate::failure::has_answer(error)
-    }
-
-    /// For `farshore-fuzz`.
-    pub fn without_odd_keys(xml: &[u8]) -> String {
-        crate::listing::without_odd_keys(xml)
-    }
-}

@@ -56,7 +56,6 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
 }
 
 /// The marker of the next page, if this one is truncated and has no continuation token.
-#[doc(hidden)]
 pub fn next_marker(xml: &[u8]) -> Result<Option<String>, String> {
     let text = String::from_utf8_lossy(xml);
     if element(&text, "NextContinuationToken").is_some_and(|token| !token.is_empty()) {
@@ -75,7 +74,7 @@ pub fn next_marker(xml: &[u8]) -> Result<Option<String>, String> {
 }
 
 /// The page without the entries whose keys `object_store` would refuse. A node writes no such key.
-pub(crate) fn without_odd_keys(xml: &[u8]) -> String {
+pub fn without_odd_keys(xml: &[u8]) -> String {
     let is_odd = |key: &str| key.contains("&#") || object_store::path::Path::parse(key).is_err();
     let mut xml = String::from_utf8_lossy(xml).into_owned();
     for (entry, field) in

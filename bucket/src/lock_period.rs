@@ -15,7 +15,6 @@ const PERIOD_S_MAX: u64 = 366 * DAY_S;
 /// How long a shard stays locked after it was last needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub struct LockPeriod {
     seconds: u64,
 }

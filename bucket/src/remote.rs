@@ -8,20 +8,17 @@ use std::fmt;
 
 /// Where a node keeps its shards.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Remote {
     /// A bucket.
     Bucket(BucketOptions, ShardOptions),
     /// What rclone calls `REMOTE:PATH`.
     Rclone(String),
     /// A directory on an SFTP server.
-    #[doc(hidden)]
     Sftp(SftpAddress),
 }
 
 /// How shards are stored in a bucket.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct ShardOptions {
     /// The storage class of data shards, as [`storage_class`] returns it.
     pub class: Option<String>,

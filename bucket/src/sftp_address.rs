@@ -6,7 +6,6 @@ const FORMS: &str = "write sftp:USER@HOST:/PATH, or sftp://USER@HOST:PORT//PATH"
 
 /// No part of it can be taken for an option of `ssh`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct SftpAddress {
     user: Option<String>,
     /// A name, an alias of `ssh`, or an address. An IPv6 address has no brackets.

@@ -7,7 +7,7 @@ macro_rules! eprintln {
     () => { eprintln!("") };
     ($($arg:tt)*) => {{
         use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), "{}", $crate::__private::output::terminal::sanitize_for_stderr(format_args!($($arg)*)));
+        let _ = writeln!(std::io::stderr(), "{}", $crate::output::terminal::sanitize_for_stderr(format_args!($($arg)*)));
     }};
 }
 
@@ -16,11 +16,11 @@ macro_rules! eprintln {
 #[macro_export]
 macro_rules! println {
     () => { println!("") };
-    ($($arg:tt)*) => { $crate::__private::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($arg)*))) };
+    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($arg)*))) };
 }
 
 /// Like `println!`, without the newline.
 #[macro_export]
 macro_rules! print {
-    ($($arg:tt)*) => { $crate::__private::output::stdout::write_or_exit(format_args!($($arg)*)) };
+    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($arg)*)) };
 }

@@ -1,3 +1,3 @@
 //! The program's version.
 
-pub use farshore_proto::__private::version::{set, with_commit};
+pub use farshore_proto::version::{set, with_commit};

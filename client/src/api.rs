@@ -22,9 +22,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::aliases::repository::api::*;
-
 /// The cluster's members, as seen by one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {
@@ -89,7 +86,6 @@ pub struct SnapshotPage {
 
 /// The dates by which a repository's snapshots are ordered and retained.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Dates {
     /// The dates that administrators gave, in Unix milliseconds.
     pub given: BTreeMap<SnapshotId, u64>,
@@ -302,7 +298,6 @@ pub struct ClusterStatus {
 
 /// Status fields beyond [`ClusterStatus`]. Nodes of an earlier release leave them empty.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct StatusDetails {
     /// Providers whose loss would make something unreadable; `None` if that is not known yet.
     pub fatal_providers: Option<Vec<String>>,
@@ -318,7 +313,6 @@ pub struct StatusDetails {
 
 /// What a node has observed in its store and in its replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct NodeFacts {
     /// Milliseconds since its store was listed; `None` for a witness.
     pub listed_ago_ms: Option<u64>,
@@ -386,7 +380,6 @@ pub struct NodeFacts {
 
 impl NodeFacts {
     /// Whether the node cannot delete the copies that it has handed over, and is removed with them.
-    #[doc(hidden)]
     pub fn keeps_old_copies(&self) -> bool {
         self.refused_deletes.is_some() || self.is_recently_recovered
     }
@@ -394,7 +387,6 @@ impl NodeFacts {
 
 /// What the nodes found when they looked for the shards of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct SnapshotProbe {
     /// Packs that lack a shard, including the unreadable ones.
     pub degraded: u32,
@@ -582,11 +574,11 @@ pub trait CatalogueApi: Send + Sync {
         Ok(Vec::new())
     }
     /// The same, with the space of the nodes that report it.
-    #[doc(hidden)]
     async fn space_of_nodes(&self) -> Result<farshore_proto::wire::UnwritableNodes> {
-        let mut found = farshore_proto::wire::UnwritableNodes::default();
-        found.nodes = self.unwritable_nodes().await?.into_iter().map(|node| node.0).collect();
-        Ok(found)
+        Ok(farshore_proto::wire::UnwritableNodes {
+            nodes: self.unwritable_nodes().await?.into_iter().map(|node| node.0).collect(),
+            ..Default::default()
+        })
     }
     /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too
     /// low.
@@ -606,7 +598,6 @@ pub trait CatalogueApi: Send + Sync {
 
 /// The outcome of listing one node's store.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum StoreListing {
     /// The store was listed. By pack: a bit for each shard whose file is absent or incomplete.
     Listed(BTreeMap<PackNo, u32>),

@@ -9,7 +9,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The attachment of a snapshot.
-#[non_exhaustive]
 pub struct Attachment {
     /// What was attached.
     pub bytes: Vec<u8>,
@@ -27,7 +26,6 @@ impl Attachment {
 
 impl Repository {
     /// The attachments of the snapshots, newest first. Of equal ones, only the newest is returned.
-    #[doc(hidden)]
     pub async fn attachments(&self) -> Result<Vec<Attachment>> {
         let keys = self.newest_keys().await?;
         let mut listed = records(self.catalogue(), self.id(), false).await?;
@@ -45,7 +43,6 @@ impl Repository {
     }
 
     /// Gives a snapshot another attachment. Fails if its description has changed since `old` was read.
-    #[doc(hidden)]
     pub async fn replace_attachment(&self, old: &Attachment, bytes: &[u8]) -> Result<()> {
         let keys = self.newest_keys().await?;
         let record = &old.record;

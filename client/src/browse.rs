@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 /// Consecutive entries of a directory, in name order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Page {
     /// The entries.
     pub entries: Vec<ListedEntry>,

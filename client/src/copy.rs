@@ -12,9 +12,9 @@ use crate::list::{Filter, Snapshot};
 use crate::progress::Progress;
 use crate::retention::{GroupBy, lock_of};
 use crate::snapshot_source::SnapshotSource;
-use farshore_core::__private::UNCONFIRMED_TAG;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
+use farshore_core::retention::result::UNCONFIRMED_TAG;
 use std::sync::Arc;
 
 /// Whether a snapshot has been copied already.

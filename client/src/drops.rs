@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 /// A path that is no longer saved.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Dropped {
     /// Its absolute path.
     pub path: Vec<u8>,

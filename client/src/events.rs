@@ -24,7 +24,6 @@
 //! # }
 //! ```
 
-#[doc(inline)]
 pub use crate::progress::{Change, Event, Progress, Silent};
 
 use futures_util::stream::{BoxStream, unfold};

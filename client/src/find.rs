@@ -44,7 +44,6 @@ pub struct Finder {
 
 impl Finder {
     /// Creates a finder.
-    #[doc(hidden)]
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
         Finder {
             source,

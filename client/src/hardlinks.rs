@@ -6,9 +6,6 @@ use crate::format::Node;
 use crate::format::nodes::encode;
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use crate::aliases::repository::hardlinks::*;
-
 /// The first path of an inode, and the number of its links not seen yet.
 struct FirstName {
     path: RelPath,

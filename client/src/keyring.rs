@@ -9,9 +9,6 @@ use farshore_core::topology::Name;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-#[doc(hidden)]
-pub use crate::aliases::repository::keyring::*;
-
 /// Keys of one opened repository. Shared behind an `Arc`.
 pub struct KeyRing {
     api: Arc<dyn CatalogueApi>,

@@ -6,10 +6,10 @@
 
 use crate::error::{Error, Result};
 use crate::time_zone::time_zone;
-use farshore_core::__private::os;
 use farshore_core::host::Host;
 use farshore_core::host::real::{self, LocalNet};
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
+use farshore_core::os;
 use farshore_core::text::decode_string;
 use farshore_core::units::Bytes;
 use farshore_proto::profile::{Profile, up_dir};

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 /// While one of these exists, the calls of its connection wait for the network.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct OutageGuard(Arc<Mutex<Outages>>);
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ pub(crate) mod stored;
 pub use list::PatternList;
 
 use crate::local::split_home;
-use farshore_core::__private::os;
+use farshore_core::os;
 use glob::Glob;
 
 /// Text that is not a valid pattern.
@@ -29,7 +29,7 @@ pub enum Case {
     Ignored,
 }
 
-pub(crate) mod local {
+pub mod local {
     use super::{Case, os};
 
     /// The case of a pattern that is typed on this system.

@@ -14,7 +14,6 @@ pub enum Change {
 
 /// A progress event. All counts are increments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Event<'a> {
     /// The scan found a file. The sum of these events is the total to back up.
     Found {

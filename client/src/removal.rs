@@ -12,7 +12,6 @@ const DRAINING_DOWN_MS: u64 = 10_000;
 
 /// How far a removal is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Removal {
     /// This step has started to move the shards.
     Begun,

@@ -22,7 +22,6 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// A loss that no absent node can undo.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Damage {
     snapshots: BTreeSet<SnapshotId>,
     packs: BTreeSet<PackNo>,

@@ -3,9 +3,8 @@
 //! A plan says what a policy would forget. Snapshots are grouped, and then go to the same planner that the
 //! cluster uses for a stored policy. This module removes nothing.
 
-pub(crate) mod plan;
+pub mod plan;
 
-#[doc(inline)]
 pub use {
     crate::api::{Dates, GarbageReport},
     farshore_core::catalogue::{Lock, LockMode, RepoLock},
@@ -16,9 +15,9 @@ use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Snapshot;
 use crate::snapshot_index::{Saved, SnapshotIndex};
-use farshore_core::__private::Hold;
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
+use farshore_core::retention_planner::Hold;
 use plan::{Selection, plan_selection};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -208,7 +207,6 @@ pub struct Keep {
 
 impl Keep {
     /// Returns the policy with all tags hashed.
-    #[doc(hidden)]
     pub fn hashed(&self, keys: &RepoKeys) -> Policy {
         let mut policy = self.policy.clone();
         let named = |list: &Vec<String>| {
@@ -220,7 +218,6 @@ impl Keep {
 }
 
 /// Returns the repository's stored policy, which the cluster applies automatically.
-#[doc(hidden)]
 pub fn stored(settings: &RepoSettings) -> Result<Option<Policy>> {
     let parse = |text: &str| text.parse().map_err(|e| Error::corrupt("stored retention policy", e));
     settings.retention.as_deref().map(parse).transpose()
@@ -229,7 +226,6 @@ pub fn stored(settings: &RepoSettings) -> Result<Option<Policy>> {
 /// Evaluates a policy. Snapshots kept by the repository's stored policy are always kept, so that a
 /// job's short retention cannot undercut a longer one. It knows no dates that administrators gave, so
 /// prefer `Repository::plan_forget`.
-#[doc(hidden)]
 pub fn plan(
     keys: &RepoKeys,
     keep: &Keep,
@@ -248,7 +244,6 @@ fn locks(snapshot: &Snapshot, settings: &RepoSettings) -> impl Iterator<Item = L
 }
 
 /// Returns the strictest active lock of a snapshot or its repository; on a tie, the longer one.
-#[doc(hidden)]
 pub fn lock_of(snapshot: &Snapshot, settings: &RepoSettings, now_ms: u64) -> Option<Lock> {
     let holding = locks(snapshot, settings).filter(|lock| lock.holds(now_ms));
     holding.max_by_key(|lock| (lock.mode, lock.until_ms))
@@ -256,7 +251,6 @@ pub fn lock_of(snapshot: &Snapshot, settings: &RepoSettings, now_ms: u64) -> Opt
 
 /// Returns when the last lock of a snapshot or its repository expires. `bypass` ignores governance
 /// locks.
-#[doc(hidden)]
 pub fn locked_until_ms(snapshot: &Snapshot, settings: &RepoSettings, bypass: bool) -> Option<u64> {
     let binding = locks(snapshot, settings).filter(|lock| !(bypass && lock.mode == LockMode::Governance));
     binding.map(|lock| lock.until_ms).max()

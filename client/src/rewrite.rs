@@ -30,7 +30,6 @@ const REPAIRED_TAG: &str = "repaired";
 
 /// What to change. The default changes nothing.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Leaves out the matching paths and everything below them.
     pub exclude: Vec<Exclude>,
@@ -48,7 +47,6 @@ pub struct Options {
 
 /// What became of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Rewritten {
     /// Whether there was anything to change.
     pub is_changed: bool,

@@ -35,7 +35,6 @@ pub struct Select {
 
 impl Select {
     /// Compiles the patterns. Do that once to test many paths.
-    #[doc(hidden)]
     pub fn compile(&self) -> Selector {
         let include = PatternList::new(&self.include);
         let exclude = PatternList::new(&self.exclude);

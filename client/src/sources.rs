@@ -4,7 +4,6 @@ use crate::pattern::PatternList;
 
 /// What a backup was asked to read.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Sources {
     /// Absolute paths.
     pub paths: Vec<Vec<u8>>,

@@ -1,6 +1,6 @@
 //! An append-only sequence of records that moves from memory to a temporary file as it grows.
 
-use farshore_core::__private::os::FileExt;
+use farshore_core::os::FileExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;

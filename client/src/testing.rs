@@ -16,7 +16,6 @@ use crate::format::{
 use crate::progress::{Event, Progress};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_core::__private::os;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
     ChunkRecord, PackCommit, PackKind, PackRecord, RepoChange, RepoRecord, RepoSettings, Revision,
@@ -25,6 +24,7 @@ use farshore_core::catalogue::{
 use farshore_core::erasure::{CODEC_RS, Codec, Scheme};
 use farshore_core::host::{Host, real};
 use farshore_core::id::*;
+use farshore_core::os;
 use farshore_core::pack::PackBuilder;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
 use farshore_core::policy::Policy;

@@ -16,7 +16,6 @@ const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 
 /// One content of a path, with the snapshots that have it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Version {
     /// The entry in the newest of these snapshots. Its attributes may differ in the others.
     pub entry: ListedEntry,
@@ -30,7 +29,6 @@ pub struct Version {
 
 /// The versions of a path.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Versions {
     /// The distinct contents, the most recently backed up first. Empty if no snapshot has the path.
     pub versions: Vec<Version>,

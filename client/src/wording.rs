@@ -1,6 +1,6 @@
 //! Writes paths and lists into messages.
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::path::Path;
 
 /// Items that one message names.

@@ -11,13 +11,13 @@
 //! - **A download that fails aborts its connection.** The browser then reports a failure instead of
 //!   keeping a truncated archive.
 
-#![doc(hidden)]
+#![allow(missing_docs, reason = "only the command uses this crate")]
 #![expect(clippy::disallowed_methods, reason = "the command uses the real host")]
 
 // Top-down: a module uses only those below it.
-mod service;
+pub mod service;
 
-mod server;
+pub mod server;
 
 mod current;
 mod routes;
@@ -35,24 +35,11 @@ mod widgets;
 
 mod failure;
 mod guard;
-mod query;
+pub mod query;
 
 mod login;
 
-use farshore_cli::__private::{args, exit, input, output};
-use farshore_install::__private as install;
-use farshore_jobs::__private as jobs;
-use farshore_monitor::__private as monitor;
-
-/// What the command's other crates use. It is not offered to users, and may change in any release.
-pub mod __private {
-    pub mod query {
-        pub use crate::query::Query;
-    }
-    pub mod server {
-        pub use crate::server::Server;
-    }
-    pub mod service {
-        pub use crate::service::{address, install, renew_password, uninstall};
-    }
-}
+use farshore_cli::{args, exit, input, output};
+use farshore_install as install;
+use farshore_jobs as jobs;
+use farshore_monitor as monitor;

@@ -3,9 +3,6 @@
 //! With it, a dead node costs one timeout instead of one per pack. The data is advisory: an avoided
 //! node is still used when there is no alternative.
 
-#[doc(hidden)]
-pub use crate::aliases::health::*;
-
 use crate::id::NodeId;
 use crate::limits::{
     HEDGE_BYTES_PER_MS, HEDGE_BYTES_PER_MS_FIRST, HEDGE_MS, HEDGE_ROUND_TRIPS, NODE_BACKOFF_DOUBLINGS,

@@ -8,9 +8,6 @@
 //! To add a feature, define the next level here and raise `FEATURE_LEVEL`. Then require the level
 //! in `Operation::level`, in the table of rows, or where the meaning changes.
 
-#[doc(hidden)]
-pub use crate::aliases::level::*;
-
 /// The level at which clusters are bootstrapped.
 pub const LEVEL_FIRST: u32 = 1;
 /// The audit log (`catalogue/audit.rs`). The rise to this level is its first record.

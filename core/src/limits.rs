@@ -3,9 +3,6 @@
 //! A number that protects memory, time or a peer belongs here. Its name carries the unit, and its
 //! comment gives the reason.
 
-#[doc(hidden)]
-pub use crate::aliases::limits::*;
-
 /// Most shards one stripe may have. Wider stripes make repair read more and gain little overhead.
 pub const STRIPE_SHARDS_MAX: usize = 32;
 /// Width the policy compiler does not exceed on its own, so that one repair stays cheap.
@@ -851,3 +848,6 @@ const _: () = assert!(EXPORT_RECORD_MS <= EXPORT_MAKE_MS && 2 * EXPORT_RECORD_MS
 const _: () = assert!(LIGHT_COMMAND_CHUNKS_MAX < COMMIT_CHUNKS && COMMIT_CHUNKS <= PACK_CHUNKS_MAX);
 const _: () = assert!(SESSION_RENEW_MS * 3 < SESSION_LEASE_MS);
 const _: () = assert!(WORKER_PAUSE_MIN_MS < WORKER_PAUSE_MAX_MS);
+
+/// How long a source counts as encrypted or collapsed. Later backups cannot tell that it still is.
+pub const SUSPICION_HOLD_MS: u64 = 3 * 86_400_000;

@@ -188,7 +188,6 @@ macro_rules! defects {
     ($($variant:ident, $name:literal, $attacks:literal, $statement:literal;)+) => {
         /// Any deliberate defect.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-        #[non_exhaustive]
         pub enum Defect {
             /// A variant of [`Mutant`].
             Mutant(Mutant),

@@ -1,9 +1,6 @@
 //! Interfaces for shard calls to other nodes. There is no delete call: each node deletes its own
 //! shards.
 
-#[doc(hidden)]
-pub use crate::aliases::peer::*;
-
 use crate::id::{NodeId, RepoId, SessionId, ShardHash, ShardId};
 use crate::retry::Retry;
 use crate::shard::{ShardHeader, ShardRange};

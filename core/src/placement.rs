@@ -6,9 +6,6 @@
 //! that fail together rarely share a stripe. It takes the first nodes in that order that fit the
 //! constraints. Existing shards stay unless a constraint forces a move.
 
-#[doc(hidden)]
-pub use crate::aliases::placement::*;
-
 use crate::erasure::Scheme;
 use crate::host::task::splitmix;
 use crate::id::{NodeId, StripeId};

@@ -1,12 +1,10 @@
 //! Durability policies: the failures that data must survive. `policy/compile.rs` turns a policy
 //! into a scheme, and `placement.rs` assigns shards to nodes.
 
-pub(crate) mod compile;
+pub mod compile;
 mod defaults;
 mod domains;
 
-#[doc(hidden)]
-pub use crate::aliases::policy::*;
 pub use compile::{PolicyError, can_place, compile, compile_at, default_for, explain};
 pub use defaults::{DEFAULTS, adapted_default, member_regions, widest_default};
 pub use domains::Excess;

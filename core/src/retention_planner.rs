@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a snapshot stays, whatever the rules say.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Hold {
     /// It has data that newer snapshots lack, and that was neither deleted nor given up. A label does not
     /// tell the path.
@@ -62,7 +61,6 @@ impl Hold {
 
 /// What the planner knows of one snapshot.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Member {
     /// What the rules go by.
     pub candidate: Candidate,
@@ -91,7 +89,6 @@ impl Member {
 }
 
 /// The snapshots of a repository, ready to be planned.
-#[non_exhaustive]
 pub struct Planner {
     members: Vec<Member>,
     /// The last good snapshots that jobs have reported. Only this tells them for earlier releases.
@@ -99,7 +96,6 @@ pub struct Planner {
 }
 
 /// The decisions for the selected snapshots.
-#[non_exhaustive]
 pub struct Plan {
     /// What the rules say.
     pub verdicts: Vec<Verdict>,

@@ -4,11 +4,9 @@
 //! with [`floor_holds`]. Shards left on abandoned nodes are not deleted here: each node sweeps its
 //! own orphans.
 
-pub(crate) mod layout;
+pub mod layout;
 mod narrow;
 
-#[doc(hidden)]
-pub use crate::aliases::scatter::*;
 pub use narrow::{narrower_scheme, scheme_without};
 
 use crate::catalogue::ShardRecord;

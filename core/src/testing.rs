@@ -21,7 +21,6 @@ type Accepted = (Box<dyn ByteStream>, String);
 
 /// Streams between the tasks of one test.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct MemoryNet(Mutex<BTreeMap<String, mpsc::UnboundedSender<Accepted>>>);
 
 #[async_trait]
@@ -59,7 +58,6 @@ impl Listener for MemoryListener {
 
 /// A wall clock that starts at the real time, and then follows tokio's clock.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct VirtualClock {
     started: Instant,
     started_ms: u64,

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 
 /// Why bytes are not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BadText {
     /// It starts like UTF-16 and does not decode.
     #[error("it is truncated or invalid UTF-16; save it as UTF-8")]

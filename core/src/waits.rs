@@ -81,7 +81,6 @@ impl Waits {
 
 /// A wait, which lasts until this is dropped.
 #[must_use]
-#[non_exhaustive]
 pub struct Wait(Option<u64>);
 
 impl Wait {

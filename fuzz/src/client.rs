@@ -7,7 +7,6 @@ use super::sample::{Counting, fixtures};
 use super::{Recode, Target, joined, one_of, pieces, seeds_for, settles};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_client::__private::{MountTable, Scope, renumber_acl};
 use farshore_client::api::{ChunkPlace, Located};
 use farshore_client::backup::rules::{Exclude, Rules};
 use farshore_client::backup::tree_cache::read_tail;
@@ -18,15 +17,18 @@ use farshore_client::crypto::{
 };
 use farshore_client::fetch::FetchPlan;
 use farshore_client::fetch::rate_limit::Limits;
+use farshore_client::files::accounts::renumber_acl;
+use farshore_client::files::mounts::MountTable;
 use farshore_client::files::{FileKind, ReadAt};
 use farshore_client::format::nodes::{Form, Link, Nodes, decode, encode};
+use farshore_client::format::scope::Scope;
 use farshore_client::format::{
     ChunkSource, Content, ContentChunk, ContentIter, DirIter, Entry, Opener, RepoConfig, SnapshotInfo,
 };
 use farshore_client::list::Spec;
 use farshore_client::pattern::{Case, Pattern};
 use farshore_client::retention::GroupBy;
-use farshore_client::view::TimeTemplate;
+use farshore_client::vfs::TimeTemplate;
 use farshore_core::catalogue::{PackKind, PackRecord};
 use farshore_core::id::{ChunkId, Ordinal, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::CHUNK_BYTES_MAX;
@@ -108,12 +110,12 @@ fn tree_node_seeds() -> Vec<Vec<u8>> {
 
 /// Applies a patch to a base, for a chunk of 8 bytes.
 fn patch(bytes: &[u8]) {
-    farshore_client::__private::try_patch(&KEYS, bytes, b"abcdefgh", 8);
+    farshore_client::format::patch::try_patch(&KEYS, bytes, b"abcdefgh", 8);
 }
 
 fn patch_seeds() -> Vec<Vec<u8>> {
     let seed = b"XY\x04\x02\x01\x00\x02\x04\x03\x02\x01\x02\x04\x08\x00\x00\x0b\x0f\0\0\0";
-    assert!(farshore_client::__private::try_patch(&KEYS, seed, b"abcdefgh", 8));
+    assert!(farshore_client::format::patch::try_patch(&KEYS, seed, b"abcdefgh", 8));
     vec![seed.into()]
 }
 

@@ -3,20 +3,35 @@
 
 use super::sample::node;
 use super::{Target, joined, pieces};
-use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, has_description, is_list_of_hosts,
-    is_record_of_jobs, is_report_of_job, is_valid_machine, link_of, open_blob, parse_index, parse_key,
-    parse_node, parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
-};
-use farshore_bucket::{original_header, saved_header};
-use farshore_client::api::ClusterStatus;
+use farshore::commands::import::format::{open_blob, parse_index, parse_key, parse_snapshots, parse_tree};
+use farshore::commands::invite::hosts;
+use farshore_bucket::environment::Environment;
+use farshore_bucket::headers;
+use farshore_cli::output::zone::parse_time;
+use farshore_client::api::{ClusterStatus, StatusDetails};
 use farshore_client::bucket::{ObjectUrl, names};
 use farshore_client::transport::grpc::detailed_status_of;
+use farshore_console::query::Query;
 use farshore_core::retention::Span;
 use farshore_core::text::decode_string;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::parse_duration;
+use farshore_install::node::addresses::parse_node;
+use farshore_install::ssh::is_valid_machine;
+use farshore_jobs::agent::config::Config;
+use farshore_jobs::agent::due::{Due, Plan};
+use farshore_jobs::agent::publish::Details;
+use farshore_jobs::agent::state::Memory;
+use farshore_jobs::record::Record;
+use farshore_monitor::notify::Target as Recipient;
+use farshore_monitor::report::{json, text};
+use farshore_operator::cluster::budget::link_of;
+use farshore_operator::plan::site::Site;
 use farshore_proto::wire;
+use farshore_sdk::health::report::detailed_report;
+use farshore_sdk::store;
+use farshore_sdk::up::note::has_description;
+use farshore_sdk::up::state::State;
 use farshore_sim::clock::EPOCH_MS;
 use prost::Message;
 
@@ -46,10 +61,10 @@ fn console_seeds() -> Vec<Vec<u8>> {
 
 /// Parses a bucket's listing, and maps each key to a path and back. Also saves the bytes as a header.
 fn listing(bytes: &[u8]) {
-    assert_eq!(original_header("expires", &saved_header("expires", bytes.into())), bytes);
-    farshore_bucket::__private::without_odd_keys(bytes);
+    assert_eq!(headers::original("expires", &headers::saved_form("expires", bytes.into())), bytes);
+    farshore_bucket::listing::without_odd_keys(bytes);
     let _ = farshore_bucket::listing::next_marker(bytes);
-    let _ = farshore_bucket::versioned::parse_listing(bytes);
+    let _ = farshore_bucket::versioned::listing::parse(bytes);
     let _ = names::key_of(&String::from_utf8_lossy(bytes));
     for object in farshore_bucket::listing::parse(bytes).unwrap_or_default().objects {
         let _ = ObjectUrl::parse(&object.key);
@@ -100,22 +115,22 @@ fn settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(text) else { return };
     match which % 3 {
         0 => drop((
-            AgentConfig::parse(text),
-            is_record_of_jobs(text.as_bytes()),
+            Config::parse(text),
+            Record::decode(text.as_bytes()).map(|record| Config::parse(&record.jobs)),
             has_description(text.as_bytes()),
-            is_list_of_hosts(text),
-            is_report_of_job(text.as_bytes()),
+            hosts::parse(text),
+            serde_json::from_str::<Details>(text),
         )),
         1 => drop(Site::parse(text).map(|site| site.nodes())),
         _ => drop((
             parse_time(text),
             parse_node(text),
             is_valid_machine(text),
-            parse_store(text).map(drop),
+            store::parse(text).map(drop),
             ObjectUrl::parse(text),
             ObjectUrl::stored_pattern(text.as_bytes(), b"/s3"),
-            parse_variables(text),
-            UpState::parse(text),
+            Environment::parse(text),
+            State::parse(text).map(|state| Recipient::from_saved(&state.notify)),
             link_of(text),
             parse_duration(text),
             text.parse::<Span>(),
@@ -192,9 +207,7 @@ fn health(bytes: &[u8]) {
     let Ok(mut reply) = wire::StatusReply::decode(*reply) else { return };
     reply.repair = Message::decode(*repair).ok();
     reply.nodes.extend(nodes.iter().filter_map(|node| wire::NodeStatus::decode(*node).ok()));
-    for report in detailed_status_of(reply).into_iter().map(detailed_report) {
-        drop((report.text(), report.json(), report.node_table()));
-    }
+    detailed_status_of(reply).into_iter().for_each(show);
 }
 
 fn health_seeds() -> Vec<Vec<u8>> {
@@ -220,7 +233,7 @@ fn with_numbers<M: Message + Default>(message: &M) -> Vec<u8> {
 }
 
 /// Renders a status as `cluster status` and a node's HTTP pages do.
-pub fn show(status: ClusterStatus) {
-    let report = report(status);
-    drop((report.text(), report.json(), report.node_table()));
+pub fn show(status: (ClusterStatus, StatusDetails)) {
+    let report = detailed_report(status);
+    drop((text::status(&report), json::status(&report), text::node_table(&report)));
 }

@@ -11,7 +11,6 @@ use farshore_core::catalogue::live_parts;
 use farshore_core::catalogue::operation::OPERATION_VERSION;
 use farshore_core::catalogue::{Actor, Asked, Command, Operation, OperationReply, Proposal, Reply};
 use farshore_core::id::{ClusterId, ExportId, NodeId, hash_parts};
-use farshore_node::__private::Manifest;
 use farshore_node::catalogue::part::{PART_HEADER_BYTES, PartHeader};
 use farshore_node::catalogue::{
     Catalogue, CatalogueError, ImageReader, ImageRow, ImageWriter, LiveSet, Part, PartBuilder, StateHash,
@@ -22,6 +21,7 @@ use farshore_node::identity::Claim;
 use farshore_node::kv::journal::whole_batches;
 use farshore_node::kv::memory::MemoryKv;
 use farshore_node::kv::record::{open_record, seal_record};
+use farshore_node::offline::manifest::Manifest;
 use farshore_node::raft::mark;
 use farshore_node::raft::types::{
     Entry, LogId, MESSAGE_VERSION, SnapshotMeta, StoredMembership, Vote, open_message, seal_message,
@@ -230,7 +230,7 @@ fn export(bytes: &[u8]) {
     };
     exact(recode, bytes);
     // The key of what would be the first row of a range.
-    let _ = farshore_node::__private::find_chunk(bytes, bytes.get(7..55).unwrap_or_default());
+    let _ = farshore_node::catalogue::outline::find_chunk(bytes, bytes.get(7..55).unwrap_or_default());
     if bytes.len() >= PART_HEADER_BYTES {
         let mut part = bytes.to_vec();
         part[104..112].copy_from_slice(&((bytes.len() - PART_HEADER_BYTES) as u64).to_le_bytes());

@@ -8,18 +8,17 @@ use super::runtime::{Machine, block_on, file, save_after, tree};
 use super::sample::Counting;
 use super::{Target, joined, pieces};
 use farshore_client::backup::Parent;
+use farshore_client::crypto::KdfParams;
 use farshore_client::dump::Archive;
 use farshore_client::files::nowhere::Nowhere;
 use farshore_client::files::{FileKind, Meta};
 use farshore_client::format::nodes::{Link, encode};
-use farshore_client::format::{Content, ContentChunk, Entry, InBundle, Node, Slice};
+use farshore_client::format::{Content, ContentChunk, Entry, InBundle, Node, Slice, SnapshotInfo};
 use farshore_client::progress::Silent;
 use farshore_client::retention::Keep;
 use farshore_client::stats::Mode;
 use farshore_client::testing::Planter;
-use farshore_client::{
-    Client, KdfParams, Repository, Result, Snapshot, SnapshotInfo, diff, find, restore, view,
-};
+use farshore_client::{Client, Repository, Result, Snapshot, diff, find, restore, vfs as view};
 use farshore_core::catalogue::{PackKind, SnapshotKind};
 use farshore_core::id::ChunkId;
 use farshore_sim::tree::SimTarget;

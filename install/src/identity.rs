@@ -2,12 +2,13 @@
 //! Where it cannot, the jobs start new series until the user answers.
 
 use crate::exit::Exit;
-use farshore_client::__private::{HomeMove, Installation};
+use farshore_client::format::scope::Installation;
 use farshore_client::local::host_name;
-use farshore_core::__private::Lineage;
-use farshore_core::__private::os;
+use farshore_client::snapshot_index::HomeMove;
 use farshore_core::host::real::{OsEntropy, SystemClock};
 use farshore_core::host::{WallClock, random};
+use farshore_core::os;
+use farshore_core::retention::lineage::Lineage;
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};

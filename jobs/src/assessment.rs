@@ -8,13 +8,14 @@ use crate::install::node::roster;
 use crate::machines::{Filter, MachineBackup, MachineVersion};
 use crate::monitor::notify::{STATE_FILE, undelivered};
 use crate::view::{self, JobView};
-use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
+use farshore_client::client::fleet::Fleet;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::__private::fleet::{NO_BACKUP, grouped, without_backup};
-use farshore_sdk::__private::{assess, in_plain_words};
 use farshore_sdk::files::shell_word;
+use farshore_sdk::health::fleet::{NO_BACKUP, without_backup};
+use farshore_sdk::health::groups::grouped;
+use farshore_sdk::health::plain::in_plain_words;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Health, Severity, Subject};
 use farshore_sdk::local_cluster;
@@ -43,7 +44,13 @@ impl Assessment {
     pub async fn load(client: &Client, global: &Global) -> Result<Self, Exit> {
         let report = local_cluster::report(client, global.profile()).await?;
         let report = if global.json || global.verbose > 0 { report } else { in_plain_words(report) };
-        let (all, fleet) = assess(report, client, global.profile(), global.repo.as_deref()).await;
+        let (all, fleet) = farshore_sdk::assessment::Assessment::of_report(
+            report,
+            client,
+            global.profile(),
+            global.repo.as_deref(),
+        )
+        .await;
         let report = &all.report;
         let listed = &all.listed;
         // Catalogue time stands still while nothing is written.

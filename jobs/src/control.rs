@@ -13,9 +13,9 @@ use crate::install::local::sheet;
 use crate::output::terminal::warn;
 use crate::record;
 use crate::{environment, timer};
-use farshore_core::__private::os;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::os;
 use farshore_sdk::local_cluster;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn running(config: &ConfigFile, job: &Job) -> Option<u64> {
 }
 
 /// Lifts a hold. A job that has no other then backs up at the timer's next call.
-pub fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
+pub(crate) fn lift(config: &ConfigFile, job: &Job, hold: Hold) -> Result<(), Exit> {
     if config.state_of(job).has(hold) {
         config.state_of(job).lift(hold)?;
         make_due(config, job)?;

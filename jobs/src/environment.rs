@@ -11,7 +11,7 @@ use crate::file::{JobsFile, path_text, suffix};
 use farshore_bucket::environment::Environment;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_sdk::{files, home, local_cluster, spawn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use crate::install::identity::Identity;
 use crate::install::local::sheet;
 use crate::output::terminal::warn;
 use crate::{edit, record};
-use farshore_client::__private::Saved;
+use farshore_client::snapshot_index::Saved;
 use farshore_core::catalogue::JobReport;
 use farshore_core::topology::Name;
 

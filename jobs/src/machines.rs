@@ -11,11 +11,11 @@ pub use totals::Totals;
 use crate::output::json::Time;
 use crate::output::text::ago;
 use crate::view::JobView;
-use farshore_client::__private::fleet::Fleet;
+use farshore_client::client::fleet::Fleet;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::Bytes;
 use farshore_proto::wire::LastBackup;
-use farshore_sdk::__private::fleet::machine_subject;
+use farshore_sdk::health::fleet::machine_subject;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Code, Finding, Subject, jobs};
 use schemars::JsonSchema;
@@ -183,7 +183,6 @@ impl MachineBackup {
 
 /// The program on a node or a client.
 #[derive(Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct MachineVersion {
     /// Name of the node or the client.
     pub name: String,

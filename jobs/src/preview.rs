@@ -6,10 +6,10 @@ use crate::exit::Exit;
 use crate::input::backup_options;
 use crate::input::path_lists::Expanded;
 use crate::input::paths::{absolute, cache_dir};
-use farshore_client::__private::{Preview, preview};
 use farshore_client::backup::Exclude;
-use farshore_core::__private::os;
+use farshore_client::builders::{Preview, preview};
 use farshore_core::host::real::client_host;
+use farshore_core::os;
 
 /// Scans the job's paths as they are now. No hook runs.
 pub async fn of(job: &Job, global: &Global) -> Result<Preview, Exit> {

@@ -3,7 +3,7 @@
 use crate::exit::Exit;
 use crate::install::local::unit::{quoted, variables};
 use farshore_bucket::environment::Environment;
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::{home, spawn};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,6 @@ use tokio::process::Command;
 const VARIABLES: [&str; 5] = ["HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "TZ"];
 
 /// The service manager of the system for root, and otherwise the user's own.
-#[non_exhaustive]
 pub struct Systemd {
     pub is_system: bool,
     pub(crate) dir: PathBuf,

@@ -18,9 +18,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::bootstrap::*;
-
 /// After this time, retries start again with a short backoff.
 const ROUND: Duration = Duration::from_secs(60);
 

@@ -190,7 +190,6 @@ pub fn parse_store(text: &str) -> Result<Option<Remote>, ConfigError> {
 
 /// The part of a configuration that is outside [`Config`], which cannot gain fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Changes by clients are acknowledged only once they are exported.
     pub wait_for_export: bool,

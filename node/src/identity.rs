@@ -2,9 +2,6 @@
 //! refuses to start on another's directory, because it would serve shards and votes that are not
 //! its own.
 
-#[doc(hidden)]
-pub use crate::aliases::consensus::identity::*;
-
 use farshore_core::host::{Disk, Entropy, publish, random};
 use farshore_core::id::{ClusterId, NodeId, sum_parts};
 use std::io;
@@ -120,7 +117,6 @@ impl Claim {
         Ok(publish(disk, file, IDENTITY_TEMP, IDENTITY_FILE).await?)
     }
 
-    #[doc(hidden)]
     pub fn encode(self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(self.owner.cluster.as_bytes());
@@ -132,7 +128,6 @@ impl Claim {
         bytes
     }
 
-    #[doc(hidden)]
     pub fn decode(bytes: &[u8]) -> Result<Self, IdentityError> {
         let (body, sum) = bytes.split_at_checked(bytes.len().saturating_sub(SUM)).unwrap_or_default();
         if checksum(body) != *sum {

@@ -52,26 +52,3 @@ pub use run::{Node, StartError};
 
 #[cfg(test)]
 pub(crate) mod testkit;
-
-mod aliases;
-#[doc(hidden)]
-pub use aliases::consensus::root::*;
-
-/// For the other crates of Farshore. Not part of the API.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::catalogue::outline::find_chunk;
-    pub use crate::catalogue_rebuild::missing::{ambiguous_successors, nodes_with_missing_shards};
-    pub use crate::catalogue_rebuild::preloaded::Preloaded;
-    pub use crate::catalogue_rebuild::takeover::LOCAL_WITNESS_REGION;
-    pub use crate::cohort::catch_up::{resume_compactions, retry_stores};
-    pub use crate::cohort::resync::is_receiving_snapshot;
-    pub use crate::cohort::sharing::start_in_cohort;
-    pub use crate::offline::discover::shard_dirs;
-    pub use crate::offline::loader::Loader;
-    pub use crate::offline::manifest::Manifest;
-    pub use crate::offline::outline::Outline;
-    pub use crate::recovery::seed::seed_replicas;
-    pub use crate::recovery::shards_only::start_recovery;
-    pub use crate::store::reconcile::IndexProgress;
-}

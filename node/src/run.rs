@@ -49,9 +49,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::run::*;
-
 /// Why a node cannot start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -6,7 +6,8 @@ use crate::input::signals;
 use crate::output::table::{Table, left, right};
 use crate::sandbox::cluster::{DevCluster, Shape};
 use crate::sandbox::process::Child;
-use farshore_sdk::provision::directory::{POLL, shell_quoted};
+use farshore_client::wording::shell_quoted;
+use farshore_sdk::provision::directory::POLL;
 use futures_util::future::LocalBoxFuture;
 
 /// `farshore dev`.

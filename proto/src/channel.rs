@@ -8,7 +8,9 @@ use crate::version;
 use crate::wire::access_client::AccessClient;
 use crate::wire::admin_client::AdminClient;
 use crate::wire::catalogue_client::CatalogueClient;
+use crate::wire::compaction_client::CompactionClient;
 use crate::wire::history_client::HistoryClient;
+use crate::wire::members_client::MembersClient;
 use crate::wire::observer_client::ObserverClient;
 use crate::wire::raft_client::RaftClient;
 use crate::wire::recovery_client::RecoveryClient;
@@ -33,9 +35,6 @@ use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-
-#[doc(hidden)]
-pub use crate::aliases::channel::*;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -165,6 +164,16 @@ pub fn observer(channel: Channel) -> ObserverClient<Channel> {
 /// A client for changes to a repository's past, with our response size limit.
 pub fn rewrite(channel: Channel) -> RewriteClient<Channel> {
     RewriteClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// A client for the list of members, with our response size limit.
+pub fn members(channel: Channel) -> MembersClient<Channel> {
+    MembersClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// A client that orders compactions, with our response size limit.
+pub fn compaction(channel: Channel) -> CompactionClient<Channel> {
+    CompactionClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Asks the standard gRPC health service whether the node is serving.

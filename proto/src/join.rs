@@ -131,7 +131,6 @@ pub struct Joined {
 }
 
 /// The joiner's request.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct Request {
     secret: String,
@@ -139,7 +138,6 @@ pub struct Request {
 }
 
 /// The inviter's answer.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
 pub struct Answer {
@@ -222,12 +220,10 @@ fn malformed(error: impl fmt::Display) -> JoinError {
     JoinError::Odd(error.to_string())
 }
 
-#[doc(hidden)]
 pub fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, JoinError> {
     toml::from_str(std::str::from_utf8(bytes).map_err(malformed)?).map_err(malformed)
 }
 
-#[doc(hidden)]
 pub fn written(message: &impl Serialize) -> Result<Vec<u8>, JoinError> {
     toml::to_string(message).map(String::into_bytes).map_err(malformed)
 }

@@ -1,7 +1,7 @@
 //! The cluster's certificate authority (CA): generates keys and signs certificates. It does no I/O;
 //! the caller stores the results.
 
-pub(crate) mod order;
+pub mod order;
 
 use crate::tls::{Caller, any_node_name, identity_uri, node_name};
 use farshore_core::id::{ClusterId, NodeId};

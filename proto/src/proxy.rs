@@ -10,7 +10,6 @@ use std::io;
 use std::sync::Arc;
 
 /// A network whose outgoing connections go through a proxy. TLS stays end to end.
-#[non_exhaustive]
 pub struct ProxyNet {
     net: Arc<dyn Net>,
     addr: String,

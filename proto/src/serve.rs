@@ -12,7 +12,9 @@ use crate::trace;
 use crate::wire::access_server::{Access, AccessServer};
 use crate::wire::admin_server::{Admin, AdminServer};
 use crate::wire::catalogue_server::{Catalogue, CatalogueServer};
+use crate::wire::compaction_server::{Compaction, CompactionServer};
 use crate::wire::history_server::{History, HistoryServer};
+use crate::wire::members_server::{Members, MembersServer};
 use crate::wire::observer_server::{Observer, ObserverServer};
 use crate::wire::raft_server::{Raft, RaftServer};
 use crate::wire::recovery_server::{Recovery, RecoveryServer};
@@ -256,6 +258,20 @@ pub fn history<T: History>(service: Arc<T>) -> HistoryServer<T> {
 /// The service of a node under recovery, with our message limits in both directions.
 pub fn recovery<T: Recovery>(service: Arc<T>) -> RecoveryServer<T> {
     RecoveryServer::from_arc(service)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// The service for the list of members, with our message limits.
+pub fn members<T: Members>(service: Arc<T>) -> MembersServer<T> {
+    MembersServer::from_arc(service)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// The service that runs compactions, with our message limits.
+pub fn compaction<T: Compaction>(service: Arc<T>) -> CompactionServer<T> {
+    CompactionServer::from_arc(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

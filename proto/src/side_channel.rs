@@ -9,11 +9,11 @@
 )]
 
 use bytes::{BufMut, Bytes, BytesMut};
-use farshore_core::__private::os::{self, LocalListener, LocalStream};
 use farshore_core::host::task::{self, Owned};
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{FRAME_MS, SIDE_FRAME_BYTES, WORKER_PAUSE_MIN_MS};
+use farshore_core::os::{self, LocalListener, LocalStream};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

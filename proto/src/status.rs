@@ -12,9 +12,6 @@ use std::error::Error;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-#[doc(hidden)]
-pub use crate::aliases::status::*;
-
 /// Trailer that holds an encoded `ErrorDetail`.
 pub const ERROR_TRAILER: &str = "farshore-error-bin";
 

@@ -12,12 +12,12 @@ use crate::wire::{
 };
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use farshore_core::__private::testing::MemoryNet;
 use farshore_core::erasure::mul_add;
 use farshore_core::host::{Net, WallClock};
 use farshore_core::id::{ClusterId, NodeId, ShardId};
 use farshore_core::limits::{FRAME_BYTES, SHARD_BLOCK_BYTES, SUM_PIECE_BYTES};
 use farshore_core::shard::{ShardHeader, blocks_for, hash_shard};
+use farshore_core::testing::MemoryNet;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

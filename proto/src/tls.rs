@@ -26,8 +26,6 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-#[doc(hidden)]
-pub use crate::aliases::tls::*;
 pub use expiry::{Expiry, days_left};
 
 /// What a node or client needs to authenticate itself and its peers.
@@ -114,7 +112,6 @@ pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
 }
 
 /// The URI name that identifies a certificate's holder.
-#[doc(hidden)]
 pub fn identity_uri(cluster: ClusterId, who: &Caller) -> String {
     match who {
         Caller::Node(id) => format!("farshore://{cluster}/node/{id}"),
@@ -183,7 +180,7 @@ impl Tls {
         self.expiring_clients.list(self.clock.now_ms())
     }
 
-    pub(crate) fn public_credentials(&self) -> Arc<Credentials> {
+    pub fn public_credentials(&self) -> Arc<Credentials> {
         self.configs().public
     }
 
@@ -436,7 +433,6 @@ fn peer(chain: Option<&[CertificateDer<'_>]>, cluster: ClusterId) -> Result<Call
 }
 
 /// Extracts and validates a certificate's identity. The caller has already verified the signature.
-#[doc(hidden)]
 pub fn identify(certificate: &CertificateDer<'_>, cluster: ClusterId) -> Result<Caller, TlsError> {
     let refuse = |why: String| TlsError::Identity(why);
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|e| refuse(e.to_string()))?;
@@ -456,7 +452,6 @@ pub fn identify(certificate: &CertificateDer<'_>, cluster: ClusterId) -> Result<
 }
 
 /// Parses a certificate's URI name into an identity.
-#[doc(hidden)]
 pub fn parse_identity(uri: &str, cluster: ClusterId) -> Result<Caller, TlsError> {
     let refuse = |why: &str| TlsError::Identity(format!("{why} in its URI name {uri:?}"));
     let rest = uri.strip_prefix("farshore://").ok_or_else(|| refuse("unknown scheme"))?;

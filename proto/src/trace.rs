@@ -53,13 +53,11 @@ fn current() -> Option<SpanContext> {
     span.is_valid().then_some(span)
 }
 
-#[doc(hidden)]
 pub fn header(of: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", of.trace_id(), of.span_id(), of.trace_flags())
 }
 
 /// Parses a version 00 header, or the same leading fields of a later version.
-#[doc(hidden)]
 pub fn read(text: &str) -> Option<SpanContext> {
     let mut parts = text.split('-');
     let version = parts.next()?;

@@ -24,9 +24,6 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, ServiceExt};
 
-#[doc(hidden)]
-pub use crate::aliases::web::*;
-
 /// Calls this process's gRPC services directly, on behalf of `caller`.
 #[derive(Clone)]
 pub struct InProcess {

@@ -5,9 +5,9 @@ use crate::health::report::{Report, with_listing};
 use crate::health::{Code, Finding, Health, Severity, Verdict};
 use crate::text::span;
 use crate::{home, local_cluster, on_demand};
-use farshore_client::__private::GoodBackups;
-use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
+use farshore_client::client::fleet::Fleet;
+use farshore_client::client::last_good::GoodBackups;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobSaved;
 use farshore_core::host::{WallClock, real::SystemClock};
@@ -42,7 +42,7 @@ impl Assessment {
     }
 
     /// Also returns the fleet, which is empty if it could not be listed.
-    pub(crate) async fn of_report(
+    pub async fn of_report(
         report: Report,
         client: &Client,
         profile: Option<&Path>,

@@ -1,8 +1,8 @@
 //! The control socket of `farshore up`: one request, then replies, each a line of JSON. Only the
 //! cluster's user and root can reach it.
 
-use farshore_core::__private::os::{self, LocalListener, LocalStream};
 use farshore_core::host::real::LocalNet;
+use farshore_core::os::{self, LocalListener, LocalStream};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,6 @@ pub fn listen(dir: &Path) -> io::Result<LocalListener> {
     os::listen_in(&dir.join(LocalNet::SOCKETS_DIR), SOCKET)
 }
 
-#[non_exhaustive]
 pub struct Connection(BufReader<LocalStream>);
 
 impl Connection {

@@ -11,12 +11,9 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// `?` converts the [client's errors](farshore_client::Error) to it, and keeps them as its `source`.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Error {
     /// The command's exit code.
-    #[doc(hidden)]
     pub code: u8,
-    #[doc(hidden)]
     pub message: String,
     source: Option<Arc<AssertUnwindSafe<farshore_client::Error>>>,
 }
@@ -79,13 +76,11 @@ impl Error {
     }
 
     /// A failure with a specific exit code.
-    #[doc(hidden)]
     pub fn code(code: u8, message: impl fmt::Display) -> Self {
         Error { code, message: message.to_string(), source: None }
     }
 
     /// A failure of no particular kind.
-    #[doc(hidden)]
     pub fn failure(message: impl fmt::Display) -> Self {
         Self::code(ErrorKind::Other.exit_code(), message)
     }

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use farshore_client::files::trusted_dir;
 use farshore_client::local::read_text;
-use farshore_core::__private::os::{self, MetadataExt, OpenOptionsExt};
+use farshore_core::os::{self, MetadataExt, OpenOptionsExt};
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::files;
 use farshore_client::files::own::{JOBS, SECRETS};
-use farshore_core::__private::os::{self, MetadataExt};
+use farshore_core::os::{self, MetadataExt};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 

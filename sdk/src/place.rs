@@ -1,6 +1,6 @@
 //! Identifies a local path by what it is, whatever symbolic link or bind mount leads to it.
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 

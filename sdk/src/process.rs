@@ -1,7 +1,7 @@
 //! Settings of the whole process: where warnings go, and how memory is allocated.
 
-use farshore_core::__private::os;
 use farshore_core::limits::DISK_THREADS_MAX;
+use farshore_core::os;
 use std::sync::{PoisonError, RwLock};
 use tokio::runtime::{Builder, Runtime};
 
@@ -59,7 +59,6 @@ fn processors() -> usize {
 }
 
 /// A runtime for the nodes of a whole cluster.
-#[doc(hidden)]
 pub fn cluster_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(processors().max(CLUSTER_THREADS_MIN))
@@ -69,7 +68,6 @@ pub fn cluster_runtime() -> std::io::Result<Runtime> {
 }
 
 /// Returns the allocator's free pages to the system.
-#[doc(hidden)]
 pub fn release_free_memory() {
     os::release_free_memory();
 }

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use farshore_bucket::environment::Environment;
 use farshore_client::files::real_source::absolute;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

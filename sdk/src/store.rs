@@ -5,15 +5,15 @@ use crate::files;
 use crate::place::{Place, with_deadline};
 use crate::prices::{self, Prices};
 use crate::process::warn;
-use farshore_bucket::__private::SftpAddress;
 use farshore_bucket::address::{Access, Address, absolute, split_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::lock_period::LockPeriod;
 use farshore_bucket::rclone;
 use farshore_bucket::remote::{Remote, ShardOptions, parse_connections, storage_class};
+use farshore_bucket::sftp_address::SftpAddress;
 use farshore_bucket::versioned::VersionedBucket;
-use farshore_core::__private::os;
 use farshore_core::host::Disk;
+use farshore_core::os;
 use farshore_core::units::{Bytes, parse_lock_duration};
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::disk::provider::{BucketOptions, BucketUrl, Provider};
@@ -38,7 +38,6 @@ const FILE_SUFFIXES: [&str; 7] =
 const HOME_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The option that is offered for a store that is not always there.
-#[doc(hidden)]
 pub const AWAY_OPTION: &str = "away=30d";
 
 const AWAY_SECONDS_MAX: u32 = 366 * 86_400;
@@ -228,7 +227,6 @@ impl Store {
     }
 
     /// Its server and directory, if it is reached by SFTP.
-    #[doc(hidden)]
     pub fn sftp(&self) -> Option<SftpAddress> {
         SftpAddress::parse(self.location.strip_prefix("sftp:")?).ok()
     }

@@ -177,7 +177,7 @@ impl Agent {
             let mut client =
                 connect_with(host, profile, part_sizes).await?.with_catalogue(|api| history.wrap(api, label));
             if let Some(indexes) = indexes {
-                client = farshore_client::__private::with_indexes(&client, indexes);
+                client = farshore_client::client::patches::with_indexes(&client, indexes);
             }
             let repositories = open(client.clone()).await?;
             Ok::<_, Violation>((client, repositories))

@@ -3,7 +3,7 @@
 use crate::entropy::Rng;
 use crate::tree::{self, ExistingFile, Tree};
 use bytes::Bytes;
-use farshore_client::__private::{IndexName, IndexStore};
+use farshore_client::cache::blocks::{IndexName, IndexStore};
 use farshore_client::files::{FileKind, FileTime, ReadAt};
 use std::collections::BTreeMap;
 use std::io;

@@ -9,9 +9,6 @@ use farshore_core::id::{ChunkId, NodeId, PackId, SessionId, ShardHash};
 use farshore_core::policy;
 use farshore_core::topology::NodeRecord;
 
-#[doc(hidden)]
-pub use crate::aliases::invalid_commit::*;
-
 /// Length of each fabricated pack.
 const PACK_BYTES: u32 = 4_096;
 

@@ -27,7 +27,6 @@ pub mod scenario;
 #[cfg_attr(not(test), expect(dead_code, reason = "only tests take some of the steps"))]
 mod story;
 
-#[doc(hidden)]
 pub mod site;
 
 pub mod mutants;
@@ -86,11 +85,6 @@ pub mod calls;
 
 pub mod entropy;
 
-mod aliases;
-
 #[cfg(test)]
 #[path = "bin/farshore-sim/random.rs"]
 mod random;
-
-#[doc(hidden)]
-pub use crate::aliases::root::*;

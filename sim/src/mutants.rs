@@ -127,7 +127,6 @@ pub fn bound_of(defect: Defect) -> Bound {
         | Defect::ReuseUnreadable
         | Defect::IgnoreRefusal
         | Defect::RetryAtOnce => Place::Worlds(Profile::Weeks),
-        _ => Place::Worlds(Profile::Storm),
     };
     Bound { place, seeds: 20 }
 }

@@ -8,9 +8,6 @@ use crate::world::fold;
 use farshore_core::catalogue::PackRecord;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[doc(hidden)]
-pub use crate::aliases::oracle::*;
-
 /// A copy of a shard: machine and file name without its directory.
 pub type Copy = (usize, String);
 

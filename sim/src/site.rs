@@ -19,7 +19,6 @@ const POLL: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Three regions with a provider each, and a client. Machines are numbered from 0, region by region.
-#[non_exhaustive]
 pub struct Site {
     pub cluster: Cluster,
     pub agent: Agent,

@@ -33,9 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-#[doc(hidden)]
-pub use crate::aliases::unauthorised::*;
-
 /// An attempt without a response in this time is not counted.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -295,7 +292,7 @@ fn anonymous_config(credentials: &Credentials) -> Result<rustls::ClientConfig, V
         let certificate = certificate.map_err(|e| e.to_string())?;
         roots.add(certificate).map_err(|e| e.to_string())?;
     }
-    let provider = Arc::new(farshore_proto::__private::crypto_provider());
+    let provider = Arc::new(farshore_proto::tls_provider::crypto_provider());
     let config = rustls::ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| e.to_string())?;

@@ -8,7 +8,7 @@ use crate::output::progress::Notices;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::dump::{Archive, Dump};
 use farshore_client::error::Error;
-use farshore_core::__private::os::{self, OpenOptionsExt};
+use farshore_core::os::{self, OpenOptionsExt};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::path::{Path, PathBuf};

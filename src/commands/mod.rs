@@ -23,7 +23,7 @@ pub(crate) mod hosting;
 pub mod import;
 mod init;
 #[cfg(unix)]
-pub(crate) mod invite;
+pub mod invite;
 mod join;
 mod key;
 mod lock;

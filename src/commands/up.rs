@@ -6,8 +6,8 @@ use crate::input::{prompt, secret};
 use crate::install::local::run::{self, Mode};
 use crate::install::local::{approval, unit};
 use crate::output::terminal::print_info;
-use farshore_sdk::__private::recovery::Plan;
 use farshore_sdk::local_cluster;
+use farshore_sdk::recovery::Plan;
 use farshore_sdk::up::state::State;
 use std::path::Path;
 

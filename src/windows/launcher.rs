@@ -1,7 +1,7 @@
 //! `farshorew.exe` runs `farshore.exe` without a window. The Task Scheduler would open one at each start.
 #![windows_subsystem = "windows"]
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::process::{Command, exit};
 use std::{env, io};
 

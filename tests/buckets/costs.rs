@@ -3,7 +3,7 @@
 use crate::harness::proxy::Proxy;
 use crate::harness::stores::Stores;
 use crate::harness::temp_dir;
-use farshore::cost::{REMOTE_TIMING, Store, Traffic, Usage, estimate};
+use farshore_install::cost::{REMOTE_TIMING, Store, Traffic, Usage, estimate};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 

@@ -131,7 +131,7 @@ fn the_console_serves_only_its_own_pages_and_versions_are_folded() {
 #[ignore = "slow"]
 fn the_service_needs_its_password_and_keeps_no_cluster_running() {
     let home = Home::set_up(&STORES);
-    let listen = format!("--listen={}", ::farshore::free_port().unwrap().local_addr().unwrap());
+    let listen = format!("--listen={}", crate::harness::free_port().local_addr().unwrap());
     let install = || {
         let said = home.ok(&["ui", "--install", &listen]);
         let login = format!("me:{}", said.split_whitespace().next_back().unwrap());

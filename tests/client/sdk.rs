@@ -6,7 +6,7 @@ mod nightly;
 
 use crate::harness::home::Home;
 use crate::harness::{admit, farshore, temp_dir};
-use farshore_client::keys::KdfParams;
+use farshore_client::crypto::KdfParams;
 use farshore_sdk::health::{Code, Subject, Verdict};
 use farshore_sdk::{
     Backup, Connector, CreateOptions, Embedded, EmbeddedOptions, ErrorKind, Repository, Restore, Stores,
@@ -90,7 +90,7 @@ async fn the_cluster_of_setup_runs_only_while_a_client_lives() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(farshore_core::__private::testing::HANG_LIMIT, stopped).await.expect("it stops");
+    tokio::time::timeout(farshore_core::testing::HANG_LIMIT, stopped).await.expect("it stops");
 }
 
 #[tokio::test]

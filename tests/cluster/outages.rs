@@ -3,9 +3,9 @@
 use crate::harness::s3::S3;
 use crate::harness::stores::{NAMES, Stores};
 use crate::harness::{WAIT, json_line, temp_dir, wait_for};
-use farshore::cost::REMOTE_TIMING;
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
+use farshore_install::cost::REMOTE_TIMING;
 use std::collections::BTreeSet;
 
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "key"), ("AWS_SECRET_ACCESS_KEY", "secret")];

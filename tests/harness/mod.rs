@@ -32,7 +32,7 @@ pub use temp::{quiet_dir, temp_dir};
 
 use farshore_client::client::{Client, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotNote};
-use farshore_core::__private::testing::HANG_LIMIT;
+use farshore_core::testing::HANG_LIMIT;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
@@ -92,7 +92,7 @@ pub fn bad_machine(work: &Path) -> String {
 /// Binds a port that neither an outgoing connection nor another test takes while its node is
 /// stopped.
 pub fn free_port() -> TcpListener {
-    farshore::free_port().unwrap()
+    farshore_sdk::provision::directory::free_port().unwrap()
 }
 
 /// The last JSON line of this type.
@@ -212,6 +212,6 @@ fn reserve_ports(dir: &Path) {
     for node in dir.join("nodes").read_dir().into_iter().flatten().flatten() {
         let config = fs::read_to_string(node.path().join("node.toml")).unwrap_or_default();
         let addresses = config.split('"').filter_map(|text| text.parse::<std::net::SocketAddr>().ok());
-        addresses.for_each(|address| _ = farshore::reserve_port(address.port()));
+        addresses.for_each(|address| _ = farshore_sdk::provision::directory::reserve_port(address.port()));
     }
 }

@@ -3,20 +3,20 @@
 
 use crate::world::{DEEP, DISK, Files, Product, Restored, SOURCES, Task, World, all_paths, is_in};
 use bytes::Bytes;
-use farshore_client::__private::{
-    Exclusions, Installation, LastState, Mount, Origin, Saved, Scope, Selection, SnapshotIndex, SourceKind,
-    Wanted, plan_selection,
-};
 use farshore_client::crypto::{MasterKey, RepoKeys};
-use farshore_client::format::{ChunkSource, Content, DirBuilder, Entry, Node, UnreadablePath};
+use farshore_client::format::scope::{Exclusions, Installation, Mount, Origin, Scope, SourceKind};
+use farshore_client::format::{ChunkSource, Content, DirBuilder, Entry, Node, SnapshotInfo, UnreadablePath};
 use farshore_client::list::{ListedEntry, ls};
 use farshore_client::pattern::{Case, Pattern};
 use farshore_client::restore::{Remark, RemarkKind};
 use farshore_client::retention::Keep;
-use farshore_client::{Error, Snapshot, SnapshotInfo, SnapshotKind};
-use farshore_core::__private::Succession;
+use farshore_client::retention::plan::{Selection, plan_selection};
+use farshore_client::snapshot_index::{LastState, Saved, SnapshotIndex, Wanted};
+use farshore_client::{Error, Snapshot};
+use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::id::{ChunkId, RepoId, SnapshotId};
+use farshore_core::retention::lineage::Succession;
 use farshore_core::retention::{Candidate, TagHash};
 use farshore_core::units::DAY_MS;
 use futures_util::FutureExt;

@@ -16,7 +16,7 @@ const DEPENDENCIES: [(&str, &str); 15] = [
     ("client/src", "core proto bucket"),
     ("sdk/src", "core proto bucket node client"),
     ("sim/src", "core proto node client sdk"),
-    ("fuzz/src", "core proto bucket node client sim"),
+    ("fuzz/src", "core proto bucket node client sim sdk cli monitor install jobs console operator"),
     ("cli-io/src", "core proto bucket node client sdk"),
     ("monitor/src", "core proto bucket node client sdk cli"),
     ("install/src", "core proto bucket node client sdk cli monitor"),
@@ -139,11 +139,6 @@ pub fn is_test(name: &str) -> bool {
         || ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
 }
 
-/// Aliases name items all over their crate, and each module re-exports its own.
-fn is_alias(name: &str) -> bool {
-    name.contains("/src/aliases")
-}
-
 fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"))
 }
@@ -208,7 +203,7 @@ fn crates_know_only_what_lies_below() {
 #[test]
 fn foreign_crates_stay_at_home() {
     let mut faults = Vec::new();
-    for (name, text) in sources().into_iter().filter(|(name, _)| !is_test(name) && !is_alias(name)) {
+    for (name, text) in sources().into_iter().filter(|(name, _)| !is_test(name)) {
         for (word, homes) in HOMES {
             if !text.contains(word) || homes.iter().any(|home| name.starts_with(home)) {
                 continue;
@@ -233,7 +228,7 @@ fn modules_use_only_those_below() {
         let order: BTreeMap<&str, usize> = lib
             .lines()
             .filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.split([';', ' ']).next())
-            .filter(|module| *module != "aliases")
+            .filter(|module| *module != "testing")
             .enumerate()
             .map(|(rank, module)| (module, rank))
             .collect();
@@ -301,7 +296,7 @@ fn read_paths(text: &mut &str, mut base: Vec<String>, paths: &mut Vec<Vec<String
 /// For each module, the siblings that it or one of its children names by `crate::` or `super::`.
 fn sibling_imports() -> BTreeMap<String, BTreeSet<String>> {
     let mut sources = sources();
-    sources.retain(|(name, _)| !is_test(name) && !is_alias(name));
+    sources.retain(|(name, _)| !is_test(name));
     let modules: BTreeSet<_> = sources.iter().map(|(name, _)| module_of(name)).collect();
     let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, text) in &sources {

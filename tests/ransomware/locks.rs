@@ -6,7 +6,7 @@ use crate::harness::runner::{bare, failed};
 use crate::harness::s3::locks::Flaw;
 use crate::harness::up::Up;
 use crate::harness::{noise, poll, wait_for};
-use farshore::cost::{REMOTE_TIMING, Store, Usage, estimate};
+use farshore_install::cost::{REMOTE_TIMING, Store, Usage, estimate};
 use jiff::SignedDuration;
 use std::thread::sleep;
 
@@ -130,7 +130,7 @@ fn wait_until_garbage_is_gone(site: &Site) {
             let mut left = site.versions(at);
             // A rollback reads the earlier settings.
             left.remove("FARSHORE-README.txt");
-            left.retain(|name, _| !farshore_client::__private::RESCUE_FILES.contains(&name.as_str()));
+            left.retain(|name, _| !farshore_client::files::own::RESCUE_FILES.contains(&name.as_str()));
             left.retain(|_, all| {
                 all.len() > 1 || all[0].size.is_none_or(|size| size >= DATA_SHARD_BYTES_MIN)
             });

@@ -6,7 +6,7 @@ mod conformance;
 
 use conformance::{AWKWARD, Tree, assert_not_followed, meta, path};
 use farshore_client::files::{FileKind, Source, Target, WriteMode};
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::fs::{self, File, FileTimes};
 use std::os::windows::fs::{FileTimesExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;

@@ -46,9 +46,7 @@ pub fn connect(remote: &str, env: &Environment) -> Arc<dyn ObjectStore> {
 }
 
 /// The client of a remote.
-#[doc(hidden)]
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Rclone(Arc<Api>);
 
 #[derive(Deserialize)]

@@ -3,8 +3,8 @@
 use crate::failure::{permanent, transient};
 use crate::sftp_address::SftpAddress;
 use crate::transport::timed_out;
-use farshore_core::__private::os;
 use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_REQUEST_MS};
+use farshore_core::os;
 use object_store::client::HttpError;
 use object_store::{Error, Result};
 use openssh_sftp_client::error::SftpErrorKind;

@@ -33,7 +33,6 @@ const ABANDONED_AFTER_MS: u64 = 2 * DAY_MS;
 
 /// The client of a directory. The first request starts `ssh`. It has no multipart uploads and no conditional writes.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Sftp {
     account: Arc<Account>,
     /// Empty for the home directory.

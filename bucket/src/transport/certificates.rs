@@ -3,7 +3,7 @@
 //! `openssl req -x509` marks a certificate as a CA's, and gives it no host name unless asked. Either would
 //! otherwise have it refused.
 
-use farshore_proto::__private::crypto_provider;
+use farshore_proto::tls_provider::crypto_provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;

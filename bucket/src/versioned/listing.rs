@@ -11,7 +11,6 @@ const SEAWEEDFS_SINCE_MS: u64 = 1_735_689_600_000;
 
 /// A version of an object, or a delete marker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Version {
     /// The version id.
     pub id: String,
@@ -47,7 +46,6 @@ pub type Versions = BTreeMap<String, Vec<Version>>;
 type Marker = (String, String);
 
 /// A listing in progress.
-#[non_exhaustive]
 pub struct VersionListing<'a> {
     bucket: &'a VersionedBucket,
     prefix: String,

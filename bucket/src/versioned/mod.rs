@@ -4,10 +4,8 @@
 
 mod proof;
 
-mod listing;
+pub mod listing;
 
-#[doc(hidden)]
-pub use listing::parse as parse_listing;
 pub use listing::{Version, VersionListing, Versions};
 pub use proof::PROBE_PREFIX;
 
@@ -18,8 +16,8 @@ use crate::provider::{BucketOptions, BucketUrl, ConnectError, Connected, connect
 use crate::remote::ShardOptions;
 use crate::transport::{ESCAPED, RetainUntil, Server, Transport};
 use bytes::Bytes;
-use farshore_core::__private::waits::Wait;
 use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_CLASS_BYTES_MIN, BUCKET_RETRY_MS};
+use farshore_core::waits::Wait;
 use http::{Extensions, Method};
 use jiff::Timestamp;
 use object_store::aws::{AmazonS3, AwsAuthorizer};
@@ -37,7 +35,6 @@ use tokio::time::Instant;
 const CLOCK_LEAD_MS_MAX: u64 = 86_400_000;
 
 /// A prefix of an S3 bucket.
-#[non_exhaustive]
 pub struct VersionedBucket {
     store: AmazonS3,
     http: HttpClient,
@@ -79,25 +76,21 @@ impl VersionedBucket {
     }
 
     /// Records the version id that a read has returned. Unversioned buckets thus cost no extra requests.
-    #[doc(hidden)]
     pub fn note_version(&self, id: Option<&str>) {
         self.has_versions.fetch_or(id.is_some_and(|id| id != "null"), Ordering::Relaxed);
     }
 
     /// Whether a read has shown that the bucket is versioned.
-    #[doc(hidden)]
     pub fn has_versions(&self) -> bool {
         self.has_versions.load(Ordering::Relaxed)
     }
 
     /// Records the size of a version that the server has refused to delete.
-    #[doc(hidden)]
     pub fn note_refused(&self, bytes: u64) {
         self.refused_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// The sum of those sizes since the last call.
-    #[doc(hidden)]
     pub fn take_refused_bytes(&self) -> u64 {
         self.refused_bytes.swap(0, Ordering::Relaxed)
     }

@@ -47,7 +47,6 @@ impl VersionedBucket {
     }
 
     /// Whether the bucket says that it locks every new object.
-    #[doc(hidden)]
     pub async fn has_default_retention(&self) -> bool {
         self.ask(Method::GET, None, "object-lock=").await.is_ok_and(|xml| element(&xml, "Mode").is_some())
     }

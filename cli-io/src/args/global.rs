@@ -54,7 +54,7 @@ pub struct Global {
     ///
     /// It has the folder NAME in each store, and a cluster of its own. Machines do not deduplicate against each
     /// other. For --store, `setup` and `up`. The machine that has no folder is named `.`.
-    #[arg(long, global = true, value_name = "NAME", value_parser = farshore_sdk::__private::machines::parse_name)]
+    #[arg(long, global = true, value_name = "NAME", value_parser = farshore_sdk::stores::machines::parse_name)]
     pub machine: Option<String>,
     /// Choose one of the stores' histories
     ///

@@ -194,7 +194,7 @@ fn command() -> clap::Command {
 /// Lets every flag take a path in the form of a snapshot too, which on Windows is `/C/x` for `C:\x`.
 fn with_local_paths(command: clap::Command) -> clap::Command {
     let to_local = |path: std::path::PathBuf| match path.as_os_str().as_encoded_bytes() {
-        stored @ [b'/', ..] => farshore_core::__private::os::local_path(stored).into_owned(),
+        stored @ [b'/', ..] => farshore_core::os::local_path(stored).into_owned(),
         _ => path,
     };
     let convert = |arg: clap::Arg| {

@@ -133,9 +133,7 @@ impl SetupArgs {
     /// Gives the store at a position its keys and this machine's folder.
     fn complete(&self, at: usize, store: &mut Store) {
         self.keys.apply(at, store);
-        self.folder
-            .iter()
-            .for_each(|folder| *store = farshore_sdk::__private::machines::part_of(store, folder));
+        self.folder.iter().for_each(|folder| *store = farshore_sdk::stores::machines::part_of(store, folder));
     }
 
     /// The labels of the stores to remove.

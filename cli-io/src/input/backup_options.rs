@@ -6,15 +6,15 @@ use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
 use crate::exit::Exit;
 use crate::output::terminal::warn;
 use crate::output::zone;
-use farshore_client::__private::Sources;
 use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{Options, Parent};
 use farshore_client::format::Compression;
 use farshore_client::local;
 use farshore_client::pattern::PatternList;
-use farshore_core::__private::os;
+use farshore_client::sources::Sources;
 use farshore_core::catalogue::SnapshotKind;
+use farshore_core::os;
 use farshore_core::units::Bytes;
 
 /// The options that follow from the flags alone. An unattended run warns of fewer exclude patterns.

@@ -4,7 +4,7 @@
 //! or on another machine, so that option is set by a prefix to its script, which works in every POSIX shell.
 
 use crate::exit::Exit;
-use farshore_core::__private::os::MetadataExt;
+use farshore_core::os::MetadataExt;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};

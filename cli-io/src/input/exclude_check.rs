@@ -3,10 +3,10 @@
 
 use super::paths::absolute;
 use crate::args::{BackupArgs, Excludes};
-use farshore_client::__private::MountTable;
 use farshore_client::bucket::ObjectUrl;
+use farshore_client::files::mounts::MountTable;
 use farshore_client::pattern::{Case, Pattern};
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 

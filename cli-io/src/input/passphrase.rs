@@ -3,8 +3,8 @@
 use crate::args::Global;
 use crate::exit::{self, Exit, WRONG_CREDENTIAL};
 use farshore_client::local::read_bounded;
-use farshore_core::__private::os::{self, TerminalModes};
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
+use farshore_core::os::{self, TerminalModes};
 use farshore_core::text::decode_string;
 use std::io::{BufRead, IsTerminal};
 use std::path::Path;

@@ -3,13 +3,13 @@
 use crate::args::BackupArgs;
 use crate::exit::Exit;
 use crate::input::paths::{entries, list_bytes, list_text};
-use farshore_client::__private::{LOCAL_CASE, exact_dir};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
+use farshore_client::files::syscalls::exact_dir;
 use farshore_client::local::split_home;
+use farshore_client::pattern::local::LOCAL_CASE;
 use farshore_client::pattern::{Pattern, PatternList};
-use farshore_core::__private::os;
-use farshore_core::text;
+use farshore_core::{os, text};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};

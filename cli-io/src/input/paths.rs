@@ -4,9 +4,8 @@ use crate::exit::Exit;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source;
 use farshore_client::local::read_bounded;
-use farshore_core::__private::os;
 use farshore_core::limits::LIST_FILE_BYTES_MAX;
-use farshore_core::text;
+use farshore_core::{os, text};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 

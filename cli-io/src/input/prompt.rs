@@ -8,7 +8,7 @@ use crate::output::terminal::sanitize;
 use dialoguer::Select;
 use dialoguer::console::Term;
 use farshore_client::local::host_name;
-use farshore_core::__private::os::TerminalModes;
+use farshore_core::os::TerminalModes;
 use rustyline::error::ReadlineError;
 use rustyline::{Behavior, Config, DefaultEditor};
 use std::collections::BTreeSet;

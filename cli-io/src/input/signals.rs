@@ -3,7 +3,7 @@
 
 use crate::exit::{self, Exit};
 use crate::output::progress::Meter;
-use farshore_core::__private::os::{self, Signal, SignalKind};
+use farshore_core::os::{self, Signal, SignalKind};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::output::json::{Id, Time};
 use crate::output::terminal::{display_path, display_paths};
-use farshore_client::__private::overlap;
 use farshore_client::format::SnapshotStats;
 use farshore_client::list::Snapshot;
+use farshore_client::paths::overlap;
 use farshore_core::catalogue::Lock;
 use farshore_core::id::hex;
 use farshore_core::retention::BackupResult;
@@ -14,7 +14,7 @@ use serde::Serialize;
 const UNCONFIRMED: &str = "unconfirmed";
 
 /// A line for each gap of a snapshot at, above or below a path.
-pub fn describe_gaps(info: &farshore_client::SnapshotInfo, path: &[u8]) -> Vec<String> {
+pub fn describe_gaps(info: &farshore_client::format::SnapshotInfo, path: &[u8]) -> Vec<String> {
     let listed = info.unreadable.iter().filter(|gap| overlap(&gap.path, path));
     let listed =
         listed.map(|gap| format!("{} could not be read: {}", String::from_utf8_lossy(&gap.path), gap.why));
@@ -31,7 +31,7 @@ pub fn results() -> Vec<&'static str> {
 }
 
 /// A snapshot's result in one word.
-pub fn result_of(info: &farshore_client::SnapshotInfo) -> &'static str {
+pub fn result_of(info: &farshore_client::format::SnapshotInfo) -> &'static str {
     if info.is_unconfirmed() { UNCONFIRMED } else { info.result().as_str() }
 }
 

@@ -106,7 +106,7 @@ fn offset_at(unix_secs: i64) -> i64 {
     let last = Timestamp::MAX.as_second();
     let in_range =
         if unix_secs > last { last - (last - unix_secs).rem_euclid(CYCLE_SECS) } else { unix_secs };
-    farshore_client::__private::time_zone()
+    farshore_client::time_zone::time_zone()
         .to_offset(Timestamp::from_second(in_range).unwrap_or(Timestamp::MIN))
         .seconds()
         .into()

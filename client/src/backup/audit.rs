@@ -270,10 +270,7 @@ impl Audit<'_> {
     /// Whether the link at `path` leads out of what the job saves, by its text alone.
     fn leaves_sources(&self, path: &[u8], target: &[u8]) -> bool {
         let mut place = if target.starts_with(b"/") { b"/".to_vec() } else { join(path, b"..") };
-        place = farshore_core::__private::os::normalize(&join(
-            &place,
-            target.strip_prefix(b"/").unwrap_or(target),
-        ));
+        place = farshore_core::os::normalize(&join(&place, target.strip_prefix(b"/").unwrap_or(target)));
         self.sources.holder(&place).is_none() || self.is_excluded(&self.excludes, &place)
     }
 

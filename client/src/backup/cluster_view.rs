@@ -3,7 +3,6 @@
 use super::Context;
 use crate::api::Topology;
 use crate::error::{Error, Result};
-use farshore_core::__private::{Handicap, Layout};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::id::NodeId;
@@ -11,6 +10,7 @@ use farshore_core::limits::RETRY_BUDGET_MS;
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Candidate, Level, candidates};
 use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::scatter::layout::{Handicap, Layout};
 use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scheme_without};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::wire::NodeSpace;

@@ -7,8 +7,8 @@ use crate::format::{Entry, Node, SnapshotInfo};
 use crate::paths::PathMap;
 use crate::snapshot_index::excludes_below;
 use crate::walk::{Step, Walk};
-use farshore_core::__private::has_collapsed;
 use farshore_core::retention::BackupResult;
+use farshore_core::retention::lineage::has_collapsed;
 
 /// Compares a snapshot with the `earlier` ones, which are newest first. Only what it has looked at can be lost.
 pub(super) async fn is_collapsed(

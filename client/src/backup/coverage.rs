@@ -15,10 +15,10 @@ use crate::paths::{PathMap, ancestors, is_within};
 use crate::progress::Event;
 use crate::snapshot_index::{Saved, SnapshotIndex, excludes_below, job_of, machine_of};
 use crate::system::System;
-use farshore_core::__private::Stream;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::ChunkId;
 use farshore_core::retention::BackupResult;
+use farshore_core::retention::lineage::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

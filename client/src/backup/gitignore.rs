@@ -2,7 +2,7 @@
 //! `ignore` crate differs from git in braces, classes, white space and bytes that are not UTF-8.
 
 use crate::files::source::join;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::borrow::Cow;
 
 /// One parsed file.

@@ -11,10 +11,9 @@ use crate::files::source::join;
 use crate::files::{FileKind, Source};
 use crate::paths::{PathMap, ancestors};
 use bytes::Bytes;
-use farshore_core::__private::os;
 use farshore_core::id::hex;
 use farshore_core::limits::GIT_INDEX_BYTES_MAX;
-use farshore_core::text;
+use farshore_core::{os, text};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 

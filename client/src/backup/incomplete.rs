@@ -8,7 +8,6 @@ const LISTED_MAX: usize = 1_000;
 
 /// A path that a snapshot lacks, or holds in a state that it may never have had.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct IncompletePath {
     /// Absolute path.
     pub path: Vec<u8>,

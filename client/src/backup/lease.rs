@@ -2,7 +2,7 @@
 
 use crate::api::CatalogueApi;
 use crate::error::Result;
-use farshore_core::__private::STREAM_SESSION_PREFIX;
+use farshore_core::catalogue::record::STREAM_SESSION_PREFIX;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::{RepoId, SessionId};

@@ -1,8 +1,6 @@
 //! The live set: the ordinals that a snapshot needs, as a Roaring bitmap. The ordinals of one
 //! backup are mostly consecutive, so a terabyte of data takes a few KiB.
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::live::*;
 use crate::error::{Error, Result};
 use farshore_core::id::Ordinal;
 use farshore_core::level::{LEVEL_FIRST, LEVEL_LIVE_PARTS};

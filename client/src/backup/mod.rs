@@ -16,70 +16,50 @@ mod announcer;
 mod audit;
 mod blocks;
 mod bundle;
-#[doc(hidden)]
 pub mod checkpoint;
-#[doc(hidden)]
 pub mod chunker;
 mod cluster_view;
 mod collapse;
-#[doc(hidden)]
 pub mod commit;
 mod confirm;
 mod context;
 mod coverage;
 mod cutter;
-#[doc(hidden)]
 pub mod dedup;
 pub(crate) mod disks;
 mod encryption;
 mod git_index;
 mod gitignore;
 mod growth;
-#[doc(hidden)]
 pub mod hardlinks;
 mod ignores;
-pub(crate) mod incomplete;
+pub mod incomplete;
 mod label;
 mod large_file;
-#[doc(hidden)]
 pub mod lease;
 pub(crate) mod listing;
-#[doc(hidden)]
 pub mod live;
 mod lookups;
-pub(crate) mod options;
-#[doc(hidden)]
+pub mod options;
 pub mod pack;
-#[doc(hidden)]
 pub mod parent;
 mod parity;
 mod patch;
-#[doc(hidden)]
 pub mod prefetch;
-#[doc(hidden)]
 pub mod read;
 mod read_back;
 pub(crate) mod replay;
-#[doc(hidden)]
 pub mod report;
 mod reuse;
-#[doc(hidden)]
 pub mod rules;
-#[doc(hidden)]
 pub mod scan;
-#[doc(hidden)]
 pub mod seal;
 mod store;
 mod stragglers;
-#[doc(hidden)]
 pub mod tracker;
-#[doc(hidden)]
 pub mod tree;
-#[doc(hidden)]
 pub mod tree_cache;
-#[doc(hidden)]
 pub mod unchanged;
-#[doc(hidden)]
 pub mod upload;
 mod upload_progress;
 mod verify;
@@ -88,9 +68,8 @@ mod volumes;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
+pub use crate::backup::incomplete::IncompletePath;
 use crate::budget::Budget;
 use crate::cache::{Cache, IndexStore};
 use crate::error::{Error, Result};
@@ -100,29 +79,27 @@ use crate::format::scope::{Origin, Scope};
 use crate::format::snapshot::ACCEPTED_TAG;
 use crate::format::tree::{are_equal, is_same_node};
 use crate::format::{ChunkSource, SnapshotInfo, UnreadablePath};
-#[doc(inline)]
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
 use crate::progress::Event;
 use crate::spawn::spawned;
 use crate::system::System;
 use crate::walk::entry_at;
-#[doc(inline)]
-pub use crate::{BackupReport, IncompletePath, SnapshotKind};
 use announcer::Announcer;
 use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
-#[doc(hidden)]
 pub use context::Context;
 use coverage::Coverage;
 use disks::Disks;
-use farshore_core::__private::{UNCONFIRMED_TAG, os};
+pub use farshore_core::catalogue::SnapshotKind;
 use farshore_core::catalogue::{Revision, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS};
+use farshore_core::os;
+use farshore_core::retention::result::UNCONFIRMED_TAG;
 use farshore_core::retention::{BackupResult, ENCRYPTED_TAG};
 use farshore_core::stripe::Coding;
 use futures_util::FutureExt;
@@ -134,17 +111,14 @@ use lease::Lease;
 use listing::Pages;
 pub(crate) use options::JobRun;
 pub use options::{Options, Parent, Summary};
-#[doc(inline)]
 pub use parent::Trust;
 use parent::{ParentChoice, ParentSnapshot};
 use patch::{IndexCache, Patch};
 use prefetch::Opener;
 use read::{Piece, Read};
-#[doc(inline)]
 pub use report::Gaps;
 use report::Report;
 use reuse::Reuse;
-#[doc(inline)]
 pub use rules::{Exclude, Marker, Rules};
 use scan::{Comparison, Step};
 use std::collections::BTreeSet;
@@ -186,7 +160,6 @@ const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MA
 ///
 /// Success means that the snapshot can be restored now. If data that it reuses is unreadable, the
 /// snapshot stays saved and an error is returned.
-#[doc(hidden)]
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
     run_with(ctx, options, Extras::default(), Started::default()).await
 }

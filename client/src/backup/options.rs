@@ -82,7 +82,6 @@ impl Default for Options {
 
 /// What a job's agent tells its backup, apart from the origin.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct JobRun {
     /// Whether the agent will report the result of the run, so that the snapshot is unconfirmed until then.
     pub will_report: bool,

@@ -11,8 +11,6 @@ use super::large_file;
 use super::prefetch::{FileHead, Opener, PrefetchQueue, Queued};
 use super::report::Report;
 use super::scan::{Reread, Step};
-#[doc(hidden)]
-pub use crate::aliases::pipeline::read::*;
 use crate::error::{Error, Result};
 use crate::files::meta::CAPABILITY;
 use crate::files::{Fingerprint, Meta, Opened, SourceFile, empty_stream};

@@ -98,7 +98,6 @@ impl Rules {
     }
 
     /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
-    #[doc(hidden)]
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
         self.is_too_large(stat) || inherited.ignores(path, stat.kind == FileKind::Dir)
     }
@@ -128,7 +127,6 @@ impl Rules {
     }
 
     /// Adds the gitignore-style files of `dir` to the rules inherited from its parent.
-    #[doc(hidden)]
     pub async fn inherit(&self, source: &dyn Source, dir: &[u8], outer: &Inherited) -> Result<Inherited> {
         let mut inherited = outer.clone();
         for name in &self.ignore_files {

@@ -4,8 +4,6 @@
 use super::listing::{Found, Page, Pages};
 use super::parent::{ParentSnapshot, Trust, is_same};
 use super::report::Report;
-#[doc(hidden)]
-pub use crate::aliases::pipeline::scan::*;
 use crate::error::{Error, Result};
 use crate::files::own::Sightings;
 use crate::files::{FileKind, Meta, Source, Stat};

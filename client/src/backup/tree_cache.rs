@@ -209,7 +209,6 @@ impl ChunkSource for ChunkFile {
 }
 
 /// The chunk index and snapshot description at the end of a cache file.
-#[doc(hidden)]
 pub struct Tail {
     places: BTreeMap<ChunkId, (u64, u32)>,
     snapshot: SnapshotId,
@@ -217,7 +216,6 @@ pub struct Tail {
 }
 
 /// Reads the end of a cache file. Returns `None` if it is damaged.
-#[doc(hidden)]
 pub fn read_tail(file: &dyn ReadAt, len: u64) -> io::Result<Option<Tail>> {
     let Some(end) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let trailer = file.read_at(end, TRAILER_BYTES)?;

@@ -29,7 +29,6 @@ mod url;
 
 mod attributes;
 
-#[doc(hidden)]
 pub mod names;
 
 pub use farshore_bucket::environment::Environment;

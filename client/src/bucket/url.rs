@@ -7,7 +7,7 @@ use farshore_bucket::address::{Access, Address, split_known_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::Bucket;
 use farshore_bucket::provider::{BucketUrl, Provider};
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::fmt;

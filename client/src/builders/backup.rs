@@ -97,7 +97,6 @@ type SharedStream = Arc<Mutex<Option<(Stream, Verdict)>>>;
 
 /// A backup's summary, and what it has found out about its sources.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BackupReport {
     /// The snapshot.
     pub summary: Summary,
@@ -116,10 +115,8 @@ pub struct BackupReport {
     /// The [group](crate::Snapshot::group) of the snapshot; `None` with a put-only key.
     pub group: Option<[u8; 16]>,
     /// Whether the snapshot is unconfirmed until its job reports a success.
-    #[doc(hidden)]
     pub is_unconfirmed: bool,
     /// Whether a put-only key has lacked the list of its job's last snapshot.
-    #[doc(hidden)]
     pub is_unaudited: bool,
 }
 
@@ -137,7 +134,6 @@ impl Backup {
     }
 
     /// Like [`Backup::with_access`], but scans the paths while it tries the secrets in turn.
-    #[doc(hidden)]
     pub fn unlocking<P: Into<PathBuf>>(
         client: &Client,
         repository: SealedRepository,
@@ -216,7 +212,6 @@ impl Backup {
     }
 
     /// Says that the paths after the first `typed` come from a list, in which a link is a file like any other.
-    #[doc(hidden)]
     pub fn listed_after(mut self, typed: usize) -> Self {
         self.typed = typed;
         self
@@ -243,14 +238,12 @@ impl Backup {
     }
 
     /// Keeps up to 256 KiB in the snapshot's encrypted description. The command puts its jobs there.
-    #[doc(hidden)]
     pub fn attach(mut self, bytes: Option<Vec<u8>>) -> Self {
         self.attachment = bytes;
         self
     }
 
     /// Names the machine and the job. A machine's jobs record its lasting name as their host.
-    #[doc(hidden)]
     pub fn origin(mut self, origin: Origin) -> Self {
         if let Some(own) = origin.installation.as_ref()
             && origin.job.is_some()
@@ -262,7 +255,6 @@ impl Backup {
     }
 
     /// Adds what a job's agent knows of this run.
-    #[doc(hidden)]
     pub fn job_run(mut self, job_run: JobRun) -> Self {
         self.job_run = job_run;
         self
@@ -290,7 +282,7 @@ impl Backup {
     }
 
     /// Names paths that may be unreadable, or change while they are read. They are saved as far as possible,
-    /// and the snapshot's [result](crate::SnapshotInfo::result) is good all the same.
+    /// and the snapshot's [result](crate::format::SnapshotInfo::result) is good all the same.
     pub fn accept(mut self, patterns: impl IntoIterator<Item = Pattern>) -> Self {
         self.accepted.extend(patterns);
         self
@@ -612,7 +604,7 @@ mod tests {
                 () = found => {}
             }
         };
-        tokio::time::timeout(farshore_core::__private::testing::HANG_LIMIT, looked)
+        tokio::time::timeout(farshore_core::testing::HANG_LIMIT, looked)
             .await
             .expect("the file is looked at");
     }

@@ -1,7 +1,7 @@
 //! Keeps a restore from replacing the settings with which this user's Farshore runs. An old copy of them would
 //! undo a recovery.
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::path::{Path, PathBuf};
 
 /// The settings that exist below `target`, relative to it. `more` are those in unusual places. It blocks.

@@ -16,9 +16,9 @@ use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
 use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, SnapshotIndex, Wanted};
-use farshore_core::__private::os::{self, MetadataExt};
 use farshore_core::host::compute;
 use farshore_core::id::SnapshotId;
+use farshore_core::os::{self, MetadataExt};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -45,7 +45,6 @@ const FALLBACKS_MAX: usize = 32;
 /// # }
 /// ```
 #[must_use = "nothing is restored before `run`"]
-#[non_exhaustive]
 pub struct MachineRestore {
     repository: Repository,
     dir: PathBuf,
@@ -55,7 +54,6 @@ pub struct MachineRestore {
 
 /// The result of a [`MachineRestore`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct MachineReport {
     /// What was restored from each snapshot.
     pub restored: Vec<(SnapshotId, Summary)>,
@@ -133,7 +131,6 @@ pub async fn saved_layout(
 type Failures = Arc<Mutex<BTreeMap<Vec<u8>, (String, bool)>>>;
 
 /// The restore of one part.
-#[non_exhaustive]
 pub struct RestoreStep {
     /// Only this handle can restore the part.
     repository: Repository,
@@ -206,7 +203,6 @@ fn take_local_owner(path: &[u8], meta: &mut Meta) {
 }
 
 /// Yields the steps that restore a machine. What the stores fail to supply gets steps from older snapshots.
-#[non_exhaustive]
 pub struct MachinePlan {
     /// Its remarks are final after the last step.
     pub state: LastState,

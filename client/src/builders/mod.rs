@@ -7,7 +7,7 @@ mod live_settings;
 mod live_system;
 mod machine;
 mod open_restore;
-mod preview;
+pub mod preview;
 mod rename;
 mod restore;
 mod source_kinds;

@@ -19,7 +19,6 @@ pub const NO_MATCH: &str = "nothing in the snapshot matches the include patterns
 const CLEAN_UP_WAIT: Duration = Duration::from_secs(10);
 
 /// A restore that can be run, verified and cleaned up after; see [`Restore::open`](crate::Restore::open).
-#[non_exhaustive]
 pub struct OpenRestore {
     pub(super) repository: Repository,
     pub(super) snapshot: Snapshot,

@@ -25,7 +25,6 @@ const FOLDER_DEPTH_MAX: usize = 2;
 
 /// The files at or below a path.
 #[derive(Clone, Default, Debug)]
-#[non_exhaustive]
 pub struct Portion {
     /// Absolute. Empty for a total.
     pub path: Vec<u8>,
@@ -37,7 +36,6 @@ pub struct Portion {
 
 /// A path that a backup does not save.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LeftOut {
     /// The path and its size.
     pub portion: Portion,
@@ -49,7 +47,6 @@ pub struct LeftOut {
 
 /// What a backup would do now.
 #[derive(Clone, Default, Debug)]
-#[non_exhaustive]
 pub struct Preview {
     /// All that it saves.
     pub saved: Portion,

@@ -18,9 +18,9 @@ use crate::pattern::local::LOCAL_CASE;
 use crate::pattern::{Pattern, names};
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Options, Overwrite, Select, Summary};
-use farshore_core::__private::os;
 use farshore_core::catalogue::Upkeep;
 use farshore_core::host::{compute, real};
+use farshore_core::os;
 use farshore_core::topology::Region;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -434,7 +434,6 @@ impl Repository {
 
 /// What a restore would do now.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct RestorePlan {
     /// The dry run's counts: files and bytes to write, packs to read, and unreadable packs.
     pub summary: Summary,
@@ -444,7 +443,6 @@ pub struct RestorePlan {
 
 /// What a restore would read from one region.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct RestoreSource {
     /// The source region.
     pub region: Region,

@@ -6,7 +6,7 @@ use crate::format::UnreadablePath;
 use crate::paths::{PathMap, ancestors};
 use crate::pattern::PatternList;
 use crate::snapshot_index::excludes_below;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::cell::LazyCell;
 
 /// The paths of a backup that give no data, each with the cause. It blocks.

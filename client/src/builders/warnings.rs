@@ -6,7 +6,7 @@ use crate::files::shared::{SAVED_SUFFIX, Shared};
 use crate::pattern::{Pattern, PatternList, names};
 use crate::progress::{Event, Progress};
 use crate::wording::name_some;
-use farshore_core::__private::os::ESCAPE_ADVICE;
+use farshore_core::os::ESCAPE_ADVICE;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;

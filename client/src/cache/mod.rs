@@ -5,7 +5,7 @@
 //! or corrupt cache therefore costs only time, and processes share one without locking.
 #![expect(clippy::disallowed_methods, reason = "this module wraps the cache directory")]
 
-pub(crate) mod blocks;
+pub mod blocks;
 mod chunks;
 mod evict;
 
@@ -13,10 +13,10 @@ pub(crate) use blocks::{IndexName, IndexStore};
 pub(crate) use chunks::LocalChunks;
 
 use crate::progress::Progress;
-use farshore_core::__private::os::MetadataExt;
 use farshore_core::host::WallClock;
 use farshore_core::id::RepoId;
 use farshore_core::limits::LOCAL_CACHE_BYTES_DEFAULT;
+use farshore_core::os::MetadataExt;
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, Metadata};
 use std::io::{self, ErrorKind};

@@ -21,7 +21,6 @@ pub use subset::{BadSubset, Share, Subset};
 
 use crate::error::Result;
 use crate::progress::Progress;
-#[doc(hidden)]
 pub use context::Context;
 
 /// What to check.
@@ -32,7 +31,6 @@ pub struct Options {
 }
 
 /// Checks a repository. Damage goes in the report; an error means that the check could not finish.
-#[doc(hidden)]
 pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -> Result<Report> {
     let mut report = Report::default();
     // Packs come first, so that the walk can name every file that has a chunk in a lost pack.

@@ -97,17 +97,14 @@ impl Client {
         ConnectOptions::new(profile).host(host).connect().await
     }
 
-    #[doc(hidden)]
     pub async fn connect(host: Host, profile: Profile) -> Result<Client> {
         Self::connect_as(host, profile, Freshness::Confirmed).await
     }
 
-    #[doc(hidden)]
     pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
         Self::connect_with_part_sizes(host, profile, freshness, PartSizes::default()).await
     }
 
-    #[doc(hidden)]
     pub async fn connect_with_part_sizes(
         host: Host,
         profile: Profile,
@@ -117,7 +114,6 @@ impl Client {
         ConnectOptions { profile, host: Some(host), freshness, part_sizes }.connect().await
     }
 
-    #[doc(hidden)]
     pub async fn connect_and_find(
         host: Host,
         profile: Profile,

@@ -103,7 +103,6 @@ impl Client {
 
     /// Creates a repository. Fails if the cluster cannot meet the policy; the error names the
     /// closest policy that it can meet.
-    #[doc(hidden)]
     pub async fn create_repository(
         &self,
         name: &str,
@@ -115,7 +114,6 @@ impl Client {
     }
 
     /// Creates a repository with custom settings.
-    #[doc(hidden)]
     pub async fn create_repository_as(
         &self,
         name: &str,
@@ -132,7 +130,6 @@ impl Client {
 
     /// Creates a repository with any kind of key. With `for_old`, it uses only formats that clients
     /// before feature level 5 can read: their slot for a passphrase, no padding, bundles or patches.
-    #[doc(hidden)]
     pub async fn create_repository_with(
         &self,
         name: &str,

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 
 /// What the nodes found when they compared the catalogue with the exports in their stores.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Histories {
     /// The histories with snapshots or changes that the catalogue lacks.
     pub others: Vec<OtherHistory>,
@@ -27,7 +26,6 @@ pub struct Histories {
 
 /// A history that the cluster does not continue.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct OtherHistory {
     /// Its id.
     pub id: String,
@@ -73,9 +71,7 @@ impl Client {
             return Ok(false);
         }
         let ask = |mut node: HistoryClient<Channel>| {
-            let mut request = DiscardHistoryRequest::default();
-            request.id = id.unwrap_or_default().into();
-            request.accept_loss = accept_loss;
+            let request = DiscardHistoryRequest { id: id.unwrap_or_default().into(), accept_loss };
             async move { node.discard_history(request).await }
         };
         let asked = ask_nodes(self.peers()?, &self.topology().await?.nodes, ask).await?;

@@ -87,7 +87,6 @@ impl Access {
     }
 
     /// A keyed hash that stands for `name` where nodes can read it. All keys give the same.
-    #[doc(hidden)]
     pub fn pseudonym(&self, name: &str) -> Result<String> {
         let keys = match self {
             Access::Whole(repository) => repository.repo_keys(),
@@ -98,7 +97,6 @@ impl Access {
 
     /// A key file that stands for the passphrase in use, in this repository alone and until that is
     /// changed. It needs no slot of its own, and does not reveal the passphrase.
-    #[doc(hidden)]
     pub fn derived_key_file(&self) -> [u8; 32] {
         match self {
             Access::Whole(repository) => repository.0.ring.unlocked().slot_key(),

@@ -3,16 +3,16 @@
 use super::Client;
 use crate::error::Result;
 use crate::list::records;
-use farshore_core::__private::{has_failed, is_of_job};
+use farshore_core::catalogue::job_snapshots::is_of_job;
 use farshore_core::catalogue::{JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::RepoId;
+use farshore_core::retention::lineage::has_failed;
 use std::cmp::Reverse;
 
 /// How many snapshots are probed before the search gives up.
 const PROBED_MAX: usize = 100;
 
 /// The snapshots of a repository that are not of failed runs.
-#[non_exhaustive]
 pub struct GoodBackups<'a> {
     client: &'a Client,
     newest_first: Vec<(JobSaved, SnapshotRecord)>,

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
 /// The list as it was read.
-#[non_exhaustive]
 pub struct MemberList {
     /// 0 before the first versioned change.
     pub version: u64,
@@ -32,10 +31,11 @@ impl MemberList {
     /// Sets these entries, and removes those with empty values. With a new `version`, it returns false and
     /// changes nothing if the list has got another one since it was read.
     pub async fn change(&self, version: Option<u64>, entries: BTreeMap<String, String>) -> Result<bool> {
-        let mut request = ChangeMembersRequest::default();
-        request.expected_version = self.version;
-        request.new_version = version.unwrap_or(0);
-        request.entries = entries;
+        let request = ChangeMembersRequest {
+            expected_version: self.version,
+            new_version: version.unwrap_or(0),
+            entries,
+        };
         self.client.operator()?.change_members(request).await
     }
 }

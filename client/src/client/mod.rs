@@ -5,14 +5,14 @@
 
 mod connect;
 mod create;
-pub(crate) mod fleet;
+pub mod fleet;
 mod history;
 mod keyless;
 mod keys;
-pub(crate) mod last_good;
-pub(crate) mod members;
-pub(crate) mod patches;
-pub(crate) mod purge;
+pub mod last_good;
+pub mod members;
+pub mod patches;
+pub mod purge;
 mod put_only;
 mod repository;
 
@@ -124,7 +124,6 @@ impl Client {
     }
 
     /// Builds a client on any catalogue and shard implementation, for example in a test.
-    #[doc(hidden)]
     pub fn from_parts(host: Host, api: Arc<dyn CatalogueApi>, shards: Arc<dyn ShardIo>) -> Client {
         Self::assemble(host, api, shards, None)
     }
@@ -132,7 +131,6 @@ impl Client {
     /// Returns a client whose catalogue is wrapped by `wrap`, for example to observe or repeat
     /// calls. Repositories opened earlier are not affected.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_catalogue(
         &self,
         wrap: impl FnOnce(Arc<dyn CatalogueApi>) -> Arc<dyn CatalogueApi>,
@@ -174,7 +172,6 @@ impl Client {
 
     /// Like [`Client::preferring_cheap_stores`], with a price for each node in millionths per GiB.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_read_prices(&self, prices: BTreeMap<NodeId, u64>) -> Client {
         Client(Arc::new(Parts { costs: Arc::new(self.0.costs.priced(prices)), ..self.0.as_ref().clone() }))
     }
@@ -198,7 +195,6 @@ impl Client {
 
     /// Like [`Client::avoiding`], for individual nodes.
     #[must_use]
-    #[doc(hidden)]
     pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Client {
         let costs = Arc::new(self.0.costs.avoiding(avoided.clone()));
         let shards = Arc::new(Avoid { inner: self.0.shards.clone(), nodes: avoided });
@@ -238,7 +234,6 @@ impl Client {
     }
 
     /// Returns a client that drops `hold` with its last clone or repository.
-    #[doc(hidden)]
     #[must_use]
     pub fn keeping(&self, hold: Arc<dyn Send + Sync>) -> Client {
         Client(Arc::new(Parts { _hold: Some(hold), ..self.0.as_ref().clone() }))
@@ -280,7 +275,6 @@ impl Client {
     }
 
     /// Returns the cluster status with its details.
-    #[doc(hidden)]
     pub async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         self.0.api.detailed_status().await
     }
@@ -298,7 +292,6 @@ impl Client {
     }
 
     /// Scrubs all shards on every reachable node and waits for the result.
-    #[doc(hidden)]
     pub async fn scrub(&self) -> Result<ScrubResult> {
         let direct = self.0.direct.as_ref();
         let direct = direct
@@ -309,7 +302,6 @@ impl Client {
     }
 
     /// Returns each node's background scrub progress, or the error from asking it.
-    #[doc(hidden)]
     pub async fn scrub_status(
         &self,
         nodes: &[NodeId],
@@ -323,14 +315,12 @@ impl Client {
     }
 
     /// Returns the administration API.
-    #[doc(hidden)]
     pub fn operator(&self) -> Result<&Operator> {
         let direct = self.0.direct.as_ref().map(|direct| direct.operator.as_ref());
         direct.ok_or_else(|| Error::Invalid("administration needs a gRPC connection to the cluster".into()))
     }
 
     /// Asks the leader to export the whole catalogue now, and waits.
-    #[doc(hidden)]
     pub async fn export_catalogue(&self) -> Result<farshore_proto::wire::ExportCatalogueReply> {
         let direct = self.0.direct.as_ref();
         let direct = direct
@@ -360,7 +350,6 @@ impl Client {
     }
 
     /// Unlocks a repository with a passphrase.
-    #[doc(hidden)]
     pub async fn unlock_repository(&self, sealed: SealedRepository, passphrase: &str) -> Result<Repository> {
         self.unlock_with(sealed, Secret::passphrase(passphrase)).await
     }

@@ -23,12 +23,12 @@ use crate::select::Select;
 use crate::snapshot_index::{Gaps, SnapshotIndex};
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
-use farshore_core::__private::os;
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::Host;
 use farshore_core::id::{NodeId, RepoId, SnapshotId};
 use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::os;
 use farshore_core::policy::Policy;
 use farshore_core::topology::Name;
 use futures_util::FutureExt as _;
@@ -93,7 +93,6 @@ impl Repository {
 
     /// Returns a handle that reads every tree chunk from the cluster, whatever was cached before.
     #[must_use]
-    #[doc(hidden)]
     pub fn uncached(&self) -> Repository {
         let trees = Arc::new(TreeReader::new(self.reader()));
         Repository(Arc::new(Opened { trees, ..self.0.as_ref().clone() }))
@@ -109,7 +108,6 @@ impl Repository {
 
     /// Returns a handle that sends no shard requests to these nodes, as if they were lost.
     #[must_use]
-    #[doc(hidden)]
     pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Repository {
         let Opened { client, record, ring, config, .. } = &*self.0;
         Self::with_ring(&client.avoiding_nodes(avoided), record.clone(), ring.clone(), *config)
@@ -190,7 +188,6 @@ impl Repository {
     }
 
     /// Like [`Self::snapshots`], with their machines and series.
-    #[doc(hidden)]
     pub async fn snapshot_index(&self) -> Result<SnapshotIndex> {
         let mut index = SnapshotIndex::load(self.catalogue(), self.keys_of()).await?;
         // The keys may have been rotated since they were loaded.
@@ -338,7 +335,6 @@ impl Repository {
     }
     /// Like [`Self::plan_forget`], but these [groups](Snapshot::group) form one series, as those of a job whose
     /// paths have changed. The last snapshot with a path that was dropped stays.
-    #[doc(hidden)]
     pub async fn plan_forget_series(
         &self,
         keep: &Keep,
@@ -349,7 +345,6 @@ impl Repository {
         self.plan_retention(&self.snapshot_index().await?, keep, &selection).await
     }
     /// Like [`Self::plan_forget`], for any selection.
-    #[doc(hidden)]
     pub async fn plan_retention(
         &self,
         index: &SnapshotIndex,
@@ -465,7 +460,6 @@ impl Repository {
 
     /// Runs a backup; [`Backup`](crate::Backup) is the simpler interface. Cancellation works as for
     /// [`Backup::run`](crate::Backup::run).
-    #[doc(hidden)]
     pub async fn backup(
         &self,
         options: &backup::Options,
@@ -505,7 +499,6 @@ impl Repository {
     /// Like [`Self::backup`], for a source from the past. The snapshot counts by `date_ms` if
     /// [`Dates::may_revise`] holds, and otherwise by its commit.
     #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
-    #[doc(hidden)]
     pub async fn backup_dated(
         &self,
         date_ms: u64,
@@ -613,7 +606,6 @@ impl Repository {
 
     /// Like [`Repository::restore`], into a bucket. After cancelling it, call
     /// [`BucketTarget::abort_upload`].
-    #[doc(hidden)]
     pub async fn restore_to_bucket(
         &self,
         snapshot: &Snapshot,
@@ -626,7 +618,6 @@ impl Repository {
     }
 
     /// Like [`Repository::verify`], for a bucket. It reads every object back.
-    #[doc(hidden)]
     pub async fn verify_bucket(
         &self,
         snapshot: &Snapshot,
@@ -649,7 +640,6 @@ impl Repository {
     }
 
     /// Returns a virtual file system over all snapshots.
-    #[doc(hidden)]
     pub fn view(&self, options: vfs::Options) -> View {
         let api = self.0.client.0.api.clone();
         let ring = self.0.ring.clone();

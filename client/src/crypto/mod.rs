@@ -39,9 +39,6 @@ pub use slot::{
     open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
 
-#[doc(hidden)]
-pub use crate::aliases::repository::crypto::*;
-
 /// Computes an unkeyed checksum that nodes can verify too: the first 16 bytes of the BLAKE3 hash.
 pub fn checksum(parts: &[&[u8]]) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new();

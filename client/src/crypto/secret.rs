@@ -5,8 +5,8 @@
 
 use super::recovery::{self, BadRecoveryKey};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
-use farshore_core::__private::os;
 use farshore_core::host::{Entropy, random};
+use farshore_core::os;
 use std::fmt;
 use zeroize::Zeroize;
 

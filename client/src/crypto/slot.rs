@@ -21,9 +21,6 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::Zeroize;
 
-#[doc(hidden)]
-pub use crate::aliases::repository::crypto::*;
-
 /// Slot version written before feature level 5. It stays readable.
 const VERSION_1: u8 = 1;
 /// Current slot version.

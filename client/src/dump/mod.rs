@@ -85,7 +85,6 @@ pub struct Dump {
 
 impl Dump {
     /// Resolves `path` below `root`. Fails unless it is a file or a directory.
-    #[doc(hidden)]
     pub async fn open(
         context: Context,
         snapshot: &Snapshot,
@@ -127,7 +126,6 @@ impl Dump {
 
     /// Sets the window limits.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_limits(self, limits: WindowLimits) -> Self {
         Dump { limits, ..self }
     }

@@ -22,7 +22,6 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// Something that may still hold removed data.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Holder {
     /// What it is, for a person.
     pub what: String,

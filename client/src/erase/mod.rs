@@ -34,7 +34,6 @@ pub struct Options {
 
 /// What an erasure did, or would do.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Erasure {
     /// Snapshots that were purged from the trash.
     pub purged: Vec<SnapshotId>,

@@ -25,8 +25,6 @@ pub mod trees;
 mod unreadable;
 pub mod watch;
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::fetch::*;
 pub(crate) use assemble::{DataPlan, Patches};
 pub use avoid::Avoid;
 pub use cost::Costs;

@@ -1,7 +1,5 @@
 //! Collects statistics on shard reads: bytes received, bad shards and unreachable nodes.
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::watch::*;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::peer::{ShardError, ShardIo, ShardMiddleware};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 use super::meta::{Meta, Xattr};
-use farshore_core::__private::os::MetadataExt;
+use farshore_core::os::MetadataExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,6 @@ const ACL_OTHER: u16 = 0x20;
 
 /// Users and groups are numbered apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AccountKind {
     /// A user.
     User,

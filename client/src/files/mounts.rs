@@ -1,7 +1,7 @@
 //! The mount table. Reading it touches no mounted file system, so a hung one cannot block.
 
 use super::meta::Stat;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -88,7 +88,6 @@ impl Unexamined {
 
 /// The mounts that no other hides.
 #[derive(Clone, Default, Debug)]
-#[non_exhaustive]
 pub struct MountTable(BTreeMap<PathBuf, MountEntry>);
 
 impl MountTable {

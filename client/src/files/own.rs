@@ -7,7 +7,7 @@
 
 use super::mounts::is_snapshot_name;
 use super::syscalls::{is_invisible, list_names, open_marker};
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -21,11 +21,10 @@ const CLUSTER_MARKER: Marker = ("up.toml", b"# Written by `farshore up`.");
 pub const STORE_NOTE: (&str, &str) = ("FARSHORE-README.txt", "This is a Farshore backup store.\n");
 
 /// The names of the independent reader and of the specification, which lie beside the note.
-pub(crate) const RESCUE_FILES: [&str; 2] = ["farshore_reader.py", "FARSHORE-FORMAT.md"];
+pub const RESCUE_FILES: [&str; 2] = ["farshore_reader.py", "FARSHORE-FORMAT.md"];
 
 /// A directory of the user's, below one of the XDG base directories.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct UserDir {
     /// The variable that names the base directory.
     pub variable: &'static str,

@@ -17,8 +17,6 @@ use super::own;
 use super::syscalls::{names, reopen_dir, without_atime};
 use super::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
 use super::xattr::{self, unwanted};
-#[doc(hidden)]
-pub use crate::aliases::pipeline::real_target::*;
 use crate::wording::shell_quoted;
 use async_trait::async_trait;
 use farshore_core::host::{Compute, Entropy, Host, compute, random};

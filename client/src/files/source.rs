@@ -92,7 +92,6 @@ pub trait Source: Send + Sync {
     /// Tells the file system at a path, which need not exist, from any other that may be there another day. It
     /// should survive a reboot. One that cannot be identified gets a new id at each call, so that it passes for
     /// no other. `None` if this source has no file systems.
-    #[doc(hidden)]
     async fn volume_id(&self, _path: &[u8]) -> Option<u64> {
         None
     }

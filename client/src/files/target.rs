@@ -3,8 +3,6 @@
 //! validated as a [`RelPath`].
 
 use super::meta::{FileKind, FileTime, Meta};
-#[doc(hidden)]
-pub use crate::aliases::pipeline::target::*;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::limits::ENTRY_NAME_BYTES_MAX;
@@ -220,7 +218,6 @@ pub trait Target: Send + Sync {
         results
     }
     /// Creates symbolic links; one result per link, in order.
-    #[doc(hidden)]
     async fn symlinks(&self, links: Vec<(RelPath, (Vec<u8>, Meta))>) -> Vec<io::Result<MetaOutcome>> {
         let mut results = Vec::with_capacity(links.len());
         for (path, (to, meta)) in &links {
@@ -230,17 +227,14 @@ pub trait Target: Send + Sync {
     }
     /// For a dry run: fails each path that could not be written, and leaves the notices that a write would.
     /// The root stands for setting the target's own attributes.
-    #[doc(hidden)]
     async fn check_writes(&self, paths: Vec<RelPath>) -> Vec<io::Result<()>> {
         paths.iter().map(|_| Ok(())).collect()
     }
     /// For a dry run: fails if this system can have no link to this path, or without one no special file.
-    #[doc(hidden)]
     fn check_other(&self, _link_to: Option<&[u8]>) -> io::Result<()> {
         Ok(())
     }
     /// Fails if an entry must be kept although the snapshot lacks its name.
-    #[doc(hidden)]
     async fn check_extra(&self, _path: &RelPath) -> io::Result<()> {
         Ok(())
     }

@@ -38,7 +38,6 @@ pub type XattrFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// Options in addition to [`WriteMode`].
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct TargetOptions {
     /// Write only the differing blocks into existing files, instead of replacing them by new ones.
     /// An interrupted restore then leaves a file that mixes old and new. A file with several
@@ -47,7 +46,6 @@ pub struct TargetOptions {
     /// Extended attributes that it rejects are neither set nor removed.
     pub xattr_filter: Option<XattrFilter>,
     /// Further files that count as the live settings of Farshore.
-    #[doc(hidden)]
     pub settings: Vec<PathBuf>,
     /// The names of the users and groups in the snapshot's ACLs.
     pub(crate) acl_names: AccountNames,

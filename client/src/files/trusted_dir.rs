@@ -4,7 +4,7 @@
 
 use super::syscalls::mount_id;
 use crate::error::{Error, Result};
-use farshore_core::__private::os::{self, MetadataExt};
+use farshore_core::os::{self, MetadataExt};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -125,12 +125,10 @@ impl RepoConfig {
         if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes are invalid")) }
     }
     /// Seals the settings for the repository's record.
-    #[doc(hidden)]
     pub fn seal(&self, keys: &RepoKeys, entropy: &dyn Entropy) -> Vec<u8> {
         seal_blob(keys, entropy, PURPOSE, &self.plain())
     }
     /// Opens the repository's settings.
-    #[doc(hidden)]
     pub fn open(keys: &RepoKeys, sealed: &[u8]) -> Result<Self> {
         Ok(Settings::open(keys, sealed)?.config)
     }

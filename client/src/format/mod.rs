@@ -5,7 +5,7 @@
 
 pub mod snapshot;
 
-pub(crate) mod scope;
+pub mod scope;
 
 pub mod path_list;
 
@@ -13,7 +13,7 @@ pub mod config;
 
 pub mod tree;
 
-pub(crate) mod patch;
+pub mod patch;
 
 pub mod content;
 
@@ -33,6 +33,3 @@ pub use pool::Pool;
 pub use sealed::{Compression, Opener, Sealer, unseal};
 pub use snapshot::{SnapshotInfo, SnapshotStats, UnreadablePath};
 pub use tree::{DirBuilder, DirIter, Entry, Node};
-
-#[doc(hidden)]
-pub use crate::aliases::repository::format::*;

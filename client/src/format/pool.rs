@@ -3,9 +3,6 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-#[doc(hidden)]
-pub use crate::aliases::repository::pool::*;
-
 /// An object pool. It starts empty and grows to the peak number of concurrent users.
 #[derive(Debug)]
 pub struct Pool<T>(Mutex<Vec<T>>);

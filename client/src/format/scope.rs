@@ -4,8 +4,8 @@
 use crate::files::accounts::AccountNames;
 use crate::paths::{ancestors, is_within};
 use crate::pattern::Pattern;
-use farshore_core::__private::{Lineage, Stream};
 use farshore_core::id::sum_parts;
+use farshore_core::retention::lineage::{Lineage, Stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,6 @@ const UNNAMED_STREAM: &[u8] = b"/stdin";
 
 /// The second appended field of a description. Later releases may append to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Scope {
     /// Who made it.
     pub origin: Origin,
@@ -153,7 +152,6 @@ pub(crate) struct SystemRecord {
 
 /// The machine and the job of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Origin {
     /// `None` if only the host name tells the machine.
     pub installation: Option<Installation>,
@@ -173,7 +171,6 @@ pub struct Origin {
 
 /// One installation of Farshore. A recovery or a clone is a new one.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Installation {
     /// A random number of 40 bits.
     pub id: u64,
@@ -187,7 +184,6 @@ pub struct Installation {
 
 /// What a backup has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SourceKind {
     /// An earlier release made it.
     #[default]
@@ -200,7 +196,6 @@ pub enum SourceKind {
 
 /// What a backup left out on purpose.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Exclusions {
     /// Its exclude patterns.
     #[serde(with = "crate::pattern::stored")]
@@ -211,7 +206,6 @@ pub struct Exclusions {
 
 /// A mount point.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Mount {
     /// Its absolute path.
     pub path: Vec<u8>,

@@ -4,11 +4,13 @@ use super::scope::Scope;
 use crate::crypto::{RepoKeys, open_blob, seal_blob};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
-use farshore_core::__private::{UNCONFIRMED_TAG, has_failed, is_unconfirmed};
+use farshore_core::catalogue::job_snapshots::is_unconfirmed;
 use farshore_core::catalogue::{SnapshotKind, SnapshotRecord};
 use farshore_core::host::Entropy;
 use farshore_core::id::{ChunkId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_SEALED_BYTES_MAX;
+use farshore_core::retention::lineage::has_failed;
+use farshore_core::retention::result::UNCONFIRMED_TAG;
 use farshore_core::retention::{BackupResult, ENCRYPTED_TAG, TagHash};
 use serde::{Deserialize, Serialize};
 
@@ -184,13 +186,11 @@ impl SnapshotInfo {
     }
 
     /// Seals the description for snapshot `id`. Fails if too many paths or tags make it too large.
-    #[doc(hidden)]
     pub fn seal(&self, keys: &RepoKeys, id: &SnapshotId, entropy: &dyn Entropy) -> Result<Vec<u8>> {
         self.seal_before(&[], keys, id, entropy)
     }
 
     /// Seals a replacement for `former`, preserving trailing fields written by a later release.
-    #[doc(hidden)]
     pub fn seal_over(
         &self,
         former: &[u8],
@@ -227,7 +227,6 @@ impl SnapshotInfo {
     }
 
     /// Opens a description, and also returns its attachment if it has one that decodes.
-    #[doc(hidden)]
     pub fn open_with_attachment(
         keys: &RepoKeys,
         id: &SnapshotId,
@@ -305,7 +304,6 @@ impl SnapshotInfo {
     }
 
     /// Opens the description in the record of snapshot `id`.
-    #[doc(hidden)]
     pub fn open(keys: &RepoKeys, id: &SnapshotId, sealed: &[u8]) -> Result<Self> {
         Self::open_all(keys, id, sealed).map(|(info, _)| info)
     }

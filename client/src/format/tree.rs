@@ -37,7 +37,6 @@ pub enum Node {
         /// Length in bytes: the sum of its chunks.
         size: u64,
         /// Its chunks.
-        #[doc(hidden)]
         content: Content,
     },
     /// A directory.

@@ -34,7 +34,6 @@ const RUNS_MAX: usize = 32;
 const SECTOR_BYTES: u64 = 512;
 
 /// A file with random access. [`crate::nbd::serve`] serves it.
-#[non_exhaustive]
 pub struct Image {
     /// Whether it is torn or of a failed run, which was reported as a notice.
     pub has_gaps: bool,

@@ -20,7 +20,6 @@ const BLOCK_BYTES: usize = 64 << 10;
 
 /// What a restore to a disk has found and done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Written {
     /// Bytes of the chunks that differed.
     pub bytes_differing: u64,

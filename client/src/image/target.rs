@@ -3,8 +3,8 @@
 use crate::error::{Error, Result};
 use crate::nbd::{NbdClient, NbdUrl};
 use bytes::Bytes;
-use farshore_core::__private::os::{self, FileExt, MetadataExt};
 use farshore_core::host::{Host, waiting};
+use farshore_core::os::{self, FileExt, MetadataExt};
 use roaring::RoaringBitmap;
 use std::fs::File;
 use std::io;
@@ -15,7 +15,6 @@ use std::sync::Arc;
 const MAP_BLOCK_BYTES: u32 = 1 << 20;
 
 /// A disk that is open for writing.
-#[non_exhaustive]
 pub struct BlockTarget {
     pub(super) name: String,
     pub(super) size: u64,

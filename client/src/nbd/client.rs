@@ -34,7 +34,6 @@ struct Reply {
 }
 
 /// A connection to one export.
-#[non_exhaustive]
 pub struct NbdClient {
     stream: BufReader<Box<dyn ByteStream>>,
     /// The export's size in bytes.

@@ -10,7 +10,6 @@ mod tests;
 mod url;
 mod wire;
 
-#[doc(hidden)]
 pub use client::NbdClient;
 pub(crate) use client::abort;
 pub use server::{Export, serve};

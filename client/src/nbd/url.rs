@@ -2,8 +2,8 @@
 #![expect(clippy::disallowed_methods, reason = "an NBD server is outside the simulated cluster")]
 
 use crate::error::{Error, Result};
-use farshore_core::__private::os;
 use farshore_core::host::ByteStream;
+use farshore_core::os;
 use percent_encoding::percent_decode_str;
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -15,7 +15,6 @@ const DEFAULT_PORT: u16 = 10_809;
 
 /// An export of an NBD server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct NbdUrl {
     server: Server,
     /// The export's name, which may be empty.

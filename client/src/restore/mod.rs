@@ -8,40 +8,25 @@
 // the cluster.
 
 mod ahead;
-#[doc(hidden)]
 pub mod compare;
 mod context;
 pub(crate) mod delete;
 mod guard;
 mod history;
-#[doc(hidden)]
 pub mod plan;
-#[doc(hidden)]
 pub mod reuse;
-#[doc(hidden)]
 pub mod verify;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::restore::*;
-#[doc(inline)]
 pub use crate::select::{Sample, Select};
-#[doc(inline)]
 pub use crate::snapshot_index::{Remark, RemarkKind};
-#[doc(inline)]
-pub use crate::{MachineReport, OpenRestore, RestorePlan, RestoreSource};
-#[doc(inline)]
 pub use compare::Compared;
-#[doc(hidden)]
 pub use plan::Window;
-#[doc(inline)]
 pub use plan::WindowLimits;
-#[doc(inline)]
 pub use reuse::Overwrite;
-#[doc(inline)]
 pub use verify::Verified;
 
 use crate::budget::Budget;
@@ -56,7 +41,6 @@ use crate::progress::{Event, Progress};
 use crate::snapshot_index::SnapshotIndex;
 use crate::walk::Walk;
 use ahead::Ahead;
-#[doc(hidden)]
 pub use context::Context;
 use delete::{Deleter, saved_paths};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
@@ -131,7 +115,6 @@ pub struct Summary {
 /// means that the restore could not start or continue. Cancelling it leaves only complete files,
 /// except those written in place. It is boxed, so that the restore is compiled once, and with this
 /// crate's optimisation.
-#[doc(hidden)]
 #[inline(never)]
 pub fn run<'a>(
     context: &'a Context,

@@ -3,8 +3,6 @@
 
 use super::Context;
 use super::plan::{FileEnd, PlannedFile};
-#[doc(hidden)]
-pub use crate::aliases::pipeline::reuse::*;
 use crate::fetch::ChunkReader;
 use crate::files::target::{ExistingEntry, ReadAt};
 use crate::files::{Target, TargetFile};

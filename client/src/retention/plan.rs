@@ -5,16 +5,15 @@ use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Filter;
 use crate::snapshot_index::{Saved, SnapshotIndex};
-use farshore_core::__private::{Member, Planner};
 use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{Candidate, End, Group, Policy, Reason, TagHash};
+use farshore_core::retention_planner::{Member, Planner};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshots that rules apply to.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Selection {
     /// Only those that pass this.
     pub filter: Filter,

@@ -4,11 +4,11 @@ use super::*;
 use crate::crypto::MasterKey;
 use crate::format::scope::Scope;
 use crate::format::{SnapshotInfo, SnapshotStats};
-use farshore_core::__private::Planner;
 use farshore_core::catalogue::{RepoLock, SnapshotKind, SnapshotMarks};
 use farshore_core::host::real::OsEntropy;
 use farshore_core::id::{ChunkId, RepoId};
 use farshore_core::retention::Candidate;
+use farshore_core::retention_planner::Planner;
 use std::collections::BTreeSet;
 
 const DAY: u64 = 86_400_000;

@@ -14,9 +14,9 @@ use crate::paths::is_within;
 use crate::progress::{Event, Progress};
 use crate::select::{Select, Selector};
 use crate::walk::{Step, Walk};
-use farshore_core::__private::UNCONFIRMED_TAG;
 use farshore_core::id::ChunkId;
 use farshore_core::retention::BackupResult;
+use farshore_core::retention::result::UNCONFIRMED_TAG;
 use std::sync::Arc;
 
 /// The remarks that are reported one by one.

@@ -4,10 +4,11 @@ use super::layer::Lost;
 use super::stack::{last_with_a_path, open_gaps, split, witnesses};
 use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
-use farshore_core::__private::{Hold, has_collapsed};
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::SUSPECT_BASELINE_MS;
 use farshore_core::retention::BackupResult;
+use farshore_core::retention::lineage::has_collapsed;
+use farshore_core::retention_planner::Hold;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A recent snapshot that collapsed or looks encrypted, and the one before it.

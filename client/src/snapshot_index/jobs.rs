@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// A recovery has given a machine's home directory another path.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HomeMove {
     /// When, in Unix milliseconds.
     pub at_ms: u64,

@@ -18,7 +18,6 @@ pub(crate) type Lost = BTreeMap<SnapshotId, Vec<Vec<u8>>>;
 
 /// What a snapshot is to its machine today.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Role {
     /// The newest of a job that still exists.
     Job,

@@ -65,9 +65,9 @@ use crate::format::SnapshotInfo;
 use crate::format::scope::{Installation, Mount, Scope, SourceKind};
 use crate::list::{Snapshot, Unreadable, records};
 use crate::paths::is_within;
-use farshore_core::__private::{Lineage, owners};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
+use farshore_core::retention::lineage::{Lineage, owners};
 use jobs::{JobsRecord, RecordedJob};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,6 @@ pub fn source_of(info: &SnapshotInfo) -> String {
 
 /// A snapshot with its machine and owner.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Saved {
     /// The snapshot.
     pub snapshot: Snapshot,
@@ -248,7 +247,6 @@ impl Saved {
 
 /// The snapshots of a repository.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct SnapshotIndex {
     /// Oldest first.
     pub saved: Vec<Saved>,

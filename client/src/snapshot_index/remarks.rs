@@ -16,7 +16,6 @@ use std::fmt;
 
 /// What a [`Remark`] is about.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum RemarkKind {
     /// The snapshot has collapsed, looks encrypted, is of a failed run, or may be another machine's.
     Suspect,
@@ -41,7 +40,6 @@ impl RemarkKind {
 
 /// Something to know about the restore of a machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Remark {
     /// What it is about.
     pub kind: RemarkKind,

@@ -22,7 +22,6 @@ use std::sync::Arc;
 
 /// Which state to restore.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Wanted {
     /// It must leave one machine. A host may be any name that the machine has had, or `NAME@INSTALLATION`.
     pub filter: Filter,
@@ -35,7 +34,6 @@ pub struct Wanted {
 
 /// What one snapshot supplies.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Part {
     /// The snapshot, with the root of this part.
     pub snapshot: Snapshot,
@@ -52,7 +50,6 @@ pub struct Part {
 
 /// The state of a machine.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct LastState {
     /// The machine's name.
     pub machine: String,

@@ -32,7 +32,5 @@ pub(crate) async fn find_remnants(peers: &Peers, node: NodeId, repo: RepoId) -> 
 }
 
 fn request(repo: RepoId) -> ErasureRequest {
-    let mut request = ErasureRequest::default();
-    request.repo = repo.as_bytes().to_vec().into();
-    request
+    ErasureRequest { repo: repo.as_bytes().to_vec().into() }
 }

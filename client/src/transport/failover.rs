@@ -6,7 +6,6 @@
 use crate::api::Topology;
 use crate::error::Error;
 use crate::outage::OutageGuard;
-use farshore_core::__private::waits::Wait;
 use farshore_core::host::{Entropy, Net};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
@@ -14,6 +13,7 @@ use farshore_core::limits::{
     RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS, ROWS_CALL_MS, SCAN_CALL_MS, STATUS_CONFIRM_MS,
 };
 use farshore_core::retry::{Budget, Retry};
+use farshore_core::waits::Wait;
 use farshore_proto::channel::{Answering, Channel, connect_tracked};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::{Expect, Tls, TlsError};
@@ -29,9 +29,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Response, Status};
-
-#[doc(hidden)]
-pub use crate::aliases::repository::failover::*;
 
 /// A cluster's endpoints and the one currently in use.
 pub struct FailoverConnection {
@@ -523,10 +520,10 @@ fn is_transferring(channel: Channel) -> BoxFuture<'static, bool> {
 mod tests {
     use super::*;
 
-    use farshore_core::__private::testing::MemoryNet;
     use farshore_core::host::WallClock;
     use farshore_core::host::real::{OsEntropy, SystemClock};
     use farshore_core::id::ClusterId;
+    use farshore_core::testing::MemoryNet;
     use farshore_core::topology::{NodeRecord, NodeState};
     use farshore_proto::pki::{Authority, Validity};
     use farshore_proto::tls::Credentials;

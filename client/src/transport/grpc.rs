@@ -10,7 +10,6 @@ use crate::error::{Error, Result};
 use crate::outage::OutageGuard;
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_core::__private::waits;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::live_parts::{encode_manifest, part_id};
 use farshore_core::catalogue::{
@@ -25,6 +24,7 @@ use farshore_core::limits::{
     SNAPSHOTS_PER_COMMAND_MAX,
 };
 use farshore_core::topology::{Name, NodeRecord, NodeState};
+use farshore_core::waits;
 use farshore_proto::channel::{admin, catalogue, rewrite};
 use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
@@ -394,8 +394,7 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn dates(&self, repo: RepoId) -> Result<Dates> {
         let mut dates = Dates::default();
-        let mut request = wire::ListDatesRequest::default();
-        request.repo = bytes(repo.as_bytes());
+        let mut request = wire::ListDatesRequest { repo: bytes(repo.as_bytes()), ..Default::default() };
         let mut more = self.has_level(LEVEL_REWRITE).await?;
         while more {
             let reply = ask!(self, rewrite.list_dates, request.clone()).await?;
@@ -418,9 +417,10 @@ impl CatalogueApi for GrpcCatalogue {
         let mut stronger = BTreeMap::new();
         for ids in snapshots.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
             let reply = self.connection.send(Timeout::Rows, |channel| async move {
-                let mut request = wire::CheckRemovalRequest::default();
-                request.repo = bytes(repo.as_bytes());
-                request.snapshots = ids.iter().map(|id| bytes(id.as_bytes())).collect();
+                let request = wire::CheckRemovalRequest {
+                    repo: bytes(repo.as_bytes()),
+                    snapshots: ids.iter().map(|id| bytes(id.as_bytes())).collect(),
+                };
                 match rewrite(channel).check_removal(Self::ask(request, self.freshness)).await {
                     Err(status) if status.code() == tonic::Code::Unimplemented => {
                         Ok(tonic::Response::new(Default::default()))
@@ -566,15 +566,13 @@ fn revision_request(
     commit: &wire::CommitSnapshotRequest,
     revision: Revision,
 ) -> Result<wire::CommitRevisionRequest> {
-    let mut request = wire::CommitRevisionRequest::default();
-    request.commit = Some(commit.clone());
+    let mut request = wire::CommitRevisionRequest { commit: Some(commit.clone()), ..Default::default() };
     match revision {
         Revision::Dated { date_ms, forget } => {
             (request.date_ms, request.forget) =
                 (date_ms, forget.map(|id| bytes(id.as_bytes())).unwrap_or_default());
         }
         Revision::InPlace { expected } => request.expected = bytes(&expected),
-        _ => return Err(Error::Invalid(format!("this client cannot send {revision:?}"))),
     }
     Ok(request)
 }

@@ -48,7 +48,6 @@ impl Operator {
 }
 
 /// Converts the reply of `ListJobs`.
-#[doc(hidden)]
 pub fn jobs_of(reply: wire::ListJobsReply) -> Result<Vec<KnownJob>, ApiError> {
     let each = |known: wire::KnownJob| {
         let job = known.job.ok_or_else(|| ApiError::Invalid("a job is missing".into()))?.try_into()?;

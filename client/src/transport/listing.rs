@@ -2,10 +2,10 @@
 
 use crate::api::StoreListing;
 use bytes::Bytes;
-use farshore_core::__private::waits::Wait;
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, STORE_LISTING_CALL_MS};
 use farshore_core::topology::NodeRecord;
+use farshore_core::waits::Wait;
 use farshore_proto::channel::catalogue;
 use farshore_proto::peers::Peers;
 use farshore_proto::status::{ApiError, stale_request};

@@ -5,7 +5,7 @@ use super::topology::Operator;
 use crate::error::Result;
 use farshore_core::id::NodeId;
 use farshore_core::limits::CATALOGUE_CALL_MS;
-use farshore_proto::__private::members_client as members;
+use farshore_proto::channel::members;
 use farshore_proto::peers::Peers;
 use farshore_proto::wire::{self, ChangeMembersRequest, GetTrustReply, GetTrustRequest, ListMembersRequest};
 use std::collections::BTreeMap;

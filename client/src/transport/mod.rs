@@ -25,6 +25,3 @@ pub use grpc::GrpcCatalogue;
 pub use recovery::Recovery;
 pub use scrub::{NamedShard, ScrubResult};
 pub use topology::{Operator, TopologyPlan};
-
-#[doc(hidden)]
-pub use crate::aliases::repository::transport::*;

@@ -22,9 +22,10 @@ impl Operator {
         added: &[NodeRecord],
     ) -> Result<Option<wire::RecodingPlan>> {
         let reply = self.connection.send(Timeout::Scan, |channel| async move {
-            let mut request = wire::PlanRecodingRequest::default();
-            request.changes = changes.iter().copied().map(Into::into).collect();
-            request.added = added.iter().cloned().map(Into::into).collect();
+            let request = wire::PlanRecodingRequest {
+                changes: changes.iter().copied().map(Into::into).collect(),
+                added: added.iter().cloned().map(Into::into).collect(),
+            };
             if_served(LEVEL_FIRST, observer(channel).plan_recoding(request).await)
         });
         Ok(reply.await?)
@@ -68,9 +69,10 @@ pub(super) async fn probe_snapshot(
     snapshot: SnapshotId,
 ) -> Result<Option<SnapshotProbe>> {
     let reply = connection.send(Timeout::Rows, |channel| async move {
-        let mut request = wire::ProbeSnapshotRequest::default();
-        request.repo = Bytes::copy_from_slice(repo.as_bytes());
-        request.snapshot = Bytes::copy_from_slice(snapshot.as_bytes());
+        let request = wire::ProbeSnapshotRequest {
+            repo: Bytes::copy_from_slice(repo.as_bytes()),
+            snapshot: Bytes::copy_from_slice(snapshot.as_bytes()),
+        };
         if_served(level, observer(channel).probe_snapshot(request).await)
     });
     reply.await?.map(probe_of).transpose()

@@ -12,8 +12,7 @@ impl Operator {
     /// Lets locks, the trash and retention count the time by which the cluster's clock has jumped.
     /// `now_ms` must come from another source than that clock. Fails if they are a day apart.
     pub async fn confirm_time(&self, now_ms: u64) -> Result<()> {
-        let mut request = wire::ConfirmTimeRequest::default();
-        request.now_ms = now_ms;
+        let request = wire::ConfirmTimeRequest { now_ms };
         rpc!(self, Short, catalogue.confirm_time, request).await?;
         Ok(())
     }
@@ -22,8 +21,8 @@ impl Operator {
     /// must be one of [`farshore_core::policy::DEFAULTS`], and it never gets weaker than that.
     pub async fn use_default_policy(&self, repo: RepoId) -> Result<()> {
         let reply = self.connection.send(Timeout::Short, move |channel| {
-            let mut request = wire::UseDefaultPolicyRequest::default();
-            request.repo = bytes::Bytes::copy_from_slice(repo.as_bytes());
+            let request =
+                wire::UseDefaultPolicyRequest { repo: bytes::Bytes::copy_from_slice(repo.as_bytes()) };
             async move { catalogue(channel).use_default_policy(request).await }
         });
         reply.await?;

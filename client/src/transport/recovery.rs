@@ -2,10 +2,10 @@
 //! available, so only the profile's endpoints are used.
 
 use crate::error::{Error, Result};
-use farshore_core::__private::waits::Wait;
 use farshore_core::host::{Host, Net};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::limits::{REBUILD_KEEPALIVE_MS, RECOVERY_CALL_MS};
+use farshore_core::waits::Wait;
 use farshore_proto::channel::Channel;
 use farshore_proto::channel::{HISTORY_HEADER, connect, recovery};
 use farshore_proto::profile::Profile;

@@ -1,18 +1,15 @@
 //! On-demand scrubs and scrub status. Each node scrubs its own shards, and the client adds up the
 //! results.
 
-use farshore_core::__private::waits::Wait;
 use farshore_core::id::{NodeId, ShardId, StripeId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, SCRUB_KEEPALIVE_MS, SCRUB_NAMED_MAX};
+use farshore_core::waits::Wait;
 use farshore_proto::channel::admin;
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::aliases::repository::scrub::*;
 
 /// What a scrub found, over all nodes asked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

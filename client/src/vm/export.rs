@@ -21,7 +21,6 @@ use tokio::net::UnixStream;
 
 /// An export to back up.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ExportSource {
     pub(super) url: NbdUrl,
     bitmap: Option<(String, PathBuf)>,

@@ -24,7 +24,6 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// A running QEMU process on this host.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Machine {
     qmp: PathBuf,
     /// Drive ids, device ids or node names. Empty for all writable disks.

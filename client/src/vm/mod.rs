@@ -53,15 +53,10 @@ mod qmp;
 mod scratch;
 mod watchdog;
 
-#[doc(inline)]
 pub use crate::backup::disks::{DiskReport, FullRead};
-#[doc(inline)]
 pub use crate::image::{BlockTarget, Image, Written};
-#[doc(inline)]
 pub use crate::nbd::NbdUrl;
-#[doc(inline)]
 pub use export::ExportSource;
-#[doc(inline)]
 pub use fleecing::Machine;
 
 use crate::backup::disks::{Disk, Disks, FrozenView};
@@ -79,7 +74,6 @@ use std::sync::Arc;
 
 /// Where disks come from.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum DiskSource {
     /// A running QEMU machine.
     Machine(Machine),
@@ -89,7 +83,6 @@ pub enum DiskSource {
 
 /// The result of a backup of disks.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct DiskBackup {
     /// The snapshot.
     pub summary: Summary,

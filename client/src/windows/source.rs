@@ -9,10 +9,10 @@ use crate::files::{FileKind, Fingerprint, Listed, Listing, Meta, Opened, Source,
 use crate::paths::PathMap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_core::__private::os::{self, win32};
 use farshore_core::host::real::read_at;
 use farshore_core::host::{Compute, compute};
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::os::{self, win32};
 use std::collections::{BTreeMap, btree_map};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -28,7 +28,6 @@ use windows_sys::Win32::Storage::FileSystem::FILE_ATTRIBUTE_RECALL_ON_OPEN;
 
 /// The local file system.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct RealSource {
     compute: Arc<dyn Compute>,
     requested: Arc<PathMap>,

@@ -2,8 +2,8 @@
 #![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 use crate::files::{FileTime, Meta};
-use farshore_core::__private::os;
-use farshore_core::__private::os::win32::{self, EPOCH_SECS, TICKS_PER_SECOND};
+use farshore_core::os;
+use farshore_core::os::win32::{self, EPOCH_SECS, TICKS_PER_SECOND};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::windows::fs::MetadataExt;

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 /// Where disks come from. Windows has no such source.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum DiskSource {}
 
 pub(crate) struct DiskBackup {

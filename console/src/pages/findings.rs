@@ -15,7 +15,7 @@ use crate::jobs::machines::Filter;
 use crate::jobs::view::JobView;
 use crate::query::{Link, Query};
 use crate::widgets::{PAGE_ROWS, link_button, name, number, post_button, sentence};
-use farshore_sdk::__private::fleet::repo_of;
+use farshore_sdk::health::fleet::repo_of;
 use farshore_sdk::health::{Code, Finding, Severity, Subject};
 use farshore_sdk::up::state::State;
 use maud::{Markup, html};

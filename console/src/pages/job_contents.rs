@@ -6,7 +6,7 @@ use crate::jobs::file::JobsFile;
 use crate::jobs::preview;
 use crate::query::Query;
 use crate::widgets::{bar, counted, name, size};
-use farshore_client::__private::{Portion, Preview};
+use farshore_client::builders::{Portion, Preview};
 use maud::{Markup, html};
 
 pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {

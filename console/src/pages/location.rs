@@ -5,9 +5,10 @@ use crate::failure::Result;
 use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::widgets::{name, visible};
-use farshore_client::__private::{is_within, source_of};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
+use farshore_client::paths::is_within;
+use farshore_client::snapshot_index::source_of;
 use farshore_client::{Error, Repository, Snapshot};
 use maud::{Markup, html};
 

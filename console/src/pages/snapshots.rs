@@ -12,10 +12,10 @@ use crate::query::{Link, Query};
 use crate::widgets::{
     Icon, Pager, counted, deferred, empty, icon, name, no_snapshots, number, post_button, sentence, size,
 };
-use farshore_client::__private::job_of;
 use farshore_client::Snapshot;
 use farshore_client::list::Filter;
 use farshore_client::retention::lock_of;
+use farshore_client::snapshot_index::job_of;
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::retention::BackupResult;
 use maud::{Markup, html};

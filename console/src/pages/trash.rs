@@ -8,7 +8,7 @@ use crate::output::text::span;
 use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::widgets::{link_button, name};
-use farshore_client::__private::source_of;
+use farshore_client::snapshot_index::source_of;
 use maud::html;
 
 pub async fn confirm(console: &Console, query: &Query) -> Result<Page> {

@@ -11,7 +11,6 @@ const EVENT_TAG: u8 = 127;
 
 /// An audit event that describes itself, so that a client can show those of later releases.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Event {
     tag: u8,
     /// The event's name in tables and JSON.
@@ -33,7 +32,6 @@ impl Event {
 
 /// An [`Event`] with its links in the hash chain.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EventRecord {
     /// Number of the record.
     pub seq: u64,

@@ -104,6 +104,11 @@ impl JobRecord {
     }
 }
 
+/// Listed in place of a job's exit code if all its good snapshots are gone.
+pub const BACKUPS_GONE: u8 = 251;
+/// The same if none of them can be read now.
+pub const BACKUPS_UNREADABLE: u8 = 252;
+
 #[cfg(test)]
 mod tests {
     use super::*;

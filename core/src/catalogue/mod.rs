@@ -6,7 +6,7 @@ pub mod command;
 pub mod event;
 pub mod export;
 pub mod job;
-pub(crate) mod job_snapshots;
+pub mod job_snapshots;
 pub mod live_parts;
 pub mod operation;
 pub mod quota;

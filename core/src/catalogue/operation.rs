@@ -24,7 +24,6 @@ pub const OPERATION_VERSION: u8 = 2;
 
 /// A change to the catalogue. Each is idempotent, because a lost reply causes a retry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Operation {
     /// Only advances catalogue time.
@@ -62,7 +61,6 @@ pub enum Operation {
 
 /// How a snapshot changes a repository's past. Stored by position: only append variants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Revision {
     /// A new snapshot that counts by `date_ms`. The one to `forget` moves to the trash in the same step.
@@ -164,7 +162,6 @@ impl Operation {
 
 /// The answer to an [`Operation`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum OperationReply {
     /// The operation took effect, now or earlier.
@@ -193,3 +190,6 @@ impl OperationReply {
         }
     }
 }
+
+/// Starts the keys of the fleet's settings in the list of members.
+pub const FLEET_PREFIX: &str = "fleet/";

@@ -396,6 +396,9 @@ pub struct Condemned {
     pub shard: ShardId,
 }
 
+/// Starts the id of a session that saves a stream. That cannot be read again, so it gets a longer lease.
+pub const STREAM_SESSION_PREFIX: &[u8] = b"\xffstm";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,7 +29,6 @@ const UNUSED_PARTS: u64 = 64;
 
 /// The partly read stripes whose reads began last.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct RecentStripes(Mutex<VecDeque<Stripe>>);
 
 impl RecentStripes {

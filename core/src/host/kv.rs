@@ -1,8 +1,5 @@
 //! The key-value interface: ordered tables with atomic batches and an explicit durability barrier.
 
-#[doc(hidden)]
-pub use crate::aliases::kv::*;
-
 use super::DiskFull;
 use crate::limits::KV_KEY_BYTES_MAX;
 use async_trait::async_trait;
@@ -109,7 +106,6 @@ pub trait KvFactory: Send + Sync {
     /// place. Deletes the store that was moved aside earlier.
     async fn put_away(&self) -> Result<(), KvError>;
     /// Deletes the store that was moved aside, if there is one.
-    #[doc(hidden)]
     async fn delete_put_away(&self) -> Result<(), KvError> {
         Ok(())
     }

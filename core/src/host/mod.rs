@@ -88,7 +88,6 @@ pub trait Disk: Send + Sync {
     }
     /// A number that changes when a subdirectory of `dir` gains or loses a file, as far as that can be told
     /// without listing them.
-    #[doc(hidden)]
     async fn change_stamp(&self, _dir: &str) -> io::Result<u64> {
         Ok(0)
     }
@@ -115,7 +114,6 @@ pub trait Disk: Send + Sync {
         Ok(None)
     }
     /// The queue of its requests, if it is a remote store that has been opened.
-    #[doc(hidden)]
     fn queue(&self) -> Option<crate::transfer::Queue> {
         None
     }

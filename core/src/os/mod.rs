@@ -18,7 +18,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The size of a file system, in bytes.
-#[non_exhaustive]
 pub struct DiskSpace {
     /// 0 if the file system does not say.
     pub total: u64,
@@ -28,7 +27,6 @@ pub struct DiskSpace {
 
 /// What a signal asks of the process.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum SignalKind {
     /// SIGINT, or Ctrl-C.
     Interrupt,

@@ -46,7 +46,6 @@ impl Stream {
 
 /// The relations of one snapshot. Those of earlier releases have none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Lineage {
     /// The random id of the installation that made it.
     pub installation: Option<u64>,
@@ -203,7 +202,6 @@ pub fn has_collapsed(before: u64, now: u64) -> bool {
 }
 
 /// The snapshots of a repository as their labels relate them.
-#[non_exhaustive]
 pub struct Succession {
     /// In the given order. Each group has one owner.
     pub candidates: Vec<Candidate>,

@@ -26,18 +26,16 @@
 //!   trouble began. A new size that lasts 30 days counts as normal.
 
 mod calendar;
-pub(crate) mod lineage;
+pub mod lineage;
 mod original_times;
 mod policy;
 mod reason;
-pub(crate) mod result;
+pub mod result;
 mod rules;
 mod suspect;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::aliases::retention::*;
 pub use original_times::evaluate_with_original_times;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};

@@ -5,7 +5,6 @@ use super::{Candidate, TagHash};
 
 /// The result of the backup that made a snapshot, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum BackupResult {
     /// It holds all that was asked for, apart from paths that the user has accepted.
     Good,

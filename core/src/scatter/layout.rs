@@ -21,7 +21,6 @@ const EQUAL_PERCENT: u128 = 80;
 
 /// A scheme, and the nodes among which its shards are placed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Layout {
     /// The pack's scheme.
     pub scheme: Scheme,
@@ -31,7 +30,6 @@ pub struct Layout {
 
 /// Why a node that is up should get no shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Handicap {
     /// It lacks space.
     Full,

@@ -14,7 +14,6 @@ const GIVEN_UP_FOR: Duration = Duration::from_secs(60);
 
 /// The direction of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Direction {
     /// To the store.
     Up,
@@ -24,7 +23,6 @@ pub enum Direction {
 
 /// What a request carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Request {
     /// A marker, a length or a deletion. It goes first, and has a connection that shards do not use.
     Control,

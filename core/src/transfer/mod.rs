@@ -41,7 +41,6 @@ tokio::task_local! {
 
 /// Decides which transfers run, and how fast.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Scheduler(Mutex<State>);
 
 #[derive(Default)]
@@ -86,7 +85,6 @@ impl State {
 
 /// The requests to one store. Clones share them.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Queue {
     scheduler: Arc<Scheduler>,
     store: usize,
@@ -155,7 +153,6 @@ impl Queue {
 }
 
 /// The right to send a request, until it is dropped.
-#[non_exhaustive]
 pub struct Slot {
     queue: Queue,
     ticket: Ticket,
@@ -196,7 +193,6 @@ impl Drop for Slot {
 
 /// Takes the progress of one request. Outside [`Slot::run`] it does nothing.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Meter(Option<(Queue, Request, Arc<Tracker>)>);
 
 impl Meter {

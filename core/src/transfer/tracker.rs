@@ -10,7 +10,6 @@ tokio::task_local! {
 
 /// Follows the transfers of a future, also those that a node makes for it. The default is for maintenance.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Tracker {
     is_foreground: bool,
     is_remote: AtomicBool,

@@ -2,20 +2,22 @@
 
 use super::harness::{Harness, IDENTITIES, LOG_ENTRIES, OWNER, POLICY};
 use crate::runtime::{save, tree};
-use farshore_client::__private::fleet::{self, Fleet, Setting};
-use farshore_client::__private::{MemberList, trust_of_nodes};
 use farshore_client::check::{self, Subset};
-use farshore_client::erase;
+use farshore_client::client::fleet::change;
+use farshore_client::client::fleet::settings::Setting;
+use farshore_client::client::fleet::{Fleet, admission, reports};
+use farshore_client::client::members::{MemberList, trust_of_nodes};
+use farshore_client::crypto::KdfParams;
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
 use farshore_client::retention::Keep;
 use farshore_client::tag::TagChange;
 use farshore_client::transport::recovery::{Order, Recovery};
-use farshore_client::{KdfParams, Lock, LockMode, Region, RepoLock, Result};
-use farshore_core::catalogue::{JobReport, LinkBudget, Quota, Role, Upkeep};
+use farshore_client::{Result, erase};
+use farshore_core::catalogue::{JobReport, LinkBudget, Lock, LockMode, Quota, RepoLock, Role, Upkeep};
 use farshore_core::id::{NodeId, SessionId};
 use farshore_core::policy::Policy;
-use farshore_core::topology::{Change, Name, NodeRecord};
+use farshore_core::topology::{Change, Name, NodeRecord, Region};
 use farshore_node::raft::damage::note_damage;
 use farshore_proto::{channel, wire};
 use farshore_sim::clock::EPOCH_MS;
@@ -215,10 +217,7 @@ impl Harness {
     }
 
     async fn status(&self) -> Result<()> {
-        let (status, details) = self.client.detailed_status().await?;
-        let report = farshore::readers::detailed_report((status.clone(), details));
-        let _ = (report.text(), report.json());
-        crate::command::show(status);
+        crate::command::show(self.client.detailed_status().await?);
         Ok(())
     }
 
@@ -326,12 +325,12 @@ impl Harness {
     async fn fleet(&self) -> Result<()> {
         let repo = self.repository.id();
         self.client.operator()?.report_job(repo, &name(), JobReport::Planned { promised_ms: None }).await?;
-        let details = fleet::seal_details(&(&self.repository).into(), &name(), "{}")?;
-        fleet::report(&self.client, repo, &name(), Default::default(), details).await?;
-        fleet::read_details(&self.repository, &name()).await?;
+        let details = reports::seal_details(&(&self.repository).into(), &name(), "{}")?;
+        reports::report(&self.client, repo, &name(), Default::default(), details).await?;
+        reports::read_details(&self.repository, &name()).await?;
         self.client.operator()?.grant(&OWNER.parse().expect("a name"), Role::Admin, None).await?;
-        fleet::admit(&self.client, self.repository.name(), repo, None).await?;
-        let mut change = fleet::Change::default();
+        admission::admit(&self.client, self.repository.name(), repo, None).await?;
+        let mut change = change::Change::default();
         change.settings = vec![Setting::Retention(Some("last=9".into()))];
         change.plan(&self.client).await?;
         Fleet::load(&self.client).await.map(drop)

@@ -4,8 +4,9 @@
 use super::proxy::Proxy;
 use crate::runtime::{Machine, save, tree};
 use farshore_client::client::Freshness;
+use farshore_client::crypto::KdfParams;
 use farshore_client::transport::live_parts::PartSizes;
-use farshore_client::{Client, KdfParams, Profile, Repository, Snapshot};
+use farshore_client::{Client, Repository, Snapshot};
 use farshore_core::host::task::Scope;
 use farshore_core::id::{ClusterId, NodeId, unhex};
 use farshore_core::policy::Policy;
@@ -13,6 +14,7 @@ use farshore_node::config::{Config, Seed};
 use farshore_node::recovery::RecoveryNode;
 use farshore_node::{Node, rpc};
 use farshore_proto::pki::{Authority, Validity};
+use farshore_proto::profile::Profile;
 use farshore_proto::serve::serve;
 use farshore_proto::tls::{Caller, Credentials, Tls};
 use farshore_sim::clock::EPOCH_MS;

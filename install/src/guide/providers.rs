@@ -2,11 +2,10 @@
 
 use super::answers;
 use crate::exit::Exit;
-use farshore_bucket::__private::SftpAddress;
+use farshore_bucket::sftp_address::SftpAddress;
 use std::collections::BTreeMap;
 
 /// A question about a store.
-#[non_exhaustive]
 pub struct Field {
     pub question: &'static str,
     /// The answer that is offered.
@@ -52,7 +51,6 @@ impl Field {
     }
 }
 
-#[non_exhaustive]
 pub struct Provider {
     pub name: &'static str,
     /// What to prepare first.

@@ -4,8 +4,8 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::input::{profile, prompt, secret};
 use farshore_client::client::Access;
-use farshore_sdk::__private::recovery::Plan;
 use farshore_sdk::home::Defaults;
+use farshore_sdk::recovery::Plan;
 
 /// The key that another cluster gave this machine is no secret for a new or recovered one.
 pub fn without_joined_key(global: &Global) -> Global {

@@ -7,7 +7,7 @@ use farshore_client::{Client, Error};
 use farshore_core::id::NodeId;
 use farshore_core::policy::compile;
 use farshore_core::topology::Region;
-use farshore_sdk::__private::machines;
+use farshore_sdk::stores::machines;
 use farshore_sdk::up::layout;
 use farshore_sdk::up::state::{Member, State};
 use farshore_sdk::up::supervisor::{self, Supervisor};

@@ -6,7 +6,7 @@ use crate::monitor::notify::{Cluster, STATE_FILE, Target, report_cluster, watch_
 use async_trait::async_trait;
 use farshore_core::host::WallClock;
 use farshore_core::host::real::SystemClock;
-use farshore_node::__private::{resume_compactions, retry_stores};
+use farshore_node::cohort::catch_up::{resume_compactions, retry_stores};
 use farshore_node::cohort::{self, ShortRun, wait_until_idle};
 use farshore_sdk::control::{Connection, Maintenance, Reply, Request};
 use farshore_sdk::provision::directory::POLL;

@@ -4,7 +4,8 @@ use crate::args::{Global, SetupArgs};
 use crate::exit::Exit;
 use crate::input::prompt;
 use farshore_client::local::host_name;
-use farshore_sdk::__private::machines::{self, TOP};
+use farshore_sdk::stores::machines;
+use farshore_sdk::stores::machines::TOP;
 use farshore_sdk::up::state::State;
 use std::collections::BTreeSet;
 

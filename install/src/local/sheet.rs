@@ -10,12 +10,13 @@ use crate::output::zone;
 use crate::ssh::NodeAddress;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::__private::{machines, rescue, store_options};
 use farshore_sdk::files::{self, shell_word};
 use farshore_sdk::local_cluster;
 use farshore_sdk::on_demand::{self, Settings};
-use farshore_sdk::up::note;
+use farshore_sdk::stores::machines;
+use farshore_sdk::up::description::store_options;
 use farshore_sdk::up::state::{Member, State};
+use farshore_sdk::up::{note, rescue};
 use std::path::Path;
 
 pub const FILE: &str = "recovery-sheet.txt";

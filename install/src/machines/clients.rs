@@ -187,7 +187,6 @@ pub(super) async fn redirect(
 }
 
 /// Where the client of a name is today.
-#[non_exhaustive]
 pub enum Namesake {
     /// Nowhere that SSH knows.
     Unknown,

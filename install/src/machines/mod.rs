@@ -33,9 +33,9 @@ use crate::output::terminal::print_info;
 use crate::ssh::GivenNode;
 use farshore_client::Client;
 use farshore_core::id::ClusterId;
-use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::files;
 use farshore_sdk::provision::directory::UP_FILE;
+use farshore_sdk::provision::node_config::NodeConfig;
 use futures_util::future::LocalBoxFuture;
 use plan::Plan;
 use std::io::{IsTerminal, stdin};
@@ -60,7 +60,6 @@ pub fn is_meant(args: &SetupArgs, flags: &MachinesArgs) -> Result<bool, Exit> {
 }
 
 /// How `setup` has left the cluster.
-#[non_exhaustive]
 pub struct Outcome {
     /// False after a dry run, if an unfinished cluster was only taken back, and if a recovery finds no quorum.
     pub is_running: bool,

@@ -17,7 +17,7 @@ use crate::output::terminal::print_info;
 use crate::ssh::GivenNode;
 use farshore_client::local::profile;
 use farshore_core::id::ClusterId;
-use farshore_proto::__private::{generation, key_id, newest_authority};
+use farshore_proto::pki::order::{generation, key_id, newest_authority};
 use farshore_proto::pki::pem_blocks;
 use farshore_proto::profile::Profile;
 use farshore_sdk::files;

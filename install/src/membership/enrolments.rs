@@ -7,10 +7,10 @@ use crate::node::roster::Roster;
 use crate::output::json::to_value;
 use crate::output::terminal::warn;
 use crate::ssh::Login;
-use farshore_client::__private::MemberList;
 use farshore_client::Client;
+use farshore_client::client::members::MemberList;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
-use farshore_proto::__private::key_id;
+use farshore_proto::pki::order::key_id;
 use farshore_proto::pki::{Authority, pem_blocks};
 use farshore_proto::tls::{Caller, Credentials, Expiry, identify_pem};
 use farshore_sdk::files::read_pem;
@@ -24,7 +24,6 @@ const ENDPOINTS_MAX: usize = 6;
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Enrolment {
     /// The [id](own_key_id) of the CA.
     pub(crate) signer: Option<String>,

@@ -38,7 +38,6 @@ pub struct Welcome {
 
 /// What makes a client an operator.
 #[derive(Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Appointment {
     pub(crate) name: Name,
     pub(crate) ca_key_pem: String,
@@ -163,7 +162,6 @@ pub async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
 /// When each name last lost a grant. A client is identified by the name in its certificate, and certificates last
 /// for years, so a stolen one would get its access back with a new invitation.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Revoked(BTreeMap<Name, u64>);
 
 impl Revoked {

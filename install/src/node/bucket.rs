@@ -22,7 +22,6 @@ const OWNER_BYTES_MAX: usize = 1 << 10;
 
 /// They are empty if the machine's own role opens the bucket.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Keys {
     pub variables: BTreeMap<String, String>,
     /// The contents of the files that further variables name.

@@ -10,7 +10,7 @@ use crate::input::{profile, secret};
 use crate::output::text::span;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -532,7 +532,6 @@ impl Job {
     }
 
     /// The released name of `rescan_interval`.
-    #[doc(hidden)]
     pub fn look_again(&self) -> Duration {
         self.rescan_interval()
     }

@@ -5,7 +5,8 @@ use crate::args::Global;
 use crate::exit::Exit;
 use crate::input::profile::{connect, read_profile, repo_name};
 use crate::install::identity::Identity;
-use farshore_client::__private::{fleet, machine_of};
+use farshore_client::client::fleet::settings;
+use farshore_client::snapshot_index::machine_of;
 use farshore_client::{Client, Error};
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{random, real::OsEntropy};
@@ -172,7 +173,7 @@ impl<'a> Lease<'a> {
     /// Whether the cluster is known to apply retention to the job's repository.
     pub async fn has_retention(&self) -> bool {
         let Ok((client, repo)) = self.connect().await else { return false };
-        fleet::has_retention(&client, repo).await.unwrap_or(false)
+        settings::has_retention(&client, repo).await.unwrap_or(false)
     }
 
     /// Whether the cluster takes reports on this job. It refuses another client's, and too many.

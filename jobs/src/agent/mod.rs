@@ -18,7 +18,6 @@ pub mod lease;
 pub(crate) mod runner;
 pub mod shared;
 
-#[doc(hidden)]
 pub mod config;
 pub mod config_source;
 pub mod due;
@@ -43,9 +42,9 @@ use crate::install::identity::Identity;
 use crate::monitor::notify::{Notifier, STATE_FILE};
 use config::ConfigFile;
 use config_source::{Loaded, keep_copy};
-use farshore_core::__private::os;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::{hash_parts, hex};
+use farshore_core::os;
 use farshore_sdk::health::{Code, Finding, Subject};
 use farshore_sdk::{files, spawn};
 use futures_util::future::LocalBoxFuture;

@@ -3,9 +3,10 @@
 use super::config::{ConfigFile, Job};
 use super::state::Hold;
 use crate::install::identity::Identity;
-use farshore_client::__private::{JobRun, Origin};
-use farshore_core::__private::os;
+use farshore_client::backup::options::JobRun;
+use farshore_client::format::scope::Origin;
 use farshore_core::id::SnapshotId;
+use farshore_core::os;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;

@@ -3,7 +3,7 @@
 use super::masking::Secrets;
 use super::shell;
 use crate::exit::{self, Exit};
-use farshore_core::__private::os::{self, FileExt, ProcessGroup};
+use farshore_core::os::{self, FileExt, ProcessGroup};
 use serde_json::Value;
 use std::fs::File;
 use std::pin::pin;

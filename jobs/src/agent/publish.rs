@@ -12,14 +12,15 @@ use crate::exit::{self, Exit};
 use crate::input::{profile, secret};
 use crate::install::identity::Identity;
 use crate::output::json::to_value;
-use farshore_client::__private::fleet::{self, DETAILS_BYTES_MAX, Reported};
+use farshore_client::client::fleet::reports::DETAILS_BYTES_MAX;
+use farshore_client::client::fleet::{Reported, reports};
 use farshore_client::{Client, Repository};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::{hash_parts, hex};
 use farshore_core::topology::Name;
 use farshore_core::units::DAY_MS;
-use farshore_sdk::__private::expiring_keys;
 use farshore_sdk::health::{Code, Finding};
+use farshore_sdk::local_cluster::keys::expiring_keys;
 use farshore_sdk::up::state::State;
 use farshore_sdk::{files, local_cluster};
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,6 @@ const LOG_BYTES_MAX: usize = 4 << 10;
 /// What only holders of the repository's key can read. It is stored as JSON, and later releases may add fields.
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Details {
     /// By the machine's clock.
     pub at_ms: u64,
@@ -65,7 +65,7 @@ impl Details {
 
     async fn read(repository: &Repository, job: &Name) -> Result<Option<Self>, Exit> {
         let decode = |json: Vec<u8>| serde_json::from_slice(&json);
-        let details = fleet::read_details(repository, job).await?.map(decode).transpose();
+        let details = reports::read_details(repository, job).await?.map(decode).transpose();
         details.map_err(|why| Exit::failure(format!("the report of job {job}: {why}")))
     }
 
@@ -191,7 +191,7 @@ impl<'a> Publisher<'a> {
         let lease = Lease::new(job, global);
         let (client, repo) = lease.connect().await?;
         let details = seal(&client, &lease.name, Details::of(self.config, job, findings), global).await;
-        Ok(fleet::report(&client, repo, &lease.name, reported, details.unwrap_or_default()).await?)
+        Ok(reports::report(&client, repo, &lease.name, reported, details.unwrap_or_default()).await?)
     }
 }
 
@@ -202,7 +202,7 @@ async fn seal(client: &Client, job: &Name, details: Details, global: &Global) ->
     }
     let sealed = client.find_repository(profile::repo_name(global).ok()?).await.ok()?;
     let access = profile::unlock_any_key(global, client, &sealed).await.ok()?;
-    fleet::seal_details(&access, job, &details.into_json()).ok()
+    reports::seal_details(&access, job, &details.into_json()).ok()
 }
 
 /// Publishes what a command has changed, without waiting for an agent. `of_machine` is what else it has found.

@@ -20,7 +20,7 @@ use farshore_core::catalogue::JobReport;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use farshore_core::units::clock;
-use farshore_sdk::__private::fleet::Cause;
+use farshore_sdk::health::cause::Cause;
 use farshore_sdk::health::jobs::{INCOMPLETE, is_failure};
 use farshore_sdk::local_cluster;
 use serde::Deserialize;

@@ -13,7 +13,7 @@ use super::{lease, origin, shell};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::text::period;
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_sdk::local_cluster;
 use std::cell::Cell;
 use std::ffi::OsString;

@@ -5,11 +5,12 @@
 use super::config::Job;
 use super::state::{Gap, Store};
 use crate::input::path_lists::named_dirs;
-use farshore_client::__private::{MountTable, describe_gap, paths_without_data};
 use farshore_client::backup::Options;
+use farshore_client::builders::{describe_gap, paths_without_data};
+use farshore_client::files::mounts::MountTable;
 use farshore_client::files::real_source::list_names;
-use farshore_core::__private::os;
 use farshore_core::id::SnapshotId;
+use farshore_core::os;
 use serde::Deserialize;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@
 
 use super::state::{Failure, Results};
 use crate::exit::{self, Exit};
-use farshore_sdk::__private::fleet::Cause;
+use farshore_sdk::health::cause::Cause;
 
 pub(super) const ELSEWHERE: &str =
     "another machine runs this job now, or a run was killed within the last five minutes";

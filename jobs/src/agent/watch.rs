@@ -2,8 +2,9 @@
 
 use super::config::Watch;
 use super::turns::STALLED;
-use farshore_client::__private::{Sources, unread_mounts};
 use farshore_client::files::own;
+use farshore_client::sources::Sources;
+use farshore_client::system::unread_mounts;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -203,7 +204,7 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farshore_core::__private::testing::HANG_LIMIT;
+    use farshore_core::testing::HANG_LIMIT;
     use futures_util::FutureExt;
     use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 

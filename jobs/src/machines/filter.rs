@@ -3,8 +3,9 @@
 use super::MachineBackup;
 use crate::exit::Exit;
 use farshore_client::pattern::{Case, Pattern};
-use farshore_sdk::__private::fleet::{Cause, NO_BACKUP, NO_JOB_LEFT};
 use farshore_sdk::health::Code;
+use farshore_sdk::health::cause::Cause;
+use farshore_sdk::health::fleet::{NO_BACKUP, NO_JOB_LEFT};
 
 const LABELS: &str = "ok, running, waiting, unscheduled, incomplete, failed, late, encrypted, collapsed, stalled, \
                       paused, forgotten, warning";
@@ -14,7 +15,6 @@ const PROBLEM: &str = "problem";
 const DIFFERS: &str = "differs";
 
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Filter {
     /// In lower case and with underscores. A row needs one of them, if there are any.
     states: Vec<String>,

@@ -1,7 +1,7 @@
 //! The fleet's settings in words.
 
 use crate::output::text::period;
-use farshore_client::__private::fleet::Setting;
+use farshore_client::client::fleet::settings::Setting;
 use farshore_core::retention::Policy;
 use farshore_core::units::Bytes;
 

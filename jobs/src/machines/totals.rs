@@ -5,7 +5,6 @@ use crate::output::text::count;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[non_exhaustive]
 pub struct Totals<'a> {
     machines: usize,
     jobs: usize,

@@ -12,12 +12,14 @@ use crate::install::identity;
 use crate::output::terminal::typed_advice;
 use crate::record::has_saved;
 use crate::{control, timer};
-use farshore_client::__private::{LastState, MachinePlan, Saved, Wanted, machine_of, overlap};
 use farshore_client::Repository;
+use farshore_client::builders::MachinePlan;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
-use farshore_core::__private::os::{self, MetadataExt};
+use farshore_client::paths::overlap;
+use farshore_client::snapshot_index::{LastState, Saved, Wanted, machine_of};
 use farshore_core::catalogue::JobSaved;
+use farshore_core::os::{self, MetadataExt};
 use farshore_sdk::home::Defaults;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -77,7 +79,7 @@ pub(super) async fn hold_outdated(config: &ConfigFile, global: &Global) -> Resul
 pub(super) async fn release_present(
     file: &JobsFile,
     repository: &Repository,
-    index: &farshore_client::__private::SnapshotIndex,
+    index: &farshore_client::snapshot_index::SnapshotIndex,
     global: &Global,
 ) -> Result<(), Exit> {
     for job in held(&file.config, repository, global) {

@@ -2,7 +2,7 @@
 
 use crate::agent::config::Hook;
 use crate::exit::Exit;
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::borrow::Cow;
 use std::path::Path;
 use tokio::process::Command;

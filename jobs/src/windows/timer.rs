@@ -8,7 +8,7 @@ use crate::agent::state::Heartbeat;
 use crate::exit::Exit;
 use crate::file::{path_text, suffix};
 use crate::wakeups::{interval, next_call};
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_sdk::{files, spawn};
 use quick_xml::escape::escape;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use crate::output::table::{Table, left, right, wrapped};
 use crate::output::text::{count, span};
-use farshore_client::RestoreSource;
+use farshore_client::builders::RestoreSource;
 use farshore_client::drill::Report;
 use farshore_client::list::Snapshot;
 use farshore_core::topology::Region;

@@ -4,8 +4,8 @@ use crate::output::json::{self, Time};
 use crate::output::text::count;
 use farshore_client::local::host_name;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_sdk::__private::fleet::grouped;
 use farshore_sdk::health::Finding;
+use farshore_sdk::health::groups::grouped;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

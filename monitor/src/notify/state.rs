@@ -5,7 +5,8 @@
 
 use super::message::{Entry, Message, Phase};
 use super::target::{Format, Target};
-use farshore_sdk::__private::fleet::{NO_BACKUP, SINGLE_MAX};
+use farshore_sdk::health::fleet::NO_BACKUP;
+use farshore_sdk::health::groups::SINGLE_MAX;
 use farshore_sdk::health::{Code, Finding, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Checks the table of health codes, and generates its reference page.
 
 use crate::output::json::testing::assert_generated;
-use farshore_sdk::__private::fleet::{Route, route};
 use farshore_sdk::health::Code;
+use farshore_sdk::health::fleet::{Route, route};
 use farshore_sdk::health::report::{report, sample};
 
 const INTRODUCTION: &str = "\

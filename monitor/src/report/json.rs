@@ -7,7 +7,7 @@ use farshore_core::catalogue;
 use farshore_core::topology::NodeState;
 use farshore_core::units::{rfc3339, total};
 use farshore_proto::wire::SpareCount;
-use farshore_sdk::__private::describe_refusal;
+use farshore_sdk::health::refusals::describe_refusal;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{latency_ms, name_of};
 use farshore_sdk::health::{Severity, protection, repair};
@@ -62,8 +62,8 @@ pub struct Capacity {
 
 impl Capacity {
     pub fn of(report: &Report) -> Option<Self> {
-        let farshore_sdk::__private::Capacity { usable, free, limited_by, add_at, .. } =
-            farshore_sdk::__private::Capacity::of(report)?;
+        let farshore_sdk::health::capacity::Capacity { usable, free, limited_by, add_at, .. } =
+            farshore_sdk::health::capacity::Capacity::of(report)?;
         Some(Capacity { usable_bytes: usable, free_bytes: free, limited_by, add_at })
     }
 }

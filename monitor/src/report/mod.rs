@@ -3,7 +3,8 @@
 pub mod figures;
 pub mod json;
 pub mod migration;
-pub mod rendered;
+#[cfg(test)]
+mod rendered;
 pub mod text;
 
 #[cfg(test)]

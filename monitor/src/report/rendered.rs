@@ -1,6 +1,6 @@
-//! A report together with its renderings, for tests and the fuzzer.
+//! A report together with its renderings, for tests.
 
-use super::{json, text};
+use super::text;
 use farshore_client::api::{ClusterStatus, StatusDetails};
 use farshore_sdk::health::report::{self, Report};
 
@@ -21,9 +21,6 @@ impl Rendered {
     }
     pub fn node_table(&self) -> String {
         text::node_table(&self.0)
-    }
-    pub fn json(&self) -> serde_json::Value {
-        json::status(&self.0)
     }
 }
 

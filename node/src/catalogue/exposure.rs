@@ -4,11 +4,11 @@
 use super::error::CatalogueError;
 use super::live::LiveSet;
 use super::view::View;
-use farshore_core::__private::{Succession, has_failed};
 use farshore_core::catalogue::{PackRecord, SnapshotRecord};
 use farshore_core::id::{NodeId, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::mutant::{Defect, defect};
+use farshore_core::retention::lineage::{Succession, has_failed};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;

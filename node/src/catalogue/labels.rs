@@ -6,13 +6,12 @@ use super::read::{Read, clock_of};
 use super::stored_live;
 use super::tables::{Jobs, LiveSets, Span, Trash};
 use super::view::View;
-use farshore_core::__private::{
-    BACKUPS_GONE, BACKUPS_UNREADABLE, Lineage, has_failed, is_of_job, is_unconfirmed, settle,
-    unconfirmed_since,
-};
+use farshore_core::catalogue::job::{BACKUPS_GONE, BACKUPS_UNREADABLE};
+use farshore_core::catalogue::job_snapshots::{is_of_job, is_unconfirmed, settle, unconfirmed_since};
 use farshore_core::catalogue::{JobFailed, JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::retention::lineage::{Lineage, has_failed};
 use farshore_core::retention::{BackupResult, Candidate, TagHash};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -7,9 +7,10 @@ use super::tables::{
     Admissions, Clients, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
 };
 use super::view::View;
-use farshore_core::__private::{FLEET_PREFIX, SUSPICION_HOLD_MS};
+use farshore_core::catalogue::operation::FLEET_PREFIX;
 use farshore_core::catalogue::{Grants, RepoRecord, Role};
 use farshore_core::id::{RepoId, SnapshotId};
+use farshore_core::limits::SUSPICION_HOLD_MS;
 use farshore_core::retention::ENCRYPTED_TAG_HASH;
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ pub mod part;
 
 pub mod image;
 
-pub(crate) mod outline;
+pub mod outline;
 
 pub mod safety;
 

@@ -5,9 +5,9 @@
 //! The result is the newest fully readable base export plus the incremental exports after it. Their
 //! log entries are replayed, and the state hash is verified after each export.
 
-pub(crate) mod takeover;
+pub mod takeover;
 
-pub(crate) mod missing;
+pub mod missing;
 
 pub mod adopt;
 
@@ -23,7 +23,7 @@ pub mod listing;
 
 mod local;
 
-pub(crate) mod preloaded;
+pub mod preloaded;
 
 pub mod chain;
 

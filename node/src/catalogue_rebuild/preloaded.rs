@@ -21,7 +21,6 @@ pub(crate) struct KnownExports {
 
 /// A catalogue, and the exports that it was chosen from. Clones share them.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Preloaded(
     /// Wrapped, because released types that hold it are unwind-safe.
     Arc<AssertUnwindSafe<(View, KnownExports)>>,

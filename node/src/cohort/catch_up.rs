@@ -45,7 +45,6 @@ const MOUNT_WAIT: Duration = Duration::from_millis(500);
 
 /// What maintenance has done since these nodes started, and what it has yet to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Maintenance {
     /// Shards that the scrub has read.
     pub scrubbed: u64,

@@ -4,17 +4,16 @@
 //! Sleep stops only heartbeats, election timers and polling. Calls are served as always, and no
 //! guarantee of Raft depends on those timers.
 
-pub(crate) mod catch_up;
+pub mod catch_up;
 mod defaults;
 mod downtime;
 mod idle;
-pub(crate) mod sharing;
+pub mod sharing;
 
-pub(crate) mod resync;
+pub mod resync;
 mod supervisor;
 
 pub use catch_up::Maintenance;
-#[doc(hidden)]
 pub use {
     defaults::{REMOTE_TIMING, default_settings},
     idle::{ShortRun, wait_until_idle},

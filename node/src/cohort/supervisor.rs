@@ -55,7 +55,6 @@ pub trait Launcher: Send + Sync + 'static {
 }
 
 /// The nodes of a cluster in one process.
-#[non_exhaustive]
 pub struct Supervisor<L> {
     shared: Arc<Shared>,
     nodes: Mutex<Vec<Running<L>>>,
@@ -73,7 +72,6 @@ struct Shared {
 }
 
 /// A node of a [`Supervisor`].
-#[non_exhaustive]
 pub struct Supervised<L> {
     /// What starts it.
     pub launcher: L,

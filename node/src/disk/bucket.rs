@@ -82,7 +82,6 @@ impl BucketDisk {
     }
 
     /// Like [`BucketDisk::unclaimed`], for a simulated bucket that takes each object in one request.
-    #[doc(hidden)]
     pub fn over(store: Arc<dyn ObjectStore>, queue: Queue) -> Self {
         let place = Place { name: store.to_string(), prefix: String::new() };
         Self::new(Connection { part_bytes: usize::MAX, queue, ..Connection::to(store) }, place)

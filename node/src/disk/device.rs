@@ -9,7 +9,7 @@
 //! - After the first error, files are synced individually, since each file's own handle still
 //!   reports that file's errors.
 
-use farshore_core::__private::os;
+use farshore_core::os;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;

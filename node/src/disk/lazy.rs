@@ -13,7 +13,6 @@ use tokio::sync::OnceCell;
 type Opening = BoxFuture<'static, io::Result<Arc<dyn Disk>>>;
 
 /// Until the disk is open, each call tries to open it and fails with that error.
-#[non_exhaustive]
 pub struct LazyDisk {
     disk: OnceCell<Arc<dyn Disk>>,
     open: Box<dyn Fn() -> Opening + Send + Sync>,

@@ -8,7 +8,6 @@ pub mod conformance;
 
 pub mod mount;
 
-#[doc(hidden)]
 pub mod lazy;
 
 pub mod bucket;
@@ -28,10 +27,10 @@ mod device;
 use async_trait::async_trait;
 use bytes::Bytes;
 use device::Devices;
-use farshore_core::__private::os::{self, FileExt, MetadataExt};
 use farshore_core::host::{Disk, DiskFile, DiskFull, Space, dir_of, real};
 use farshore_core::id::sum_parts;
 use farshore_core::limits::{DISK_RESERVE_BYTES, DISK_THREADS_MAX};
+use farshore_core::os::{self, FileExt, MetadataExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};

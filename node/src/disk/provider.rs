@@ -1,12 +1,12 @@
 //! A node's connection to its bucket.
 
 use super::versions::Versions;
-use farshore_bucket::__private::Sftp;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::provider::{self, ConnectError, Connected};
 pub use farshore_bucket::provider::{BucketOptions, BucketUrl, Provider};
 use farshore_bucket::rclone::Rclone;
 use farshore_bucket::remote::Remote;
+use farshore_bucket::sftp::Sftp;
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::limits::{BUCKET_CONNECTIONS, BUCKET_PART_BYTES, RCLONE_CONNECTIONS};
 use farshore_core::transfer::{Queue, Scheduler};
@@ -120,7 +120,6 @@ pub(super) async fn connect(remote: &Remote, env: &Environment) -> Result<Connec
                 ..connection
             });
         }
-        _ => return Err("nodes do not support this kind of store".into()),
     };
     let (connected, versioned) = if options.url.provider == Provider::S3 {
         let versioned = VersionedBucket::connect(options, shards.clone(), env).await?;

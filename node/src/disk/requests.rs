@@ -4,11 +4,10 @@
 //! small request tells that from a frozen server, which is then given up for all callers.
 
 use async_trait::async_trait;
-use farshore_bucket::__private::is_unanswered;
-use farshore_bucket::failure;
-use farshore_core::__private::waits::Wait;
+use farshore_bucket::failure::{self, is_unanswered};
 use farshore_core::limits::BUCKET_BACKOFF_MS_MAX;
 use farshore_core::transfer::{Probe, Queue, Request, Slot};
+use farshore_core::waits::Wait;
 use futures_util::future::BoxFuture;
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;

@@ -4,8 +4,8 @@
 use super::journal::{LOCK_FILE, lock};
 use super::{blocking, io_error, remove};
 use crate::disk::CATALOGUE_DIR;
-use farshore_core::__private::os;
 use farshore_core::host::KvError;
+use farshore_core::os;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,9 @@
 //! their own state.
 
 use async_trait::async_trait;
-use farshore_core::__private::os;
 use farshore_core::host::DiskFull;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
+use farshore_core::os;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -33,9 +33,9 @@
 //!   original.
 #![expect(clippy::disallowed_methods, reason = "this file reads and truncates the engine's files")]
 
-use farshore_core::__private::os::sync_dir;
 use farshore_core::host::kv::KvError;
 use farshore_core::limits::KV_JOURNAL_TAILS_KEPT;
+use farshore_core::os::sync_dir;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::ops::Range;

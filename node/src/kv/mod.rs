@@ -18,7 +18,6 @@ pub mod memory;
 
 mod full;
 
-#[doc(hidden)]
 pub mod journal;
 
 mod sync;
@@ -28,10 +27,10 @@ pub(crate) mod testkit;
 
 use crate::disk::CATALOGUE_DIR;
 use async_trait::async_trait;
-use farshore_core::__private::os;
 use farshore_core::host::DiskFull;
 use farshore_core::host::kv::{Kv, KvError, KvFactory, KvRole};
 use farshore_core::limits::{KV_CATALOGUE_CACHE_BYTES, KV_INDEX_CACHE_BYTES};
+use farshore_core::os;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

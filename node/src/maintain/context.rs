@@ -131,17 +131,6 @@ impl PeerHealth {
     pub fn new(owner: Arc<impl AsRef<NodeHealth> + Send + Sync + 'static>) -> Self {
         PeerHealth(owner)
     }
-
-    /// A table of its own, for a caller that cannot keep the node's alive.
-    pub fn unshared() -> Self {
-        struct Owner(NodeHealth);
-        impl AsRef<NodeHealth> for Owner {
-            fn as_ref(&self) -> &NodeHealth {
-                &self.0
-            }
-        }
-        PeerHealth::new(Arc::new(Owner(NodeHealth::new())))
-    }
 }
 
 impl Deref for PeerHealth {

@@ -9,8 +9,8 @@
 use crate::maintain::context::NodeContext;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
-use farshore_core::__private::STREAM_SESSION_PREFIX;
 use farshore_core::catalogue::Command;
+use farshore_core::catalogue::record::STREAM_SESSION_PREFIX;
 use farshore_core::id::SessionId;
 use farshore_core::limits::{LINE_OUTAGE_MS, PAGE_ROWS_MAX};
 use farshore_core::mutant::{Mutant, mutant};

@@ -63,9 +63,6 @@ use scrub::suspects::Reports;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::modules::*;
-
 const SHORT_SCAN_PACKS_MAX: u64 = 1_000;
 const SHORT_SCAN_CHUNKS_MAX: u64 = 50_000;
 /// Longer scans wait until the command that has started the nodes ends, or for this long.

@@ -26,7 +26,6 @@ pub struct NodeDir {
 
 /// What a store's folders have turned out to be.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Survey {
     /// The prefixes of the nodes: the store itself if it is a node's, otherwise those of its
     /// subdirectories that are.

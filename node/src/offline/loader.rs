@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 /// Where a load keeps the catalogue, and where it reports its progress.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Loader {
     pub(super) cache: Option<Cache>,
     pub(super) report: fn(String),

@@ -16,7 +16,6 @@ const VERSION: u8 = 1;
 
 /// The exports that had all their parts.
 #[derive(Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Manifest(Vec<(Export, Vec<Part>)>);
 
 /// A part's id, length and code.

@@ -6,21 +6,21 @@ pub mod as_of;
 
 mod shortfall;
 
-pub(crate) mod outline;
+pub mod outline;
 
 mod search;
 
 pub(crate) mod chunk_index;
 
-pub(crate) mod loader;
+pub mod loader;
 
 mod cache;
 
-pub(crate) mod manifest;
+pub mod manifest;
 
 mod shards;
 
-pub(crate) mod discover;
+pub mod discover;
 
 pub use discover::{NodeDir, Survey, clusters_in, find_nodes, survey};
 pub use shards::StoredShards;
@@ -46,7 +46,6 @@ use std::sync::Arc;
 
 /// Why the stores cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OfflineError {
     /// The stores hold no shard of an export.
     #[error("these stores hold no export of a catalogue; give other stores of the cluster")]
@@ -99,7 +98,6 @@ impl From<&Offline> for Preloaded {
 
 /// The histories that the stores hold beside the one that was opened.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Forks {
     /// A line on each history, the opened one first. Empty if there is no other.
     pub described: Vec<String>,

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 
 /// What completes a view that is only an outline.
-#[non_exhaustive]
 pub struct Outline {
     pub(super) cluster: ClusterId,
     pub(super) view: View,

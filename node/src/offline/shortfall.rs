@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The packs that have too few shards in the stores, and where the others are.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Shortfall {
     /// Number of packs.
     pub packs: u64,

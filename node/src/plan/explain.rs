@@ -1,9 +1,6 @@
 //! Explains a stripe (the state of each shard and the planned repairs) or a node (the data that
 //! depends on it). Pure. It calls the repair planner, so the explanation matches what repair does.
 
-#[doc(hidden)]
-pub use crate::aliases::catalogue::explain::*;
-
 use super::repair::per_node;
 use super::what_if::Count;
 use super::{PlanView, Priority, Rebuild, Task, plan_repair};

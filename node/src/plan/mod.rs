@@ -28,9 +28,6 @@ pub use repair::{PlanView, RepairPlan, plan_repair};
 pub use retention::{candidate, plan_retention};
 pub use scan::{RepairScan, condemned_of, leaves, packs_of, policies_of, view_of_pack};
 
-#[doc(hidden)]
-pub use crate::aliases::catalogue::plan::*;
-
 use farshore_core::catalogue::Migration;
 use farshore_core::id::{NodeId, PackNo, RepoId, StripeId};
 use farshore_core::placement::Level;

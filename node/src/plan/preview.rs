@@ -1,9 +1,6 @@
 //! Previews a topology change: the shards that would move, the traffic per link, the usage of each
 //! node, and the redundancy before and after. Pure. It visits each pack once and keeps only totals.
 
-#[doc(hidden)]
-pub use crate::aliases::catalogue::preview::*;
-
 use super::Routes;
 use super::repair::{PlacementScore, per_node};
 use farshore_core::catalogue::PackRecord;

@@ -5,9 +5,6 @@
 //! of other regions anyway. No move leaves the source emptier than the target, so the sum of
 //! squared utilisations falls and rebalancing terminates.
 
-#[doc(hidden)]
-pub use crate::aliases::catalogue::rebalance::*;
-
 use super::{PlanView, Priority, Rebuild};
 use farshore_core::catalogue::{Condemned, PackRecord};
 use farshore_core::id::{NodeId, ShardId};

@@ -2,10 +2,10 @@
 //! the clear: groups and tags are keyed hashes, and times are catalogue time.
 
 use crate::catalogue::unmarked_candidate;
-use farshore_core::__private::Planner;
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{BadPolicy, Candidate};
+use farshore_core::retention_planner::Planner;
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {

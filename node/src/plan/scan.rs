@@ -1,9 +1,6 @@
 //! Reads the repair planner's input from the catalogue, page by page: packs listed as degraded, and
 //! packs on lost or draining nodes. This is the only planning module that does I/O.
 
-#[doc(hidden)]
-pub use crate::aliases::catalogue::scan::*;
-
 use super::Routes;
 use super::repair::PlanView;
 use crate::catalogue::{CatalogueError, View};

@@ -8,9 +8,6 @@
 //! The era is the upper 32 bits of the Raft term. It is therefore stored with every vote, and a
 //! term of an old era never wins.
 
-#[doc(hidden)]
-pub use crate::aliases::consensus::era::*;
-
 use farshore_proto::status::ApiError;
 use std::sync::Arc;
 use tokio::sync::watch;

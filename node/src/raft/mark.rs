@@ -136,7 +136,6 @@ impl Newest for Option<(u64, Promise)> {
     }
 }
 
-#[doc(hidden)]
 pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
     let log = promise.log.unwrap_or_default();
     let vote = promise.vote.unwrap_or_default();
@@ -160,7 +159,6 @@ pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
 /// Bytes of a sealed slot before its padding: version, sequence, flags, five numbers, checksum.
 const SEALED_BYTES: usize = 1 + 8 + 1 + 5 * 8 + 8;
 
-#[doc(hidden)]
 pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
     let sealed = bytes.get(..SEALED_BYTES)?;
     let (version, body) = open_record(SLOT_TABLE, &[slot as u8], sealed).ok()?;

@@ -64,9 +64,6 @@ mod testkit;
 pub use calls::ConsensusError;
 pub use log::RaftStoreError;
 
-#[doc(hidden)]
-pub use crate::aliases::consensus::raft::*;
-
 use crate::catalogue::{Catalogue, Counts};
 use crate::raft::admission::Admission;
 use crate::raft::clock::{StampInputs, TimeKeeper};

@@ -6,9 +6,6 @@
 //! starts at the same entry waits for that task, and sends an empty append as a heartbeat
 //! meanwhile.
 
-#[doc(hidden)]
-pub use crate::aliases::consensus::network::*;
-
 use super::era::{self, Superseded, era_of};
 use super::peer_identity::PeerIdentity;
 use super::reachability::{LastContact, Reachability};

@@ -88,7 +88,6 @@ struct KnownNodes {
 }
 
 /// The parsed identity header.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IdentityHeader {
     formation: u64,
@@ -283,12 +282,10 @@ fn other_bootstrap() -> ApiError {
 }
 
 impl IdentityHeader {
-    #[doc(hidden)]
     pub fn header(self) -> MetadataValue<tonic::metadata::Ascii> {
         let text = format!("{:016x}-{:016x}-{:016x}", self.formation, self.from, self.to);
         text.parse().expect("digits and dashes are a header")
     }
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('-').map(|part| match part.len() {
             16 => u64::from_str_radix(part, 16).ok(),

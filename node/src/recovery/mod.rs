@@ -11,8 +11,8 @@
 
 mod quorum;
 mod rejoin;
-pub(crate) mod seed;
-pub(crate) mod shards_only;
+pub mod seed;
+pub mod shards_only;
 mod takeover;
 
 pub use crate::history::OUTDATED_FILE;

@@ -38,9 +38,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::admin::*;
-
 /// Implements the Admin service.
 pub struct AdminService {
     ctx: Arc<NodeContext>,

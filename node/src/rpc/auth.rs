@@ -14,16 +14,12 @@ use crate::rpc::export_wait::wait_after;
 use crate::rpc::internal;
 use farshore_core::catalogue::{Actor, Command, Operation, OperationReply, Reach, Refusal, Reply, Right};
 use farshore_core::topology::Name;
-use farshore_proto::__private::version;
-use farshore_proto::serve;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
+use farshore_proto::{serve, version};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tonic::Request;
-
-#[doc(hidden)]
-pub use crate::aliases::maintain::auth::*;
 
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

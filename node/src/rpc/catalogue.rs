@@ -71,10 +71,10 @@ impl CatalogueService {
 
     async fn clock(&self, stale: bool) -> Result<wire::ClockReply, ApiError> {
         let view = self.read_as(stale).await?;
-        let mut reply = wire::ClockReply::default();
-        (reply.catalogue_ms, reply.unconfirmed_ms) =
-            (view.time_ms(), view.unconfirmed_ms().map_err(internal)?);
-        Ok(reply)
+        Ok(wire::ClockReply {
+            catalogue_ms: view.time_ms(),
+            unconfirmed_ms: view.unconfirmed_ms().map_err(internal)?,
+        })
     }
 
     /// A linearizable read: the view includes everything acknowledged before this call.

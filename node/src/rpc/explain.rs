@@ -27,9 +27,6 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::explain::*;
-
 /// Condemned copies are counted up to this limit.
 const CONDEMNED_COUNTED: usize = PAGE_ROWS_MAX;
 

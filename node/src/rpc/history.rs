@@ -30,9 +30,11 @@ pub(super) struct HistoryService {
 impl HistoryService {
     fn get(&self) -> Result<GetHistoryReply, ApiError> {
         let standing = self.ctx.store.standing();
-        let mut reply = GetHistoryReply::default();
-        reply.current = standing == Standing::Current;
-        reply.detached = !self.ctx.store.is_attached();
+        let mut reply = GetHistoryReply {
+            current: standing == Standing::Current,
+            detached: !self.ctx.store.is_attached(),
+            ..Default::default()
+        };
         let view = self.ctx.view().map_err(internal)?;
         for fork in standing.forks() {
             if !is_discarded(fork, &view).map_err(internal)? {
@@ -62,8 +64,7 @@ impl HistoryService {
         if id.is_empty() && recovery_hold(&self.ctx).map_err(internal)?.is_some() {
             claims.extend(self.ctx.consensus.era().map(Claim::Era));
         }
-        let mut reply = DiscardHistoryReply::default();
-        reply.found = !claims.is_empty();
+        let reply = DiscardHistoryReply { found: !claims.is_empty(), ..Default::default() };
         if reply.found {
             tracing::warn!(id, "the operator discards another history");
             self.ctx.consensus.propose(Claim::command(claims)).await?;
@@ -76,8 +77,8 @@ impl HistoryService {
 
 /// What discarding a fork would lose against the operator's word, or against a lock.
 fn losses(fork: &Fork, view: &View, accept_loss: bool) -> Result<DiscardHistoryReply, CatalogueError> {
-    let mut reply = DiscardHistoryReply::default();
-    reply.uncompared = fork.extra.is_none() && !accept_loss;
+    let mut reply =
+        DiscardHistoryReply { uncompared: fork.extra.is_none() && !accept_loss, ..Default::default() };
     let originals = fork.extra.as_deref().unwrap_or_default();
     for (original, copies) in originals.iter().zip(view.copies_of(originals)?) {
         if !copies.keeps_lock {
@@ -100,9 +101,7 @@ fn is_discarded(fork: &Fork, view: &View) -> Result<bool, CatalogueError> {
 }
 
 fn to_wire(fork: Fork) -> OtherHistory {
-    let mut other = OtherHistory::default();
-    (other.id, other.summary, other.snapshots) = (fork.id, fork.summary, fork.snapshots);
-    other
+    OtherHistory { id: fork.id, summary: fork.summary, snapshots: fork.snapshots }
 }
 
 #[tonic::async_trait]

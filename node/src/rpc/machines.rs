@@ -20,8 +20,8 @@ pub(super) fn list(
     now_ms: u64,
 ) -> Result<wire::ListMachinesReply, ApiError> {
     let after = (!request.after.is_empty()).then(|| RepoId::from_slice(&request.after)).transpose()?;
-    let mut reply = wire::ListMachinesReply::default();
-    reply.settings = view.fleet_settings().map_err(internal)?;
+    let mut reply =
+        wire::ListMachinesReply { settings: view.fleet_settings().map_err(internal)?, ..Default::default() };
     if !request.only_settings {
         add_page(&mut reply, view, after, now_ms).map_err(internal)?;
     }
@@ -41,11 +41,12 @@ fn add_page(
         reply.machines.extend(describe(view, repo, now_ms)?);
     }
     for (repo, job, found) in view.job_findings(first.id, last.id)? {
-        let mut row = wire::JobFindings::default();
-        row.repo = Bytes::copy_from_slice(repo.as_bytes());
-        row.job = job;
-        row.codes = found.codes;
-        row.cause = found.cause;
+        let row = wire::JobFindings {
+            repo: Bytes::copy_from_slice(repo.as_bytes()),
+            job,
+            codes: found.codes,
+            cause: found.cause,
+        };
         reply.findings.push(row);
     }
     Ok(())
@@ -55,9 +56,11 @@ fn describe(view: &View, repo: &RepoRecord, now_ms: u64) -> Result<Option<wire::
     let Some(role) = view.role_of_machine(repo)? else { return Ok(None) };
     let settings = view.settings(repo.id)?;
     let usage = view.quota(repo.id)?;
-    let mut row = wire::Machine::default();
-    row.repo = Bytes::copy_from_slice(repo.id.as_bytes());
-    row.name = repo.name.to_string();
+    let mut row = wire::Machine {
+        repo: Bytes::copy_from_slice(repo.id.as_bytes()),
+        name: repo.name.to_string(),
+        ..Default::default()
+    };
     let grants = view.grants_of_machine(repo)?;
     row.has_cluster_role = grants.allow(Right::Forget, Reach::Cluster);
     row.role = if row.has_cluster_role { grants.cluster.unwrap_or(role) } else { role }.to_string();

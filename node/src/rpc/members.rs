@@ -7,7 +7,6 @@ use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use farshore_core::catalogue::{Operation, OperationReply, Reach};
 use farshore_core::id::RepoId;
-use farshore_proto::__private::credentials_in_use;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::{self, members_server};
@@ -47,9 +46,9 @@ impl MembersService {
     ) -> Result<wire::ChangeMembersReply, ApiError> {
         let versions = (request.new_version > 0).then_some((request.expected_version, request.new_version));
         let operation = Operation::ChangeMembers { versions, entries: request.entries };
-        let mut reply = wire::ChangeMembersReply::default();
-        reply.is_outdated =
-            self.gate.operate(&self.ctx, caller, operation).await? == OperationReply::Outdated;
+        let reply = wire::ChangeMembersReply {
+            is_outdated: self.gate.operate(&self.ctx, caller, operation).await? == OperationReply::Outdated,
+        };
         if self.ctx.waits_for_export && versions.is_some() && !reply.is_outdated {
             wait_for_export(&self.ctx, Change::Audited).await?;
         }
@@ -110,8 +109,7 @@ impl members_server::Members for MembersService {
         self.gate.allow(&request, Reach::Repo(repo)).await?;
         let details =
             self.current_view().await?.job_details(repo, request.into_inner().job).map_err(internal)?;
-        let mut reply = wire::GetJobDetailsReply::default();
-        reply.details = details.unwrap_or_default().into();
+        let reply = wire::GetJobDetailsReply { details: details.unwrap_or_default().into() };
         answer(Ok(reply))
     }
 
@@ -120,7 +118,7 @@ impl members_server::Members for MembersService {
         request: Request<wire::GetTrustRequest>,
     ) -> Result<Response<wire::GetTrustReply>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
-        let used = credentials_in_use(self.ctx.peers.tls());
+        let used = self.ctx.peers.tls().public_credentials();
         let mut reply = wire::GetTrustReply::default();
         reply.ca_pem.clone_from(&used.ca_pem);
         reply.cert_pem.clone_from(&used.cert_pem);

@@ -63,7 +63,6 @@ use crate::store::ShardStore;
 use auth::Gate;
 use farshore_core::id::ClusterId;
 use farshore_core::topology::{Name, Region};
-use farshore_proto::__private::{compaction_server, members_server};
 use farshore_proto::channel::Channel;
 use farshore_proto::serve;
 use farshore_proto::side_channel::SideListener;
@@ -74,9 +73,6 @@ use heartbeats::Heartbeats;
 use std::sync::{Arc, LazyLock};
 pub use tonic::service::{Routes, RoutesBuilder};
 use tonic::{Response, Status};
-
-#[doc(hidden)]
-pub use crate::aliases::maintain::rpc::*;
 
 /// All services of a running node.
 pub fn routes(shared: &Arc<Shared>) -> Routes {
@@ -127,8 +123,8 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         .add_service(serve::admin(Arc::new(admin_service(shared))))
         .add_service(serve::history(Arc::new(history)))
         .add_service(serve::rewrite(Arc::new(rewrite)))
-        .add_service(compaction_server(Arc::new(compaction)))
-        .add_service(members_server(Arc::new(members)))
+        .add_service(serve::compaction(Arc::new(compaction)))
+        .add_service(serve::members(Arc::new(members)))
         .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))));
     routes.routes()
 }

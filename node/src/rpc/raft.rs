@@ -130,7 +130,6 @@ fn check_entries(prev: Option<LogId>, entries: &[Entry]) -> Result<(), ApiError>
 }
 
 /// Whether `body` is a well-formed append with consecutive entries.
-#[doc(hidden)]
 pub fn is_append(body: &[u8]) -> bool {
     let append = open_message::<AppendEntriesRequest<Types>>(MESSAGE_VERSION, body);
     append.is_ok_and(|append| check_entries(append.prev_log_id, &append.entries).is_ok())

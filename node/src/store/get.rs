@@ -4,10 +4,10 @@ use super::index::Entry;
 use super::refusals::Operation;
 use super::{ShardStore, StoreError, file_name, is_damage};
 use bytes::Bytes;
-use farshore_core::__private::os;
 use farshore_core::id::{ExportId, RepoId, ShardHash, ShardId};
 use farshore_core::limits::{FRAME_BYTES, SHARD_BLOCK_BYTES, SHARD_RANGES_MAX};
 use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::os;
 use farshore_core::shard::{
     SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, block_count, block_span, blocks_for, file_len,
     sums_len, sums_offset,

@@ -40,7 +40,7 @@ pub(crate) mod object_locks;
 
 pub(crate) mod attachment;
 
-pub(crate) mod reconcile;
+pub mod reconcile;
 
 mod summary;
 
@@ -79,10 +79,10 @@ pub use space::Stats;
 
 use crate::kv::record::Records;
 use attachment::{Attachment, Audit};
-use farshore_core::__private::os;
 use farshore_core::host::{DiskFull, Host, KvError, KvRole, dir_of, task};
 use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX, SMALL_TRANSFER_BYTES};
+use farshore_core::os;
 use farshore_core::peer::ShardError;
 use index::Index;
 use latency::DiskLatency;
@@ -97,9 +97,6 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, watch};
-
-#[doc(hidden)]
-pub use crate::aliases::storage::store::*;
 
 /// Space limits of the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

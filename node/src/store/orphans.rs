@@ -39,7 +39,6 @@ pub(crate) struct OrphanNote {
 
 /// The shards in a store that the catalogue cannot explain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Unexplained {
     /// Their number.
     pub shards: u64,

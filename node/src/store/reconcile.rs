@@ -56,7 +56,6 @@ tokio::task_local! {
 
 /// Counts the reconciled directories of several nodes. Clones share the count.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct IndexProgress(Arc<AtomicUsize>);
 
 impl IndexProgress {

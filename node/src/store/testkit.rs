@@ -164,7 +164,7 @@ pub async fn remove(store: &Arc<ShardStore>, id: ShardId) -> Result<(), StoreErr
 /// Waits until dropped puts have been cleaned up.
 pub async fn wait_for_cleanup(bench: &Bench, store: &ShardStore) {
     let began = tokio::time::Instant::now();
-    while began.elapsed() < farshore_core::__private::testing::HANG_LIMIT {
+    while began.elapsed() < farshore_core::testing::HANG_LIMIT {
         if bench.temps() == 0 && store.stats().reserved == 0 {
             return;
         }

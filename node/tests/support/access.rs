@@ -82,10 +82,9 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let Client { mut catalogue, mut admin, mut raft, connection, .. } = client.again();
     let mut observer = channel::observer(connection.clone());
     let mut rewrite = channel::rewrite(connection.clone());
-    let mut erasure = wire::ErasureRequest::default();
-    erasure.repo = raw(world.repo.as_bytes());
-    let mut compaction = farshore_proto::__private::compaction_client(connection.clone());
-    let mut members = farshore_proto::__private::members_client(connection.clone());
+    let erasure = wire::ErasureRequest { repo: raw(world.repo.as_bytes()) };
+    let mut compaction = farshore_proto::channel::compaction(connection.clone());
+    let mut members = farshore_proto::channel::members(connection.clone());
     let mut history = channel::history(connection.clone());
     let mut shards = channel::shards(connection.clone());
     let mut access = channel::access(connection);
@@ -102,8 +101,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Catalogue/GetClock" => refused(catalogue.get_clock(wire::GetClockRequest::default()).await),
         "Catalogue/ConfirmTime" => refused(catalogue.confirm_time(wire::ConfirmTimeRequest::default()).await),
         "Catalogue/UseDefaultPolicy" => {
-            let mut request = wire::UseDefaultPolicyRequest::default();
-            request.repo = repo;
+            let request = wire::UseDefaultPolicyRequest { repo };
             refused(catalogue.use_default_policy(request).await)
         }
         "Catalogue/CreateRepository" => {
@@ -153,8 +151,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(catalogue.list_packs(wire::ListPacksRequest { repo, from: 0 }).await)
         }
         "Catalogue/ListStore" => {
-            let mut request = wire::ListStoreRequest::default();
-            request.repo = repo;
+            let request = wire::ListStoreRequest { repo, ..Default::default() };
             refused(catalogue.list_store(request).await)
         }
         "Catalogue/GetSettings" => refused(catalogue.get_settings(wire::GetSettingsRequest { repo }).await),
@@ -214,18 +211,16 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Access/Revoke" => refused(access.revoke(wire::RevokeRequest { client: "guest".into(), repo }).await),
         "Access/ListClients" => refused(access.list_clients(wire::ListClientsRequest {}).await),
         "Rewrite/ListDates" => {
-            let mut request = wire::ListDatesRequest::default();
-            request.repo = repo;
+            let request = wire::ListDatesRequest { repo, ..Default::default() };
             refused(rewrite.list_dates(request).await)
         }
         "Rewrite/CheckRemoval" => {
-            let mut request = wire::CheckRemovalRequest::default();
-            request.repo = repo;
+            let request = wire::CheckRemovalRequest { repo, ..Default::default() };
             refused(rewrite.check_removal(request).await)
         }
         "Rewrite/CommitRevision" => {
-            let mut request = wire::CommitRevisionRequest::default();
-            request.commit = Some(snapshot(world.repo, &[]));
+            let request =
+                wire::CommitRevisionRequest { commit: Some(snapshot(world.repo, &[])), ..Default::default() };
             refused(rewrite.commit_revision(request).await)
         }
         "Members/ListMembers" => refused(members.list_members(wire::ListMembersRequest::default()).await),
@@ -235,8 +230,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Members/GetTrust" => refused(members.get_trust(wire::GetTrustRequest::default()).await),
         "Members/ListMachines" => refused(members.list_machines(wire::ListMachinesRequest::default()).await),
         "Members/PreviewSettings" => {
-            let mut request = wire::PreviewSettingsRequest::default();
-            request.repo = repo;
+            let request = wire::PreviewSettingsRequest { repo, ..Default::default() };
             refused(members.preview_settings(request).await)
         }
         "Members/ReportFindings" => {
@@ -247,8 +241,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(members.report_findings(request).await)
         }
         "Members/GetJobDetails" => {
-            let mut request = wire::GetJobDetailsRequest::default();
-            request.repo = repo;
+            let request = wire::GetJobDetailsRequest { repo, ..Default::default() };
             refused(members.get_job_details(request).await)
         }
         "Compaction/CopyChunks" => refused(compaction.copy_chunks(wire::CopyOrder::default()).await),
@@ -257,8 +250,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Observer/GetFacts" => refused(observer.get_facts(wire::GetFactsRequest::default()).await),
         "Observer/GetNodeFacts" => refused(observer.get_node_facts(wire::GetFactsRequest::default()).await),
         "Observer/ProbeSnapshot" => {
-            let mut request = wire::ProbeSnapshotRequest::default();
-            request.repo = repo;
+            let request = wire::ProbeSnapshotRequest { repo, ..Default::default() };
             refused(observer.probe_snapshot(request).await)
         }
         "Observer/GetTransfer" => refused(observer.get_transfer(wire::GetTransferRequest::default()).await),

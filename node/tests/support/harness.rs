@@ -4,7 +4,6 @@
 
 use super::slow::Delay;
 use bytes::Bytes;
-use farshore_core::__private::testing::{MemoryNet, VirtualClock};
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, PackRecord, RepoRecord, ShardRecord};
 use farshore_core::erasure::{Codec, Scheme};
 use farshore_core::host::real::{OsEntropy, Processors};
@@ -14,6 +13,7 @@ use farshore_core::id::{ChunkId, ClusterId, NodeId, PackId, RepoId, SessionId, S
 use farshore_core::peer::{ShardIo, ShardPut};
 use farshore_core::policy::Policy;
 use farshore_core::shard::{PackInfo, ShardRange, hash_shard};
+use farshore_core::testing::{MemoryNet, VirtualClock};
 use farshore_core::topology::NodeState;
 use farshore_node::config::{Config, CredentialFiles, Seed, Timing};
 use farshore_node::disk::RealDisk;

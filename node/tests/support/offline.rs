@@ -4,10 +4,10 @@
 #[path = "../../examples/support/mod.rs"]
 mod synthetic;
 
-use farshore_node::__private::Loader;
 use farshore_node::catalogue::{Catalogue, PartBuilder};
 use farshore_node::disk::RealDisk;
 use farshore_node::kv::memory::MemoryKv;
+use farshore_node::offline::loader::Loader;
 use farshore_node::offline::{self, NodeDir};
 use std::collections::BTreeSet;
 use std::sync::Arc;

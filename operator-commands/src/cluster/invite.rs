@@ -16,8 +16,8 @@ use farshore_client::Client;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::join::Guest;
 use farshore_proto::tls::Caller;
-use farshore_sdk::__private::NodeConfig;
 use farshore_sdk::local_cluster::given_or_with_authority;
+use farshore_sdk::provision::node_config::NodeConfig;
 use farshore_sdk::provision::setup::NewNode;
 use std::path::Path;
 

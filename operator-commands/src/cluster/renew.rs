@@ -9,7 +9,7 @@ use crate::install::node::roster::Roster;
 use farshore_core::host::{WallClock, real};
 use farshore_core::topology::Name;
 use farshore_core::units::rfc3339;
-use farshore_proto::__private::newest_authority;
+use farshore_proto::pki::order::newest_authority;
 use farshore_proto::pki::{Authority, Validity, cluster_of_authority, pem_blocks, public_key_of};
 use farshore_proto::profile::{Profile, UP_DIR_KEY, up_dir};
 use farshore_proto::tls::{Caller, Credentials, days_left, identify_pem};

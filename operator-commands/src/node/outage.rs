@@ -48,12 +48,13 @@ pub async fn report(path: &Path, had_fault: bool) -> Result<bool, Exit> {
 }
 
 fn inspect(data_dir: &Path) -> Outage {
-    let mut outage = Outage::default();
-    outage.data_dir = data_dir.display().to_string();
-    outage.is_unmounted = matches!(data_dir.join(IDENTITY_FILE).try_exists(), Ok(false));
-    outage.is_full = rustix::fs::statvfs(data_dir).is_ok_and(|space| {
-        space.f_bavail.saturating_mul(space.f_frsize) < FULL_BELOW_BYTES
-            || (space.f_files > 0 && space.f_favail == 0)
-    });
-    outage
+    Outage {
+        data_dir: data_dir.display().to_string(),
+        is_unmounted: matches!(data_dir.join(IDENTITY_FILE).try_exists(), Ok(false)),
+        is_full: rustix::fs::statvfs(data_dir).is_ok_and(|space| {
+            space.f_bavail.saturating_mul(space.f_frsize) < FULL_BELOW_BYTES
+                || (space.f_files > 0 && space.f_favail == 0)
+        }),
+        ..Default::default()
+    }
 }

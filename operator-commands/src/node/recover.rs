@@ -4,8 +4,8 @@ use crate::args::NodeRecoverArgs;
 use crate::exit::{self, Exit};
 use crate::input::signals::stop_signal;
 use farshore_bucket::environment::Environment;
-use farshore_sdk::__private::recovery;
 use farshore_sdk::provision::local_node::end_with_parent;
+use farshore_sdk::recovery;
 
 /// `farshore node recover`.
 pub async fn run(args: NodeRecoverArgs) -> Result<u8, Exit> {

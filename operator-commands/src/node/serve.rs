@@ -5,10 +5,10 @@ use crate::exit::Exit;
 use crate::input::signals::{listen, stop_signal};
 use crate::monitor::notify::watch_node;
 use farshore_bucket::environment::Environment;
-use farshore_core::__private::os::SignalKind;
-use farshore_sdk::__private::rescue;
+use farshore_core::os::SignalKind;
 use farshore_sdk::provision::local_node::end_with_parent;
 use farshore_sdk::provision::service::{Ended, Hosting, serve};
+use farshore_sdk::up::note;
 use futures_util::FutureExt;
 
 pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
@@ -19,7 +19,10 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     // A retired node exits successfully, or a service manager would restart it forever.
     let mut services = crate::monitor::http::services();
     services.watch = Some(|node, config, data_dir| {
-        rescue::renew_in(data_dir);
+        // That is no reason to keep the node from starting.
+        if let Err(error) = note::renew_in(data_dir) {
+            tracing::warn!(error = %error.message, "cannot renew the note and the reader");
+        }
         Box::pin(watch_node(node, config, data_dir))
     });
     if let Ended::Retired(why) =

@@ -6,7 +6,6 @@ mod figures;
 mod json;
 mod monthly;
 mod profile;
-#[doc(hidden)]
 pub mod site;
 
 use crate::args::{Global, SitePlanArgs};

@@ -7,9 +7,6 @@ use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobReport, JobRun
 use farshore_core::id::SnapshotId;
 use wire::report_job_request::Report;
 
-#[doc(hidden)]
-pub use crate::aliases::jobs::*;
-
 fn run_id(bytes: &[u8]) -> Result<[u8; 16], ApiError> {
     exactly(bytes, "a run's id")
 }

@@ -14,7 +14,6 @@ const DAYS_LEFT_MAX: u64 = 36_524;
 
 /// The dates of a certificate, in Unix milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Expiry {
     /// When the certificate becomes valid.
     pub begins_ms: u64,

@@ -18,7 +18,6 @@ const UNLIMITED_BYTES: u64 = 90 << 40;
 
 /// The bytes of backups that fit, before erasure coding.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Capacity {
     /// On empty disks.
     pub usable: u64,

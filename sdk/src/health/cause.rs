@@ -3,7 +3,6 @@
 use crate::error::ErrorKind;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Cause {
     Condition,
     BeforeHook,

@@ -43,9 +43,12 @@ mod tests {
     fn certificates_are_reported_months_ahead() {
         let status = sample();
         let mut details = StatusDetails::default();
-        let mut facts = NodeFacts::default();
-        (facts.certificate_ends_ms, facts.authority_ends_ms) = (Some(200 * DAY_MS), Some(400 * DAY_MS));
-        facts.expiring_clients = [("web".into(), 250 * DAY_MS), ("db".into(), 400 * DAY_MS)].into();
+        let facts = NodeFacts {
+            certificate_ends_ms: Some(200 * DAY_MS),
+            authority_ends_ms: Some(400 * DAY_MS),
+            expiring_clients: [("web".into(), 250 * DAY_MS), ("db".into(), 400 * DAY_MS)].into(),
+            ..Default::default()
+        };
         details.facts.insert(status.nodes[0].node.id, facts);
         let on =
             |day| Vec::from_iter(check(&status, &details, day * DAY_MS).into_iter().map(|found| found.text));

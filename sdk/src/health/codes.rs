@@ -128,7 +128,6 @@ pub struct About {
 
 /// The severity of a finding, in order of urgency.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum Severity {
     /// No action is needed.
     Ok,
@@ -151,7 +150,6 @@ impl Severity {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    #[doc(hidden)]
     pub const ALL: [Code; 48] = {
         let mut all = [Code::NoQuorum; 48];
         let mut index = 0;
@@ -174,25 +172,21 @@ impl Code {
     }
 
     /// The code's fixed description.
-    #[doc(hidden)]
     pub fn about(self) -> About {
         TABLE[self as usize].about
     }
 
     /// The codes that follow from the fields of `cluster status --json`, and so have metrics.
-    #[doc(hidden)]
     pub fn of_cluster() -> impl Iterator<Item = Code> {
         Code::ALL.into_iter().filter(|code| !code.about().metrics.is_empty())
     }
 
     /// What has happened, in a few ASCII words.
-    #[doc(hidden)]
     pub fn headline(self) -> &'static str {
         TABLE[self as usize].headline
     }
 
     /// General advice for the code. A finding has a shorter next step for its specific case.
-    #[doc(hidden)]
     pub fn advice(self) -> &'static str {
         TABLE[self as usize].advice
     }

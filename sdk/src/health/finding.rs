@@ -9,7 +9,6 @@ pub(super) const NO_JOB: &str = "-";
 
 /// One problem, with its cause and the next step.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Finding {
     /// The health code that the problem falls under.
     pub code: Code,
@@ -23,15 +22,12 @@ pub struct Finding {
     pub next: String,
     /// Tells findings with the same code and subject apart.
     #[serde(default)]
-    #[doc(hidden)]
     pub instance: String,
     /// Whether it is expected to come and go.
     #[serde(default)]
-    #[doc(hidden)]
     pub is_intermittent: bool,
     /// A word that it shares with the findings of other machines that have the same cause; empty if it stands alone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    #[doc(hidden)]
     pub cause: String,
     /// Whether it is too early for it to change the verdict.
     #[serde(skip)]
@@ -41,7 +37,6 @@ pub struct Finding {
 /// What a finding is about.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(from = "String", into = "String")]
-#[non_exhaustive]
 pub enum Subject {
     /// The whole cluster.
     Cluster,
@@ -62,7 +57,6 @@ pub enum Subject {
 
 impl Finding {
     /// A finding about the whole cluster.
-    #[doc(hidden)]
     pub fn new(code: Code, text: impl Into<String>, next: impl Into<String>) -> Self {
         Finding {
             code,
@@ -80,7 +74,6 @@ impl Finding {
         Finding { cause: cause.into(), ..self }
     }
 
-    #[doc(hidden)]
     pub fn about(self, subject: Subject) -> Self {
         Finding { subject, ..self }
     }
@@ -91,25 +84,21 @@ impl Finding {
     }
 
     /// The name of the node that it is about, if it is about one.
-    #[doc(hidden)]
     pub fn node(&self) -> Option<&String> {
         if let Subject::Node(name) = &self.subject { Some(name) } else { None }
     }
 
-    #[doc(hidden)]
     pub fn is_of_job(&self) -> bool {
         matches!(self.subject, Subject::Job { .. })
     }
 
     /// Identifies the problem, whose text may change over time.
-    #[doc(hidden)]
     pub fn key(&self) -> String {
         let space = if self.instance.is_empty() { "" } else { " " };
         format!("{} {}{space}{}", self.code.about().name, self.subject, self.instance)
     }
 
     /// What has happened, in a few words.
-    #[doc(hidden)]
     pub fn headline(&self) -> String {
         match &self.subject {
             Subject::Job { name, repo } if name == NO_JOB => format!("{} ({repo})", self.code.headline()),
@@ -122,13 +111,11 @@ impl Finding {
 }
 
 impl Subject {
-    #[doc(hidden)]
     pub fn job(name: &str, repo: &str) -> Self {
         Subject::Job { name: name.into(), repo: repo.into() }
     }
 
     /// A finding whose text starts with this subject.
-    #[doc(hidden)]
     pub fn finding(&self, code: Code, what: &str, next: impl Into<String>) -> Finding {
         Finding::new(code, format!("{self} {what}"), next).about(self.clone())
     }

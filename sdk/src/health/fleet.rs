@@ -6,7 +6,7 @@ use super::finding::{Finding, NO_JOB, Subject};
 use super::jobs;
 use super::machine::Machine;
 use crate::text::span;
-use farshore_client::__private::fleet::{self, Fleet, Reported};
+use farshore_client::client::fleet::{self, Fleet, Reported};
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::units::DAY_MS;
 use std::collections::BTreeSet;
@@ -24,7 +24,6 @@ const SCHEDULE: &str = "on that machine, with sudo if it was invited so: farshor
 
 /// How a finding reaches the operator of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Route {
     /// The cluster sees it itself.
     Cluster,
@@ -170,13 +169,14 @@ mod tests {
     #[test]
     fn a_machine_without_a_job_is_overdue_after_more_than_a_week() {
         let found = |days| {
-            let mut row = wire::Machine::default();
-            row.repo = vec![1; 16].into();
-            row.name = "web".into();
-            row.role = "backup".into();
-            row.unscheduled_ago_ms = Some(days * DAY_MS);
-            let mut page = wire::ListMachinesReply::default();
-            page.machines = vec![row];
+            let row = wire::Machine {
+                repo: vec![1; 16].into(),
+                name: "web".into(),
+                role: "backup".into(),
+                unscheduled_ago_ms: Some(days * DAY_MS),
+                ..Default::default()
+            };
+            let page = wire::ListMachinesReply { machines: vec![row], ..Default::default() };
             let mut fleet = Fleet::default();
             fleet.add_page(&Default::default(), page).unwrap();
             Vec::from_iter(findings(&fleet, &Machine::default()).into_iter().map(|found| found.text))

@@ -6,7 +6,7 @@ use super::machine::Machine;
 use crate::text::{ago, period};
 use farshore_client::api::LateJob;
 use farshore_client::transport::jobs::KnownJob;
-use farshore_core::__private::{BACKUPS_GONE, BACKUPS_UNREADABLE};
+use farshore_core::catalogue::job::{BACKUPS_GONE, BACKUPS_UNREADABLE};
 use farshore_proto::wire::ForgottenBackup;
 
 /// An agent reports an incomplete run as saved, and then as failed with this in place of an exit code.

@@ -26,7 +26,6 @@ pub struct Machine {
     pub(crate) expiring_keys: Vec<super::finding::Finding>,
 }
 
-#[non_exhaustive]
 pub struct StoreInfo {
     pub label: String,
     pub address: String,

@@ -4,45 +4,31 @@
 
 mod verdict;
 
-#[doc(hidden)]
 pub mod checks;
-#[doc(hidden)]
 pub mod codes;
-#[doc(hidden)]
 pub mod facts;
 mod finding;
-#[doc(hidden)]
 pub mod jobs;
-#[doc(hidden)]
 pub mod machine;
-#[doc(hidden)]
 pub mod protection;
-#[doc(hidden)]
 pub mod repair;
-#[doc(hidden)]
 pub mod report;
-#[doc(hidden)]
 pub mod status;
-#[doc(hidden)]
 pub mod stores;
-#[doc(hidden)]
 pub mod survival;
 
 mod away;
-pub(crate) mod capacity;
-#[doc(hidden)]
-pub(crate) mod cause;
+pub mod capacity;
+pub mod cause;
 mod certificates;
-#[doc(hidden)]
-pub(crate) mod fleet;
-pub(crate) mod groups;
+pub mod fleet;
+pub mod groups;
 mod outages;
-pub(crate) mod plain;
-pub(crate) mod refusals;
+pub mod plain;
+pub mod refusals;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 
-#[doc(inline)]
 pub use codes::{Code, Severity};
 pub use finding::{Finding, Subject};
 pub use verdict::Verdict;

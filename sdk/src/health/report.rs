@@ -8,9 +8,9 @@ use super::status::is_away;
 use super::survival::Survival;
 use super::{checks, facts, fleet, jobs};
 use crate::error::Error;
-use farshore_client::__private::fleet::Fleet;
 use farshore_client::Client;
 use farshore_client::api::{ClusterStatus, LateJob, NodeFacts, NodeStatus, StatusDetails};
+use farshore_client::client::fleet::Fleet;
 use farshore_core::topology::NodeState;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,7 +76,7 @@ fn with_fleet(mut report: Report, fleet: &Fleet) -> Report {
 }
 
 /// The same for a fleet that may not have been listed.
-pub(crate) fn with_listing(report: Report, fleet: Result<&Fleet, &Error>) -> Report {
+pub fn with_listing(report: Report, fleet: Result<&Fleet, &Error>) -> Report {
     match fleet {
         Ok(fleet) => with_fleet(report, fleet),
         Err(error) if report.status.stale || error.kind() == crate::ErrorKind::Refused => report,
@@ -87,6 +87,14 @@ pub(crate) fn with_listing(report: Report, fleet: Result<&Fleet, &Error>) -> Rep
             report.and([Finding::new(Code::ClusterUnreachable, text, "try again, or run: farshore doctor")])
         }
     }
+}
+
+/// Lists the fleet to complete a report, unless there is no quorum.
+pub async fn complete(report: Report, client: &Client) -> Report {
+    if report.status.stale {
+        return report;
+    }
+    with_listing(report, Fleet::load(client).await.map_err(Error::from).as_ref())
 }
 
 impl Report {

@@ -26,7 +26,6 @@ pub(crate) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::No
 const NEW_STORE: &str = "PROVIDER/REGION=NEW-STORE";
 
 /// A store with the status of its nodes.
-#[non_exhaustive]
 pub struct StoreStatus<'a> {
     pub info: &'a StoreInfo,
     report: &'a Report,
@@ -65,7 +64,6 @@ impl Report {
     }
 
     /// Says so, with the next step, if the stores only seem full because this machine's own disk is.
-    #[doc(hidden)]
     pub fn describe_full_home(&self) -> Option<(String, String)> {
         self.stores().iter().any(StoreStatus::is_blocked_by_home).then(|| {
             (
@@ -242,7 +240,6 @@ impl StoreStatus<'_> {
     }
 
     /// The size of that data.
-    #[doc(hidden)]
     pub fn old_version_bytes(&self) -> u64 {
         total(self.facts().map(|facts| facts.old_version_bytes))
     }

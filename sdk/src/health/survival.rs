@@ -8,7 +8,6 @@ use farshore_node::raft::voters::{choose_voters_for, quorum_survives};
 use std::collections::BTreeSet;
 
 /// A view of the status that evaluates the loss of failure domains.
-#[non_exhaustive]
 pub struct Survival<'a> {
     pub status: &'a ClusterStatus,
     pub details: &'a StatusDetails,

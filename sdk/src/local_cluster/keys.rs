@@ -8,7 +8,7 @@ use crate::store::Store;
 use crate::text::span;
 use crate::up::probe;
 use crate::up::state::{Member, State};
-use farshore_bucket::__private::sas_expiry_ms;
+use farshore_bucket::sas::sas_expiry_ms;
 use farshore_client::Client;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Region;

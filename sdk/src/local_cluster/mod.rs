@@ -1,7 +1,7 @@
 //! What this machine's files say about the profile's cluster: its directory, its stores, and why its
 //! jobs have failed.
 
-pub(crate) mod keys;
+pub mod keys;
 
 use crate::error::Error;
 use crate::files::{self, shell_word};
@@ -268,7 +268,6 @@ fn causes(profile: Option<&Path>) -> Vec<JobCause> {
 }
 
 /// Rewrites the text of each recorded cause.
-#[doc(hidden)]
 pub fn mask_causes(profile: Option<&Path>, mask: impl Fn(&str) -> String) {
     let files = causes_dir(profile).and_then(|dir| dir.read_dir().ok());
     for path in files.into_iter().flatten().flatten().map(|file| file.path()) {
@@ -288,7 +287,6 @@ fn aliases(profile: Option<&Path>) -> std::collections::BTreeMap<String, String>
 }
 
 /// Records the name that a job's alias stands for, so that this machine's findings can show it.
-#[doc(hidden)]
 pub fn note_alias(profile: Option<&Path>, alias: &Name, name: &Name) {
     let Some(dir) = aliases_dir(profile) else { return };
     let text = serde_json::json!([alias.as_str(), name.as_str()]).to_string();

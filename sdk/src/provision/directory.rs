@@ -5,9 +5,10 @@ use crate::error::Error;
 use crate::files;
 use crate::provision::setup::node_dir;
 use farshore_client::api::ClusterStatus;
-use farshore_core::__private::os;
+use farshore_client::wording::shell_quoted;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
+use farshore_core::os;
 use farshore_core::topology::{Name, NodeState};
 use farshore_node::cohort::STOP_WAIT;
 use serde::{Deserialize, Serialize};
@@ -95,12 +96,6 @@ pub fn free_port() -> Result<TcpListener, Error> {
 /// reservation ends with this process. Returns false if it is taken.
 pub fn reserve_port(port: u16) -> bool {
     os::reserve_name(&format!("farshore-port-{port}")).is_ok()
-}
-
-/// Quotes a path for a shell.
-pub fn shell_quoted(path: &Path) -> String {
-    // The semver check follows no re-export across crates.
-    farshore_client::__private::shell_quoted(path)
 }
 
 /// Writes `env`, which sets the profile and further `variables`.

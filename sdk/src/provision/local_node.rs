@@ -6,8 +6,8 @@ use crate::provision::bucket_claim;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
-use farshore_core::__private::os;
 use farshore_core::host::{Disk, Host, WallClock, real};
+use farshore_core::os;
 use farshore_node::config::{Config, Options, Seed, parse_store};
 use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Everything needed to open the node on this machine.
-#[non_exhaustive]
 pub struct Prepared {
     /// The real I/O implementations, rooted at the node's data directory.
     pub host: Host,

@@ -2,7 +2,7 @@
 
 pub mod directory;
 pub mod local_node;
-pub(crate) mod node_config;
+pub mod node_config;
 pub mod object_lock;
 pub mod service;
 pub mod setup;

@@ -37,7 +37,6 @@ pub struct NewNode {
 
 /// A node's storage for shards.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Storage {
     /// It stores shards, in its data directory unless it has a bucket.
     Shards { capacity: String, bucket: Option<Remote> },
@@ -53,7 +52,6 @@ impl Default for Storage {
 
 /// A `node.toml`. Edits keep its comments.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct NodeConfig(DocumentMut);
 
 impl NodeConfig {

@@ -7,11 +7,11 @@ use crate::provision::bucket_claim;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
 use farshore_bucket::versioned::VersionedBucket;
-use farshore_core::__private::os::Signal;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Disk, Net};
-use farshore_node::__private::start_in_cohort;
+use farshore_core::os::Signal;
 use farshore_node::cohort::Cohort;
+use farshore_node::cohort::sharing::start_in_cohort;
 use farshore_node::config::Config;
 use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
@@ -30,7 +30,6 @@ const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(3
 pub(crate) const UNREADABLE_FILE: &str = "unreadable";
 
 /// Whether a node has its process to itself.
-#[non_exhaustive]
 pub enum Hosting {
     Alone { hangup: Signal },
     Shared { net: Arc<dyn Net>, cohort: Arc<Cohort>, connections: Option<usize> },

@@ -7,7 +7,7 @@ use farshore_core::host::{Entropy, WallClock, random, real};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_node::raft::voters::choose_voters;
-use farshore_proto::__private::next_authority;
+use farshore_proto::pki::order::next_authority;
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::profile::Profile;
 use serde::{Deserialize, Serialize};

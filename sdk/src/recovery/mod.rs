@@ -2,7 +2,7 @@
 //! steps of docs/cluster/lost-catalogue.md in this process: first [`plan`], and after the layout is written, [`finish`].
 
 mod node;
-mod plan;
+pub mod plan;
 mod rollback;
 mod settings;
 
@@ -25,15 +25,16 @@ use farshore_client::transport::recovery::{Found, Order};
 use farshore_core::host::task::Scope;
 use farshore_core::host::{WallClock, random, real};
 use farshore_core::topology::Region;
-use farshore_node::__private::{IndexProgress, Preloaded, seed_replicas};
+use farshore_node::catalogue_rebuild::preloaded::Preloaded;
 use farshore_node::cohort::STOP_WAIT;
+use farshore_node::recovery::seed::seed_replicas;
+use farshore_node::store::reconcile::IndexProgress;
 use farshore_proto::wire::RebuildResult;
 use futures_util::future::{Either, try_join_all, try_select};
 use std::path::Path;
 use std::pin::pin;
 
 /// The user's choices.
-#[non_exhaustive]
 pub struct Request<'a> {
     /// Whether data that the stores cannot supply may be given up.
     pub accept_less: bool,

@@ -5,9 +5,10 @@ use crate::provision::bucket_claim;
 use crate::provision::local_node::{self, Prepared, credentials, move_away, prepare_in, read_config};
 use farshore_bucket::environment::Environment;
 use farshore_core::host::{Host, KvError, KvRole};
-use farshore_node::__private::{Preloaded, start_recovery};
+use farshore_node::catalogue_rebuild::preloaded::Preloaded;
 use farshore_node::config::Config;
 use farshore_node::identity::{IDENTITY_FILE, Identity};
+use farshore_node::recovery::shards_only::start_recovery;
 use farshore_node::recovery::{self, refuse_foreign_shards};
 use std::path::Path;
 

@@ -14,13 +14,13 @@ use crate::up::pending_setup::PendingSetup;
 use crate::up::state::{self, Member, State};
 use crate::up::{layout, probe};
 use farshore_client::Client;
-use farshore_core::__private::regions_needed;
 use farshore_core::host::{WallClock, real::SystemClock, real::client_host};
 use farshore_core::id::PackNo;
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::policy::compile::regions_needed;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
-use farshore_node::__private::{ambiguous_successors, nodes_with_missing_shards};
 use farshore_node::catalogue::View;
+use farshore_node::catalogue_rebuild::missing::{ambiguous_successors, nodes_with_missing_shards};
 use farshore_node::offline::{self, NodeDir, Offline};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,6 @@ const NOT_YET_REBUILT: &str = "A new store is filled after the recovery, and pro
                                `farshore maintain` waits for that.";
 
 /// What a recovery would do. Nothing has been written yet.
-#[non_exhaustive]
 pub struct Plan {
     /// The state of the recovered cluster.
     pub state: State,

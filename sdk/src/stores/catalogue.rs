@@ -16,9 +16,9 @@ use farshore_core::id::{
 };
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::Name;
-use farshore_node::__private::Outline;
 use farshore_node::catalogue::View;
 use farshore_node::offline::StoredShards;
+use farshore_node::offline::outline::Outline;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

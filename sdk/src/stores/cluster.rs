@@ -11,15 +11,15 @@ use farshore_core::host::{Host, WallClock, real::SystemClock};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
-use farshore_node::__private::{Loader, Outline};
 use farshore_node::offline::as_of::PastStore;
+use farshore_node::offline::loader::Loader;
+use farshore_node::offline::outline::Outline;
 use farshore_node::offline::{Forks, NodeDir, Offline, OfflineError, Shortfall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What a client will read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Need {
     /// Only the catalogue, which far fewer stores suffice for.
     Catalogue,
@@ -30,7 +30,6 @@ pub enum Need {
 }
 
 /// A cluster as some of its stores describe it.
-#[non_exhaustive]
 pub struct StoredCluster {
     pub offline: Offline,
     pub forks: Forks,

@@ -5,7 +5,7 @@ mod cluster;
 
 pub mod as_of;
 mod catalogue;
-pub(crate) mod machines;
+pub mod machines;
 mod survey;
 
 pub use cluster::{Need, StoredCluster};
@@ -19,7 +19,7 @@ use farshore_client::cache::Cache;
 use farshore_client::{Client, Repository, Secret};
 use farshore_core::host::real;
 use farshore_core::transfer::Scheduler;
-use farshore_node::__private::Loader;
+use farshore_node::offline::loader::Loader;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
@@ -84,7 +84,6 @@ impl Stores {
     }
 
     /// A read-only client for one repository, and its name. Without a name, the stores must have only one.
-    #[doc(hidden)]
     pub async fn connect(&self, name: Option<&str>, need: Need) -> Result<(Client, String)> {
         let (loaded, sharing) = futures_util::future::join(self.load(need), self.sharing_machines()).await;
         if sharing.iter().any(|name| name != machines::TOP) {
@@ -114,20 +113,17 @@ impl Stores {
     }
 
     /// Keeps the catalogue in `cache`, which lists and removes it like a repository with the cluster's id.
-    #[doc(hidden)]
     pub fn with_cache(self, cache: &Cache, max_bytes: u64) -> Self {
         let [dir, _] = cache.own_dirs();
         Stores { loader: self.loader.with_cache(dir, max_bytes), ..self }
     }
 
     /// Takes stores that are parsed already.
-    #[doc(hidden)]
     pub fn of(stores: Vec<Store>) -> Self {
         Stores { stores, as_of_ms: None, history: None, shared: None, loader: Loader::new(activity::report) }
     }
 
     /// The label that the catalogue gives each store; `None` if it has none of the catalogue's shards.
-    #[doc(hidden)]
     pub async fn labels(&self) -> Result<Vec<Option<Region>>> {
         let (stored, sources) = self.load(Need::Catalogue).await?;
         let mut labels = vec![None; self.stores.len()];
@@ -137,7 +133,6 @@ impl Stores {
         Ok(labels)
     }
 
-    #[doc(hidden)]
     pub fn list(&self) -> &[Store] {
         &self.stores
     }

@@ -4,8 +4,8 @@ use super::probe;
 use crate::error::{Error, Result};
 use crate::store::Store;
 use bytes::Bytes;
-use farshore_bucket::__private::Sftp;
 use farshore_bucket::rclone::Rclone;
+use farshore_bucket::sftp::Sftp;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::host::{Disk, Entropy};
 use farshore_node::disk::bucket::BucketDisk;
@@ -24,7 +24,6 @@ const SHARDS: [(&str, usize); 2] = [("data/00/small", 8 << 20), ("data/01/large"
 const LAST_STEP_MAX: Duration = Duration::from_secs(15);
 
 /// How one operation has ended.
-#[non_exhaustive]
 pub struct Step {
     pub operation: String,
     /// The time that it took, or its error without secrets.

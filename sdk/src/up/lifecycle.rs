@@ -13,7 +13,6 @@ use std::time::Duration;
 const LEVEL_WAIT: Duration = Duration::from_secs(30);
 
 /// Why a cluster has stopped.
-#[non_exhaustive]
 pub enum Ended {
     /// As its owner wished.
     Stopped,
@@ -22,7 +21,6 @@ pub enum Ended {
 }
 
 /// What the owner of a cluster may add to its life.
-#[non_exhaustive]
 pub struct Lifecycle<'a, L> {
     supervisor: &'a Supervisor<L>,
     /// Ends the wait for the cluster to get ready. By default it does so when too many stores fail.

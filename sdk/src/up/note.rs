@@ -10,8 +10,7 @@ use crate::files;
 use crate::on_demand::{self, Settings};
 use crate::provision::setup::node_dir;
 use crate::store::Store;
-use farshore_client::__private::RESCUE_FILES;
-use farshore_client::files::own::STORE_NOTE;
+use farshore_client::files::own::{RESCUE_FILES, STORE_NOTE};
 use farshore_core::host::{WallClock, real::SystemClock};
 use futures_util::future::join_all;
 use std::path::Path;
@@ -91,7 +90,7 @@ pub async fn write_missing(dir: &Path, state: &State) {
 
 /// Compares those files in each store that is not away, and writes them again where they differ. Returns a
 /// warning for each such store, and for each that cannot be compared.
-pub(crate) async fn repair(dir: &Path, state: &State) -> Vec<String> {
+pub async fn repair(dir: &Path, state: &State) -> Vec<String> {
     let repaired = state.staying().map(async |member| {
         let files = format!("the note, reader or specification in store {}", member.label);
         match within_wait(is_altered(dir, member)).await {
@@ -175,7 +174,7 @@ fn record_written(path: &Path, checksum: &str) -> Result<(), Error> {
 }
 
 /// Renews the note, the reader and the specification in the data directory of a node that `setup` has installed.
-pub(crate) fn renew_in(data_dir: &Path) -> Result<(), Error> {
+pub fn renew_in(data_dir: &Path) -> Result<(), Error> {
     let Ok(old) = std::fs::read(data_dir.join(FILE)) else { return Ok(()) };
     if decode(&old)?.is_none() {
         files::update(&data_dir.join(FILE), &text(), false)?;

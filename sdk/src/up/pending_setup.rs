@@ -6,7 +6,6 @@ use std::path::PathBuf;
 /// What `setup` applies once the cluster is recovered. It then brings back the jobs.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PendingSetup {
     /// The default repository.
     pub repository: String,

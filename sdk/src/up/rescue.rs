@@ -1,6 +1,6 @@
 //! What a store carries for a restore without Farshore: the independent reader, and the specification.
 
-use farshore_client::__private::RESCUE_FILES;
+use farshore_client::files::own::RESCUE_FILES;
 use farshore_core::id::hex;
 use ring::digest::{SHA256, digest};
 

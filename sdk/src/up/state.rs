@@ -8,7 +8,7 @@ use crate::files::parse_toml;
 use crate::provision::directory::UP_FILE;
 use crate::store::Store;
 use farshore_core::topology::{Name, Region};
-use farshore_node::__private::Preloaded;
+use farshore_node::catalogue_rebuild::preloaded::Preloaded;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -34,7 +34,6 @@ const FOUNDER_WAIT: Duration = Duration::from_secs(6);
 pub type Supervisor = cohort::Supervisor<LocalNode>;
 
 /// A node in a cluster's directory.
-#[non_exhaustive]
 pub struct LocalNode {
     dir: PathBuf,
     net: Arc<LocalNet>,

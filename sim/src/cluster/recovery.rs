@@ -12,7 +12,7 @@ use farshore_core::host::task::{Scope, splitmix};
 use farshore_core::id::NodeId;
 use farshore_node::identity::Identity;
 use farshore_node::recovery::{RecoveryNode, take_over};
-use farshore_sdk::__private::recovery::rebuild;
+use farshore_sdk::recovery::rebuild;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;

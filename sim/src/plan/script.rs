@@ -10,7 +10,6 @@ const DAY_MS: i64 = 86_400_000;
 
 /// Everything that determines a run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Script {
     /// The layout, the workload and the faults.
     #[serde(flatten)]
@@ -41,7 +40,6 @@ pub struct Script {
 /// A fault of operation. `node` is a machine's index, and `None` means all machines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the comment on each variant describes its fields")]
 pub enum Accident {
     /// Every disk is copied, as by a VM snapshot. Rollbacks return to the latest image.

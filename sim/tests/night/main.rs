@@ -2,9 +2,10 @@
 
 mod heap;
 
-use farshore_client::__private::fleet::{self, Fleet};
+use farshore_client::client::fleet::{Fleet, admission, reports};
+use farshore_client::crypto::KdfParams;
 use farshore_client::progress::Silent;
-use farshore_client::{Client, CreateOptions, KdfParams, backup};
+use farshore_client::{Client, CreateOptions, backup};
 use farshore_core::catalogue::{JobReport, Role};
 use farshore_core::host::task::Scope;
 use farshore_core::id::RepoId;
@@ -34,7 +35,7 @@ async fn enrol(site: &Site, machines: usize) -> Vec<RepoId> {
         let (name, job) = names(machine);
         let options = CreateOptions::default().kdf(KdfParams::CHEAPEST);
         let repo = client.create(name.as_str(), PASSPHRASE, options).await.unwrap().id();
-        fleet::admit(client, &name, repo, None).await.unwrap();
+        admission::admit(client, &name, repo, None).await.unwrap();
         operator.report_job(repo, &job, JobReport::Planned { promised_ms: None }).await.unwrap();
         repo
     };
@@ -65,7 +66,7 @@ async fn run_job(client: Client, machine: usize, repo: RepoId) -> farshore_clien
     };
     let is_saved = matches!(report, JobReport::Saved { .. });
     client.operator()?.report_job(repo, &job, report).await?;
-    fleet::report(&client, repo, &job, Default::default(), vec![0; 3 << 10]).await.map(|()| is_saved)
+    reports::report(&client, repo, &job, Default::default(), vec![0; 3 << 10]).await.map(|()| is_saved)
 }
 
 /// Kills the leader's machine, and returns it. What that frees was the memory of its process.
@@ -112,7 +113,7 @@ async fn all_succeed_or_are_reported(machines: usize) {
     let repos = enrol(&site, machines).await;
     let saved = night(&mut site, &repos).await;
     let fleet = Fleet::load(site.agent.client()).await.unwrap();
-    let findings = farshore_sdk::__private::fleet::findings(&fleet, &Default::default());
+    let findings = farshore_sdk::health::fleet::findings(&fleet, &Default::default());
     for (machine, is_saved) in saved.iter().enumerate() {
         let (name, job) = names(machine);
         let subject = farshore_sdk::health::Subject::job(job.as_str(), name.as_str());

@@ -2,7 +2,7 @@
 
 use crate::args::Global;
 use crate::output::terminal::warn;
-use farshore_client::BackupReport;
+use farshore_client::builders::BackupReport;
 use farshore_client::vm::DiskReport;
 use schemars::JsonSchema;
 use serde::Serialize;

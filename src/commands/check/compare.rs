@@ -11,7 +11,7 @@ use farshore_client::Repository;
 use farshore_client::files::{RealTarget, WriteMode};
 use farshore_client::list::{Filter, Snapshot};
 use farshore_client::restore::{Compared, Options};
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -17,7 +17,7 @@ use farshore_client::check::{self, Subset, Trouble};
 use farshore_client::{Client, Repository};
 use farshore_core::id::PackNo;
 use farshore_core::units::Bytes;
-use farshore_sdk::__private::fleet::some_names;
+use farshore_sdk::health::groups::some_names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use summary::Summary;

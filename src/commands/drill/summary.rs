@@ -3,7 +3,7 @@
 use crate::monitor::drill::Drill;
 use crate::output::json::{Id, Time};
 use crate::output::text::price;
-use farshore_client::RestoreSource;
+use farshore_client::builders::RestoreSource;
 use farshore_client::drill::Report;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -7,7 +7,7 @@ use super::format::{Hash, Location};
 use super::index::Index;
 use super::restic::{PROCESSES_MAX, Restic};
 use super::spool::Spool;
-use farshore_core::__private::os::FileExt;
+use farshore_core::os::FileExt;
 use std::fs::File;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! A temporary file of bounded size, divided into pages so that freed space can be reused. It has no
 //! name, so a killed process leaves nothing behind.
 
-use farshore_core::__private::os::FileExt;
+use farshore_core::os::FileExt;
 use std::fs::File;
 use std::io;
 use std::ops::Range;

@@ -12,8 +12,8 @@ use crate::output::terminal::{print_info, warn};
 use farshore_client::{Repository, Secret};
 use farshore_core::topology::Name;
 use farshore_proto::pki::Authority;
-use farshore_sdk::__private::fleet::some_names;
 use farshore_sdk::files;
+use farshore_sdk::health::groups::some_names;
 use futures_util::{StreamExt, stream};
 use std::path::Path;
 

@@ -8,10 +8,11 @@ use crate::install::membership::enrolments::Enrolment;
 use crate::install::membership::invitation::{self, Revoked, Welcome, endpoints};
 use crate::install::ssh::Login;
 use crate::output::terminal::warn;
-use farshore_client::__private::fleet::{self, Settings};
 use farshore_client::client::NewKey;
+use farshore_client::client::fleet::admission;
+use farshore_client::client::fleet::settings::Settings;
 use farshore_client::crypto::KdfParams;
-use farshore_client::snapshots::Filter;
+use farshore_client::list::Filter;
 use farshore_client::transport::access::KnownClient;
 use farshore_client::{Client, CreateOptions, Error, Repository, Secret};
 use farshore_core::catalogue::Role;
@@ -43,7 +44,7 @@ impl<'a> Inviter<'a> {
         let clients = BTreeMap::from_iter(listed.iter().map(|known| (known.name.clone(), known.clone())));
         let new = names.iter().filter(|name| !clients.contains_key(name)).count();
         if !args.operator {
-            fleet::check_room(&client, &listed, new).await?;
+            admission::check_room(&client, &listed, new).await?;
         }
         Ok(Inviter {
             scheduled: client
@@ -200,7 +201,7 @@ impl<'a> Inviter<'a> {
         let name = repository.name();
         let present =
             self.clients.get(name).and_then(|known| known.grants.repos.get(&repository.id()).copied());
-        Ok(fleet::admit(&self.client, name, repository.id(), present).await?)
+        Ok(admission::admit(&self.client, name, repository.id(), present).await?)
     }
 
     /// Adds a key for the machine. Returns what it is sent, the record of that, and the key's id.

@@ -1,7 +1,7 @@
 //! `farshore invite`: admits machines, and gives each a repository and a key of its own, or makes an operator.
 
 mod batch;
-pub(crate) mod hosts;
+pub mod hosts;
 mod inviter;
 
 use crate::args::{Global, InviteMachineArgs};

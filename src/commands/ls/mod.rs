@@ -12,7 +12,7 @@ use crate::output::snapshot::{SnapshotJson, describe_gaps};
 use crate::output::terminal::warn;
 use crate::output::{json, stdout};
 use farshore_client::list::ListedEntry;
-use farshore_core::__private::os;
+use farshore_core::os;
 use ncdu::Ncdu;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 
 use farshore_client::error::{Error, Result};
 use farshore_client::files::{FileKind, FileTime};
-use farshore_client::view::{Attr, Listing, View};
+use farshore_client::vfs::{Attr, Listing, View};
 use farshore_core::limits::{VIEW_AHEAD_BYTES, VIEW_CACHE_BYTES};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,

@@ -6,7 +6,7 @@ use crate::args::{Global, MountArgs};
 use crate::exit::{self, Exit};
 use crate::input::filter::filter_with_default_host;
 use crate::input::{profile, signals};
-use farshore_client::view::Options;
+use farshore_client::vfs::Options;
 use fs::Fs;
 use fuser::{Config, MountOption, Session, SessionACL, SessionUnmounter};
 use std::path::Path;

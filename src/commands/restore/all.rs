@@ -16,13 +16,12 @@ use crate::output::table::{Table, left, right};
 use crate::output::terminal::{print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
-use farshore_client::__private::{
-    LastState, MachinePlan, NO_MATCH, Part, RestoreStep, Role, SnapshotIndex, Wanted, job_of, source_of,
-};
 use farshore_client::Error;
+use farshore_client::builders::{MachinePlan, NO_MATCH, RestoreStep};
 use farshore_client::list::pick;
 use farshore_client::restore::{Options, Overwrite, Remark, Select};
-use farshore_core::__private::os;
+use farshore_client::snapshot_index::{LastState, Part, Role, SnapshotIndex, Wanted, job_of, source_of};
+use farshore_core::os;
 use farshore_core::units::Bytes;
 use std::path::{Path, PathBuf};
 

@@ -10,7 +10,7 @@ use crate::output::progress::Line;
 use crate::output::table::{Table, left, right};
 use crate::output::terminal::{display_path, print_info, sanitize_for_stdout};
 use crate::output::text::count;
-use farshore_client::__private::{LeftOut, Portion, Preview};
+use farshore_client::builders::{LeftOut, Portion, Preview};
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -8,7 +8,7 @@ use crate::jobs::control::Notes;
 use crate::jobs::file::JobsFile;
 use crate::jobs::save::save;
 use crate::monitor::notify::{Message, Target, send};
-use farshore_client::__private::can_snapshot;
+use farshore_client::system::can_snapshot;
 use std::path::PathBuf;
 
 const RETENTION: &str = "It keeps a snapshot for each of 7 days, 4 weeks and 12 months.";

@@ -20,11 +20,11 @@ use crate::output::terminal::{is_for_console, print_info, typed_advice, warn};
 use farshore_bucket::environment::Environment;
 use farshore_client::{Client, CreateOptions, Error, Secret};
 use farshore_core::topology::Name;
-use farshore_sdk::__private::{rescue, still_refusing};
 use farshore_sdk::home::{self, Defaults};
+use farshore_sdk::local_cluster::keys::still_refusing;
 use farshore_sdk::on_demand::{self, Settings};
 use farshore_sdk::up::state::State;
-use farshore_sdk::up::supervisor;
+use farshore_sdk::up::{note, supervisor};
 use farshore_sdk::{files, local_cluster, spawn};
 use recover::Approval;
 use schemars::JsonSchema;
@@ -120,7 +120,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
     let is_created = create_if_missing(&client, &repository, secret, &mut own).await?;
     sheet::write(&dir)?;
     if let Some(state) = State::load(&dir)? {
-        Box::pin(rescue::repair(&dir, &state)).await.iter().for_each(|warning| warn(global, warning));
+        Box::pin(note::repair(&dir, &state)).await.iter().for_each(|warning| warn(global, warning));
     }
     sheet::update(&own).await;
     make_default(&dir, &repository, global)?;

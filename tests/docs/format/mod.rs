@@ -3,7 +3,7 @@
 mod types;
 mod vectors;
 
-use farshore_cli::__private::output::json::testing::assert_generated;
+use farshore_cli::output::json::testing::assert_generated;
 use farshore_core::level::FEATURE_LEVEL;
 
 #[test]

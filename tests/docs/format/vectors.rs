@@ -141,7 +141,7 @@ impl Page {
         self.section("A patched chunk");
         let keys = key(1).keys(REPO);
         let patch = b"XY\x04\x02\x01\x00\x02\x04\x03\x02\x01\x02\x04\x04\x00\x00\x09\x0f\0\0\0";
-        assert!(farshore_client::__private::try_patch(&keys, patch, DATA, 8));
+        assert!(farshore_client::format::patch::try_patch(&keys, patch, DATA, 8));
         self.show("A patch that makes `lloXY`, a zero and `he` out of `hello`", patch);
         let items = [(&patch[..], 3 << 30), (DATA, 2 << 30), (b"lloXY\0he", 0)].map(|(plain, flags)| {
             ContentChunk { id: keys.chunk_id(PackKind::Data, plain), len: plain.len() as u32 | flags }

@@ -1,7 +1,7 @@
 //! Every flag of the commands that select files or snapshots is drawn by the model, or declared irrelevant.
 
 use clap::CommandFactory;
-use farshore_cli::__private::args::Cli;
+use farshore_cli::args::Cli;
 use std::collections::BTreeSet;
 
 const COMMANDS: [&str; 4] = ["backup", "forget", "restore", "rewrite"];

@@ -5,7 +5,7 @@ use super::files::Disks;
 use super::machine::{Contents, Machine};
 use super::task::{Lists, Setting, Task};
 use crate::world::is_in;
-use farshore_client::BackupReport;
+use farshore_client::builders::BackupReport;
 use farshore_client::restore::Remark;
 use farshore_core::id::SnapshotId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,8 @@ mod ordinary;
 mod task;
 
 use crate::world::{Dice, is_in};
-use farshore_client::{BackupReport, MachineRestore};
+use farshore_client::MachineRestore;
+use farshore_client::builders::BackupReport;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use farshore_core::units::DAY_MS;

@@ -2,7 +2,7 @@
 
 use super::bar::{is_live, new_bar};
 use crate::args::Global;
-use farshore_sdk::__private::on_activity;
+use farshore_sdk::activity::on_activity;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::sync::Mutex;
 use std::time::Duration;

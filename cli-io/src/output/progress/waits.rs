@@ -3,8 +3,8 @@
 use super::bar;
 use crate::args::Global;
 use crate::output::terminal::warn;
-use farshore_core::__private::waits;
 use farshore_core::units::clock;
+use farshore_core::waits;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::Duration;

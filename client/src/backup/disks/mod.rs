@@ -68,7 +68,6 @@ pub(crate) struct Disks<'a> {
 
 /// How a disk was read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct DiskReport {
     /// Its path in the snapshot.
     pub path: String,

@@ -11,7 +11,6 @@ use std::io;
 
 /// Why all data of a disk is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each variant's message describes it")]
 pub enum FullRead {
     #[error("a full backup was asked for")]

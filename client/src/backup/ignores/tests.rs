@@ -1,9 +1,9 @@
 //! Compares what a backup lists with what the real git keeps.
 #![expect(clippy::disallowed_methods, reason = "git needs real files")]
 
-use crate::backup::Rules;
 use crate::backup::git_index::GitIndex;
 use crate::backup::listing::{Found, Pages};
+use crate::backup::{Options, Rules};
 use crate::files::{FileKind, RealSource};
 use crate::testing::host;
 use farshore_core::host::task::splitmix;
@@ -43,26 +43,25 @@ fn kept_by_git(dir: &Path) -> Paths {
 
 /// What a backup of `dir` lists apart from directories, and its notices.
 async fn listed(dir: &Path, ignore_files: &[&str]) -> (Paths, Vec<String>) {
-    let source = RealSource::new(host().compute);
+    let host = host();
+    let source = std::sync::Arc::new(RealSource::new(host.compute.clone()));
     let ignore_files = ignore_files.iter().map(|name| name.as_bytes().to_vec()).collect();
     let rules = Rules { ignore_files, ..Rules::default() };
-    let (mut pages, walk) = Pages::borrowing(&source, &rules, &[dir.as_os_str().as_bytes().to_vec()]);
+    let options = Options { paths: vec![dir.as_os_str().as_bytes().to_vec()], rules, ..Options::default() };
+    let mut pages = Pages::start(&host, source, &options);
     let mut paths = Paths::new();
     let mut notices = Vec::new();
-    let collect = async {
-        while let Some(page) = pages.next().await {
-            for found in page.found {
-                match found {
-                    Found::Entry { path, stat, .. } if stat.kind != FileKind::Dir => {
-                        paths.insert(OsStr::from_bytes(&path).into());
-                    }
-                    Found::Notice(text) => notices.push(text),
-                    _ => {}
+    while let Some(page) = pages.next().await {
+        for found in page.found {
+            match found {
+                Found::Entry { path, stat, .. } if stat.kind != FileKind::Dir => {
+                    paths.insert(OsStr::from_bytes(&path).into());
                 }
+                Found::Notice(text) => notices.push(text),
+                _ => {}
             }
         }
-    };
-    tokio::join!(walk, collect);
+    }
     (paths, notices)
 }
 

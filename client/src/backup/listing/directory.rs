@@ -1,11 +1,11 @@
 //! Lists directories page by page, and applies the exclusion rules to their entries.
 
-use super::{Outcomes, Position, SourceRef};
+use super::{Outcomes, Position};
 use crate::backup::rules::{Inherited, Rules};
 use crate::error::Error;
 use crate::files::mounts::Unexamined;
 use crate::files::source::join;
-use crate::files::{FileKind, Listed, Listing, Meta, Stat};
+use crate::files::{FileKind, Listed, Listing, Meta, Source, Stat};
 use crate::format::scope::Rule;
 use crate::format::tree::name_is_sound;
 use crate::pattern::{self, PatternList};
@@ -13,6 +13,7 @@ use farshore_core::limits::TREE_DEPTH_MAX;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 /// A page ends once this many names were looked at.
 const PAGE_NAMES: usize = 512;
@@ -162,14 +163,14 @@ impl Prepared {
     }
 }
 
-pub(super) struct Lister<'a> {
-    source: SourceRef<'a>,
+pub(super) struct Lister {
+    source: Arc<dyn Source>,
     excludes: PatternList,
     rules: Rules,
 }
 
-impl<'a> Lister<'a> {
-    pub fn new(source: SourceRef<'a>, rules: Rules) -> Self {
+impl Lister {
+    pub fn new(source: Arc<dyn Source>, rules: Rules) -> Self {
         Lister { source, excludes: rules.excludes(), rules }
     }
 

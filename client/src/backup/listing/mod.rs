@@ -9,7 +9,6 @@ mod directory;
 pub(crate) use directory::{Found, Page};
 
 use super::Options;
-use super::rules::Rules;
 use crate::budget::Budget;
 use crate::files::Source;
 use crate::spawn::spawned;
@@ -19,7 +18,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
@@ -56,21 +54,9 @@ impl Pages {
         let began_ms = host.clock.now_ms();
         let (out, groups) = mpsc::channel(1);
         let root = Work::root(super::targets(&*source, options));
-        let lister = Lister::new(SourceRef::Shared(source), options.rules.clone());
-        let walk = Walk::new(lister, root, Budget::of(&*host.compute), spawned);
+        let lister = Lister::new(source, options.rules.clone());
+        let walk = Walk::new(lister, root, Budget::of(&*host.compute));
         Pages { groups, group: VecDeque::new(), began_ms, task: Some(spawned(walk.run(out))) }
-    }
-
-    /// The pages of a borrowed source, and the future that lists them.
-    pub fn borrowing<'a>(
-        source: &'a dyn Source,
-        rules: &Rules,
-        paths: &[Vec<u8>],
-    ) -> (Self, BoxFuture<'a, ()>) {
-        let (out, groups) = mpsc::channel(1);
-        let lister = Lister::new(SourceRef::Borrowed(source), rules.clone());
-        let walk = Walk::new(lister, Work::root(paths), Budget::LEAST, |job| job);
-        (Pages { groups, group: VecDeque::new(), began_ms: 0, task: None }, Box::pin(walk.run(out)))
     }
 
     /// The first page has only the root directory. A directory's first page follows its entry.
@@ -86,26 +72,9 @@ impl Pages {
     }
 }
 
-enum SourceRef<'a> {
-    Shared(Arc<dyn Source>),
-    Borrowed(&'a dyn Source),
-}
-
-impl<'a> Deref for SourceRef<'a> {
-    type Target = dyn Source + 'a;
-
-    fn deref(&self) -> &Self::Target {
-        match self {
-            SourceRef::Shared(source) => &**source,
-            SourceRef::Borrowed(source) => *source,
-        }
-    }
-}
-
-struct Walk<'a> {
-    lister: Arc<Lister<'a>>,
+struct Walk {
+    lister: Arc<Lister>,
     jobs_max: usize,
-    start: fn(BoxFuture<'a, Outcomes>) -> BoxFuture<'a, Outcomes>,
     /// All known pages that are not delivered yet; `None` until one is listed.
     pages: BTreeMap<Position, Option<Page>>,
     /// The entries in those.
@@ -116,17 +85,11 @@ struct Walk<'a> {
     deferred: BTreeMap<Position, Work>,
 }
 
-impl<'a> Walk<'a> {
-    fn new(
-        lister: Lister<'a>,
-        root: Work,
-        budget: Budget,
-        start: fn(BoxFuture<'a, Outcomes>) -> BoxFuture<'a, Outcomes>,
-    ) -> Self {
+impl Walk {
+    fn new(lister: Lister, root: Work, budget: Budget) -> Self {
         Walk {
             lister: Arc::new(lister),
             jobs_max: budget.jobs().max(JOBS_MIN),
-            start,
             pages: BTreeMap::from([(Position::new(), None)]),
             entries: 0,
             groups_sent: 0,
@@ -140,7 +103,7 @@ impl<'a> Walk<'a> {
         loop {
             while let Some((batch, is_needed)) = self.next_batch(jobs.len()) {
                 let lister = self.lister.clone();
-                jobs.push((self.start)(Box::pin(async move { lister.list(batch, is_needed).await })));
+                jobs.push(spawned(async move { lister.list(batch, is_needed).await }));
             }
             let is_ready = self.pages.first_key_value().is_some_and(|(_, page)| page.is_some());
             tokio::select! {

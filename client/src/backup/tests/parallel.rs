@@ -1,8 +1,9 @@
 //! Tests that the stages run in parallel, on virtual time.
 
 use super::*;
+use crate::crypto::KdfParams;
 use crate::files::{RealTarget, WriteMode};
-use crate::{Backup, Client, KdfParams};
+use crate::{Backup, Client};
 use farshore_core::host::{Compute, Host, Job, task};
 use futures_util::future::join_all;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -21,7 +21,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 const AT_ONCE: usize = 8;
 
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Change {
     pub settings: Vec<Setting>,
     /// If there are any, only these machines change, and the fleet does not.
@@ -33,7 +32,6 @@ pub struct Change {
 }
 
 /// What a change would do.
-#[non_exhaustive]
 pub struct Plan {
     pub steps: Vec<Step>,
     /// The machines that keep another value.
@@ -47,7 +45,6 @@ pub struct Plan {
 }
 
 /// The change of one machine.
-#[non_exhaustive]
 pub struct Step {
     pub machine: Machine,
     pub settings: Vec<Setting>,
@@ -59,7 +56,6 @@ pub struct Step {
 
 /// Why a machine keeps its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Kept {
     /// It was given its own.
     Differs,

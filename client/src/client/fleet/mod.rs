@@ -1,9 +1,9 @@
 //! A cluster's machines as one fleet. A machine is a client with a role in the repository of its name.
 
-pub(crate) mod admission;
-pub(crate) mod change;
-pub(crate) mod reports;
-pub(crate) mod settings;
+pub mod admission;
+pub mod change;
+pub mod reports;
+pub mod settings;
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 
 /// What the catalogue knows of all machines and jobs.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Fleet {
     /// All jobs, also those in repositories that are no machine's.
     pub jobs: Vec<KnownJob>,
@@ -34,7 +33,6 @@ pub struct Fleet {
 }
 
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Machine {
     pub name: Name,
     pub repo: RepoId,
@@ -56,7 +54,6 @@ pub struct Machine {
 
 /// What the machine of a job has said of it. Nodes can read this, so it has only words from fixed lists.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Reported {
     /// Health codes.
     pub codes: Vec<String>,

@@ -56,9 +56,7 @@ pub async fn read_details(repository: &Repository, job: &Name) -> Result<Option<
     if !has_members(repository.client()).await? {
         return Ok(None);
     }
-    let mut request = wire::GetJobDetailsRequest::default();
-    request.repo = repo_bytes(repository.id());
-    request.job = job.to_string();
+    let request = wire::GetJobDetailsRequest { repo: repo_bytes(repository.id()), job: job.to_string() };
     let sealed = repository.client().operator()?.job_details(request).await?;
     if sealed.is_empty() {
         return Ok(None);

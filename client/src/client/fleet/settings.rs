@@ -3,7 +3,7 @@
 use super::super::Client;
 use super::super::members::has_members;
 use crate::error::{Error, Result};
-use farshore_core::__private::FLEET_PREFIX;
+use farshore_core::catalogue::operation::FLEET_PREFIX;
 use farshore_core::catalogue::{RepoLock, Role};
 use farshore_core::id::RepoId;
 use farshore_core::policy::Policy;
@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 /// One setting with its value.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Setting {
     /// `None` follows the topology.
     Survive(Option<Policy>),
@@ -43,7 +42,6 @@ impl Setting {
 
 /// A value for each setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Settings([Setting; 6]);
 
 impl Default for Settings {
@@ -66,8 +64,7 @@ impl Settings {
         if !has_members(client).await? {
             return Ok(Settings::default());
         }
-        let mut request = wire::ListMachinesRequest::default();
-        request.only_settings = true;
+        let request = wire::ListMachinesRequest { only_settings: true, ..Default::default() };
         let entries = client.operator()?.machines(request).await?.settings;
         Self::of_entries(&entries).map_err(|why| Error::Protocol(why.to_string()))
     }
@@ -112,9 +109,13 @@ fn entry_key(setting: &Setting) -> String {
 
 /// Makes these the fleet's values.
 pub(super) async fn store(client: &Client, settings: &[Setting]) -> Result<()> {
-    let mut request = wire::ChangeMembersRequest::default();
-    request.entries =
-        settings.iter().map(|setting| (entry_key(setting), serde_json::json!(setting).to_string())).collect();
+    let request = wire::ChangeMembersRequest {
+        entries: settings
+            .iter()
+            .map(|setting| (entry_key(setting), serde_json::json!(setting).to_string()))
+            .collect(),
+        ..Default::default()
+    };
     client.operator()?.change_members(request).await.map(drop)
 }
 

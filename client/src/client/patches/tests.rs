@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::client::{Access, NewKey};
-use crate::crypto::SlotNote;
+use crate::crypto::{KdfParams, SlotNote};
 use crate::diff::Side;
 use crate::dump::Archive;
 use crate::files::{RealTarget, WriteMode};
@@ -12,7 +12,7 @@ use crate::format::{Content, ContentIter, Node, RepoConfig};
 use crate::list::{Filter, Snapshot};
 use crate::progress::Silent;
 use crate::testing::{MemoryCluster, Planter, entry, host};
-use crate::{Backup, KdfParams, Secret, check, restore, vfs};
+use crate::{Backup, Secret, check, restore, vfs};
 use farshore_core::catalogue::{PackKind, SnapshotKind};
 use farshore_core::host::task::splitmix;
 use farshore_core::host::{Entropy, Host};

@@ -6,15 +6,13 @@ mod file;
 mod names;
 mod places;
 
-#[doc(hidden)]
-pub use crate::aliases::pipeline::real_target::*;
 pub use crate::files::target_options::{TargetOptions, WriteMode, XattrFilter};
 
 use crate::files::syscalls::{DIR_MODE, KEPT, read_meta, to_basic_info};
 use crate::files::{ExistingEntry, FileKind, Meta, MetaOutcome, ReadAt, RelPath, Target, TargetFile, own};
 use async_trait::async_trait;
-use farshore_core::__private::os::{self, win32};
 use farshore_core::host::{Compute, Host, compute};
+use farshore_core::os::{self, win32};
 use file::{ExistingFile, NewFile, publish, temp_path, unlink};
 use places::Places;
 use std::fs;
@@ -26,7 +24,6 @@ use windows_sys::Win32::Storage::FileSystem::FILE_WRITE_ATTRIBUTES;
 
 /// A directory to restore into. Cheap to clone.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct RealTarget {
     places: Arc<Mutex<Places>>,
     compute: Arc<dyn Compute>,

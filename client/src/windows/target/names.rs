@@ -1,7 +1,7 @@
 //! Which names Windows can have, and what stands in for the others.
 
-use farshore_core::__private::os;
 use farshore_core::id::{hash_parts, hex};
+use farshore_core::os;
 
 /// The longest name, in UTF-16 units.
 const UNITS_MAX: usize = 255;

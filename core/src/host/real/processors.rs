@@ -104,7 +104,7 @@ impl Drop for Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::__private::testing::HANG_LIMIT;
+    use crate::testing::HANG_LIMIT;
     use tokio::time::timeout;
 
     /// Disk-bound lookups must not delay votes, heartbeats or other jobs.

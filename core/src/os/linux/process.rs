@@ -59,7 +59,6 @@ pub fn lead_group(command: &mut Command) {
 }
 
 /// A child that has not been waited for, and the group that it may lead.
-#[non_exhaustive]
 pub struct ProcessGroup(Pid);
 
 impl ProcessGroup {
@@ -107,7 +106,6 @@ pub fn remove_at_exit(dir: &Path) -> Option<Child> {
 
 /// The settings of the terminal on standard input.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct TerminalModes(Termios);
 
 impl TerminalModes {

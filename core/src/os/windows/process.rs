@@ -42,7 +42,6 @@ const INTERRUPTED: u32 = 130;
 
 type PollEvent = dyn FnMut(&mut Context<'_>) -> Poll<Option<()>> + Send + Sync;
 
-#[non_exhaustive]
 pub struct Signal(Box<PollEvent>);
 
 impl Signal {
@@ -84,7 +83,6 @@ pub fn lead_group(command: &mut Command) {
 }
 
 /// A job object, which the child's later children join.
-#[non_exhaustive]
 pub struct ProcessGroup(OwnedHandle);
 
 impl ProcessGroup {
@@ -154,7 +152,6 @@ pub fn remove_at_exit(_: &Path) -> Option<Child> {
 }
 
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct TerminalModes(u32);
 
 impl TerminalModes {

@@ -11,7 +11,7 @@ use farshore_client::local::profile;
 use farshore_core::id::NodeId;
 use farshore_core::topology::Name;
 use farshore_node::config::Config;
-use farshore_sdk::__private::NodeConfig;
+use farshore_sdk::provision::node_config::NodeConfig;
 use std::path::Path;
 
 /// A node of this cluster that is on its machine.

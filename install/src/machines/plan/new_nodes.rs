@@ -14,7 +14,7 @@ use crate::output::terminal::warn;
 use crate::ssh::{GivenNode, NodeAddress};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, Region};
-use farshore_sdk::__private::NodeConfig;
+use farshore_sdk::provision::node_config::NodeConfig;
 use farshore_sdk::provision::setup::{NewNode, Storage};
 use farshore_sdk::store::Store;
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use crate::node::bucket::{self, Keys};
 use crate::ssh::GivenNode;
 use farshore_bucket::environment::Environment;
 use farshore_node::config::Config;
-use farshore_sdk::__private::NodeConfig;
+use farshore_sdk::provision::node_config::NodeConfig;
 use farshore_sdk::provision::setup::Storage;
 use farshore_sdk::store::{self, Store};
 

@@ -2,7 +2,7 @@
 //! which the user is told when it begins and when it ends, and not every night.
 
 use crate::output::text::count;
-use farshore_core::__private::os;
+use farshore_core::os;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

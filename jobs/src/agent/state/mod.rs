@@ -55,7 +55,6 @@ pub const FILES: [&str; 13] = [
 
 /// The state of one job.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct JobState<'a> {
     dir: &'a Path,
     job: &'a Job,

@@ -2,7 +2,7 @@
 //! that starts later.
 
 use crate::exit::Exit;
-use farshore_core::__private::os;
+use farshore_core::os;
 use farshore_sdk::files;
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,8 @@
 
 use crate::agent::masking::Secrets;
 use crate::exit::{self, Exit};
-use farshore_core::__private::os::{self, OpenOptionsExt};
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
 use farshore_sdk::files;
 use schemars::JsonSchema;

@@ -5,7 +5,7 @@ use super::runs::RunRecords;
 use crate::agent::config::Job;
 use crate::agent::schedule::{Schedule, local_offset_minutes as offset};
 use crate::exit::Exit;
-use farshore_core::__private::os::{self, OpenOptionsExt};
+use farshore_core::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
 use farshore_sdk::files::make_dir;
 use serde::{Deserialize, Serialize};

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::output::json::testing::assert_generated;
-use farshore_sdk::__private::fleet::{Route, route, with_listing};
 use farshore_sdk::health::Severity;
-use farshore_sdk::health::report::{report, sample};
+use farshore_sdk::health::fleet::{Route, route};
+use farshore_sdk::health::report::{report, sample, with_listing};
 use std::collections::BTreeSet;
 
 /// The metrics of a node, with at least one sample in every family. Node 1 is the leader.

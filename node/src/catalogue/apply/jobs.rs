@@ -5,7 +5,7 @@ use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::{Outcome, Stop};
-use farshore_core::__private::confirm;
+use farshore_core::catalogue::job_snapshots::confirm;
 use farshore_core::catalogue::{
     Actor, Command, JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved, Refusal, Reply,
 };

@@ -59,8 +59,6 @@ fn dispatch(tx: &mut Tx, actor: &Actor, operation: &Operation) -> Result<Operati
             let findings = JobFindings { codes: codes.clone(), cause: cause.clone() };
             jobs::report_findings(tx, actor, (*repo, job), findings, details)?;
         }
-        // Skipping it would make this replica diverge from those that have the handler.
-        _ => return Err(CatalogueError::Torn("an operation has no handler").into()),
     }
     Ok(OperationReply::Done)
 }

@@ -25,7 +25,6 @@ pub(super) fn commit(
             date(tx, snapshot, date_ms, forget).and_then(|()| commit(tx))?
         }
         Revision::InPlace { expected } => replace(tx, snapshot, expected, commit)?,
-        _ => return Err(CatalogueError::Torn("a revision has no handler").into()),
     };
     match reply {
         Reply::SnapshotCommitted { committed_ms, under_target } => {

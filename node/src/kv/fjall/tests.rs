@@ -312,7 +312,7 @@ fn many_batches_beside_a_busy_worker_do_not_deadlock_it() {
     let wait_for = |what: &str, condition: &dyn Fn() -> bool| {
         let began = std::time::Instant::now();
         while !condition() {
-            assert!(began.elapsed() < farshore_core::__private::testing::HANG_LIMIT, "{what}");
+            assert!(began.elapsed() < farshore_core::testing::HANG_LIMIT, "{what}");
             std::thread::yield_now();
         }
     };

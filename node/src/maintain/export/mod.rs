@@ -47,9 +47,6 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::export::*;
-
 /// The least term of the claims on a full export of a catalogue with this many packs.
 pub fn export_timeout(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)

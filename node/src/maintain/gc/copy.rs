@@ -54,19 +54,17 @@ pub(super) fn bytes_of(chunks: &[ChunkSpan]) -> usize {
 
 impl Order {
     pub(super) fn to_wire(&self) -> CopyOrder {
-        let source = |(pack, chunks): &Source| {
-            let mut source = CopySource::default();
-            source.pack = Some(pack.clone().into());
-            source.chunks = chunks.iter().copied().map(Into::into).collect();
-            source
+        let source = |(pack, chunks): &Source| CopySource {
+            pack: Some(pack.clone().into()),
+            chunks: chunks.iter().copied().map(Into::into).collect(),
         };
-        let mut order = CopyOrder::default();
-        order.sources = self.sources.iter().map(source).collect();
-        order.salt = self.salt;
-        order.scheme = Some(self.scheme.into());
-        order.per_node = self.per_node as u32;
-        order.candidates = self.candidates.iter().cloned().map(Into::into).collect();
-        order
+        CopyOrder {
+            sources: self.sources.iter().map(source).collect(),
+            salt: self.salt,
+            scheme: Some(self.scheme.into()),
+            per_node: self.per_node as u32,
+            candidates: self.candidates.iter().cloned().map(Into::into).collect(),
+        }
     }
 
     pub fn from_wire(order: CopyOrder) -> Result<Self, ApiError> {
@@ -176,8 +174,10 @@ impl Copy<'_> {
     }
 
     fn state(&self) -> CopyState {
-        let mut state = CopyState::default();
-        state.stripe = self.stripe.get().map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default();
+        let mut state = CopyState {
+            stripe: self.stripe.get().map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default(),
+            ..Default::default()
+        };
         for ((from, to), bytes) in self.io.links() {
             state.links.push(LinkBytes { from: from.into(), to: to.into(), bytes });
         }

@@ -20,7 +20,7 @@ use farshore_core::placement::{Level, assign, candidates, level_of};
 use farshore_core::policy::{self, Policy};
 use farshore_core::scatter::floor_holds;
 use farshore_core::topology::NodeRecord;
-use farshore_proto::__private::compaction_client;
+use farshore_proto::channel;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::CopyState;
 use futures_util::future::select_all;
@@ -205,7 +205,7 @@ impl Job {
         let limit = REPORT_EVERY + Duration::from_millis(SHARD_STALL_MS);
         let silent = |_| "it has stopped reporting its compaction".to_owned();
         let failed = |status| ApiError::from_status(status).to_string();
-        let mut client = compaction_client(self.ctx.peers.channel(self.worker).ok_or("it has no address")?);
+        let mut client = channel::compaction(self.ctx.peers.channel(self.worker).ok_or("it has no address")?);
         let begun = timeout(limit, client.copy_chunks(self.order.to_wire())).await.map_err(silent)?;
         let mut states = begun.map_err(failed)?.into_inner();
         while let Some(state) = timeout(limit, states.message()).await.map_err(silent)?.map_err(failed)? {

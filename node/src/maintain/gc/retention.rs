@@ -7,11 +7,12 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::candidate;
 use crate::worker::WorkFailed;
-use farshore_core::__private::{Planner, unconfirmed_since};
+use farshore_core::catalogue::job_snapshots::unconfirmed_since;
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
 use farshore_core::retention::{Candidate, Policy};
+use farshore_core::retention_planner::Planner;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Applies retention policies. It remembers the settings and catalogue time of each repository's

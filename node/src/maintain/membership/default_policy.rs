@@ -4,12 +4,12 @@
 use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
-use farshore_core::__private::regions_needed;
 use farshore_core::catalogue::Operation;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::policy::compile::regions_needed;
 use farshore_core::policy::{Policy, adapted_default, compile_at, member_regions};
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,6 +12,3 @@ pub mod reporter;
 pub mod shards;
 pub mod status;
 pub mod suspects;
-
-#[doc(hidden)]
-pub use crate::aliases::maintain::scrub::*;

@@ -30,7 +30,6 @@ use std::sync::Arc;
 const SEARCHED_PAGES: usize = 10;
 
 /// A store as of some time.
-#[non_exhaustive]
 pub struct PastStore {
     /// Its node directories at that time.
     pub nodes: Vec<NodeDir>,

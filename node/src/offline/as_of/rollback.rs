@@ -23,7 +23,6 @@ pub const ROLLED_BACK_DIR: &str = "rolled-back";
 const NAMES_IN_FLIGHT: usize = 32;
 
 /// A rollback that has been checked, and has not changed anything yet.
-#[non_exhaustive]
 pub struct Rollback<'a> {
     stores: &'a [PastStore],
     offline: &'a Offline,

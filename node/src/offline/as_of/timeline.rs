@@ -17,7 +17,6 @@ const BURST_GAP_MS: u64 = 600_000;
 
 /// Something that happened to the stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub struct Event {
     /// When it began by the servers' clocks, in Unix milliseconds.
     pub at_ms: u64,
@@ -31,7 +30,6 @@ pub struct Event {
 
 /// The kinds of [`Event`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum EventKind {
     /// The catalogue has fewer snapshots than before.
     SnapshotsRemoved,

@@ -1,10 +1,10 @@
 //! An election over real sockets, on the real clock. It may take any number of attempts.
 
 use super::replicas::{Node, machines, tuning};
-use farshore_core::__private::testing::HANG_LIMIT;
 use farshore_core::catalogue::{Command, Reply};
 use farshore_core::host::real::TcpNet;
 use farshore_core::id::ClusterId;
+use farshore_core::testing::HANG_LIMIT;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpSocket;

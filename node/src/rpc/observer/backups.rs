@@ -24,10 +24,12 @@ pub(super) async fn list(ctx: &NodeContext) -> Result<LastBackups, CatalogueErro
         }
         for (job, saved) in last {
             let snapshot = saved.map(|saved| view.snapshot_row(id, saved.snapshot)).transpose()?.flatten();
-            let mut row = LastBackup::default();
-            row.repo = repo.name.to_string();
-            row.job = job.into();
-            row.at_ms = saved.map(|saved| saved.at_ms);
+            let mut row = LastBackup {
+                repo: repo.name.to_string(),
+                job: job.into(),
+                at_ms: saved.map(|saved| saved.at_ms),
+                ..Default::default()
+            };
             row.bytes = snapshot.map(|row| row.label.bytes);
             all.backups.push(row);
         }
@@ -54,9 +56,7 @@ pub(super) async fn forgotten(view: &View) -> Result<Vec<ForgottenBackup>, Catal
     let mut all = Vec::new();
     for id in watched {
         if let Some((snapshot, repo)) = view.newest_forgotten(id)?.zip(view.repo(id)?) {
-            let mut row = ForgottenBackup::default();
-            row.repo = repo.name.into();
-            row.snapshot = snapshot.short();
+            let row = ForgottenBackup { repo: repo.name.into(), snapshot: snapshot.short() };
             all.push(row);
         }
         tokio::task::yield_now().await;

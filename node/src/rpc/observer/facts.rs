@@ -13,8 +13,8 @@ use crate::store::object_locks::LockStatus;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, STORE_LISTING_MS};
 use farshore_core::topology::NodeState;
-use farshore_proto::__private::version;
 use farshore_proto::status::ApiError;
+use farshore_proto::version;
 use farshore_proto::wire::{
     ClientVersion, ClusterFacts, ExpiringClient, NodeFacts, NodeSpace, UncallableNode, UnwritableNodes,
 };
@@ -28,8 +28,7 @@ pub(super) async fn of_cluster(
     outages: &Outages,
     coverage: &Coverage,
 ) -> Result<ClusterFacts, ApiError> {
-    let mut facts = ClusterFacts::default();
-    facts.nodes = of_peers(ctx).await?;
+    let mut facts = ClusterFacts { nodes: of_peers(ctx).await? };
     facts.nodes.push(of_this_node(ctx, call_backs, outages)?);
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
@@ -51,18 +50,16 @@ async fn of_peers(ctx: &NodeContext) -> Result<Vec<NodeFacts>, ApiError> {
 pub(super) async fn unwritable(ctx: &NodeContext) -> Result<UnwritableNodes, ApiError> {
     let peers = of_peers(ctx).await?;
     let refusing = peers.iter().filter(|facts| facts.refused_writes.is_some()).map(|facts| facts.node);
-    let mut reply = UnwritableNodes::default();
-    reply.nodes = refusing.chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect();
-    reply.spaces = peers.iter().filter_map(|facts| facts.space).chain(space(ctx)).collect();
-    Ok(reply)
+    Ok(UnwritableNodes {
+        nodes: refusing.chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect(),
+        spaces: peers.iter().filter_map(|facts| facts.space).chain(space(ctx)).collect(),
+    })
 }
 
 /// A store that refuses writes reports no free space, whatever it has.
 fn space(ctx: &NodeContext) -> Option<NodeSpace> {
     let on_disk = (*ctx.store.free.lock().expect("lock poisoned")).filter(|free| *free > 0)?;
-    let mut space = NodeSpace::default();
-    space.node = ctx.own.id.0;
-    space.used = ctx.store.stats().used;
+    let mut space = NodeSpace { node: ctx.own.id.0, used: ctx.store.stats().used, ..Default::default() };
     space.free = ctx.own.capacity.saturating_sub(space.used).min(on_disk.saturating_sub(DISK_RESERVE_BYTES));
     Some(space)
 }
@@ -73,9 +70,7 @@ pub(super) fn of_this_node(
     outages: &Outages,
 ) -> Result<NodeFacts, ApiError> {
     let view = ctx.view().map_err(internal)?;
-    let mut facts = NodeFacts::default();
-    facts.node = ctx.own.id.0;
-    facts.fork = ctx.store.fork();
+    let mut facts = NodeFacts { node: ctx.own.id.0, fork: ctx.store.fork(), ..Default::default() };
     let refused = ctx.store.refused();
     facts.refused_writes = refused.writes;
     facts.refused_reads = refused.reads;
@@ -109,24 +104,17 @@ pub(super) fn of_this_node(
     let expiry = ctx.peers.tls().expiry().map(|dates| (dates.ends_ms, dates.authority_ends_ms));
     (facts.certificate_ends_ms, facts.authority_ends_ms) = expiry.unzip();
     for (name, ends_ms) in ctx.peers.tls().expiring_clients() {
-        let mut client = ExpiringClient::default();
-        client.name = name;
-        client.ends_ms = ends_ms;
+        let client = ExpiringClient { name, ends_ms };
         facts.expiring_clients.push(client);
     }
     facts.outages = outages.list(ctx).map_err(internal)?;
     facts.version = version::of_program().map(String::from);
     for (name, (version, seen)) in ctx.consensus.client_versions() {
-        let mut client = ClientVersion::default();
-        client.name = name;
-        client.version = version;
-        client.ago_ms = seen.elapsed().as_millis() as u64;
+        let client = ClientVersion { name, version, ago_ms: seen.elapsed().as_millis() as u64 };
         facts.client_versions.push(client);
     }
     for (name, why) in call_backs.failures() {
-        let mut node = UncallableNode::default();
-        node.name = name.into();
-        node.why = why;
+        let node = UncallableNode { name: name.into(), why };
         facts.uncallable.push(node);
     }
     Ok(facts)

@@ -154,8 +154,7 @@ impl observer_server::Observer for ObserverService {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         let wire::GetTransferRequest { shard, call, .. } = request.into_inner();
         let shard = shard.map(ShardId::try_from).transpose()?;
-        let mut reply = wire::Transfer::default();
-        reply.is_remote = self.ctx.store.is_in_bucket();
+        let mut reply = wire::Transfer { is_remote: self.ctx.store.is_in_bucket(), ..Default::default() };
         if let Some(queue) = self.ctx.host.disk.queue() {
             (reply.is_busy, reply.is_offline) = (queue.is_busy(), queue.scheduler().is_offline());
         }
@@ -177,8 +176,7 @@ impl observer_server::Observer for ObserverService {
         let wire::ProbeShardsRequest { shards, is_sampled, .. } = request.into_inner();
         let shards = list(shards, PROBED_SHARDS_MAX, "shards", ShardId::try_from)?;
         let missing = snapshot::missing_here(&self.ctx, &self.reports, &shards, is_sampled).await?;
-        let mut reply = wire::ProbeShardsReply::default();
-        reply.missing = missing.into_iter().map(Into::into).collect();
+        let reply = wire::ProbeShardsReply { missing: missing.into_iter().map(Into::into).collect() };
         Ok(Response::new(reply))
     }
 }

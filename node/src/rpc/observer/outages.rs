@@ -30,8 +30,7 @@ impl Outages {
     }
 
     fn of(&self, ctx: &NodeContext, node: &NodeRecord) -> Option<Outage> {
-        let mut outage = Outage::default();
-        outage.is_one_way = ctx.consensus.only_answers(node.id);
+        let mut outage = Outage { is_one_way: ctx.consensus.only_answers(node.id), ..Default::default() };
         if !outage.is_one_way {
             let (reported, at) = self.0.lock().expect("lock poisoned").get(&node.id)?.clone();
             outage = reported;

@@ -64,9 +64,7 @@ async fn scan(
         next = page.next;
         tokio::task::yield_now().await;
     }
-    let mut plan = RecodingPlan::default();
-    (plan.automatic, plan.on_request) = (Some(automatic), Some(on_request));
-    Ok(plan)
+    Ok(RecodingPlan { automatic: Some(automatic), on_request: Some(on_request) })
 }
 
 /// What a repository would have on the changed nodes.

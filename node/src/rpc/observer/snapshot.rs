@@ -182,9 +182,8 @@ impl Probe<'_> {
                 .ok()
                 .map(BTreeSet::from_iter);
         }
-        let mut request = ProbeShardsRequest::default();
-        request.is_sampled = is_sampled;
-        request.shards = held.iter().copied().map(Into::into).collect();
+        let request =
+            ProbeShardsRequest { is_sampled, shards: held.iter().copied().map(Into::into).collect() };
         match channel::observer(self.ctx.peers.channel(node.id)?).probe_shards(request).await {
             Ok(reply) => reply.into_inner().missing.into_iter().map(|shard| shard.try_into().ok()).collect(),
             // It runs an earlier release, so its heartbeats are the only evidence.

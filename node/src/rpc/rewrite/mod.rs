@@ -44,8 +44,7 @@ impl RewriteService {
         let page = view.dates(repo, opt_snapshot_id(&request.get_ref().after)?).map_err(internal)?;
         let mut reply = wire::ListDatesReply::default();
         for (id, date_ms) in page.rows {
-            let mut date = wire::SnapshotDate::default();
-            (date.snapshot, date.date_ms) = (id.as_bytes().to_vec().into(), date_ms);
+            let date = wire::SnapshotDate { snapshot: id.as_bytes().to_vec().into(), date_ms };
             reply.dates.push(date);
         }
         reply.more = page.next.is_some();
@@ -113,8 +112,7 @@ impl RewriteService {
         for (id, domain) in
             snapshots_to_keep(&self.ctx, repo_id(&request.repo)?, &ids).await.map_err(internal)?
         {
-            let mut stronger = wire::StrongerSnapshot::default();
-            (stronger.snapshot, stronger.domain) = (id.as_bytes().to_vec().into(), domain);
+            let stronger = wire::StrongerSnapshot { snapshot: id.as_bytes().to_vec().into(), domain };
             reply.stronger.push(stronger);
         }
         Ok(reply)

@@ -21,9 +21,6 @@ use farshore_proto::wire::{
     StageTopologyRequest, TopologyChange, TopologyReply,
 };
 
-#[doc(hidden)]
-pub use crate::aliases::maintain::topology::*;
-
 /// Previews changes without applying them.
 pub(crate) async fn plan_topology(
     ctx: &NodeContext,

@@ -3,8 +3,8 @@
 use crate::monitor::report::figures;
 use crate::monitor::report::json::severities;
 use crate::output::table::{Table, left, wrapped};
-use farshore_sdk::__private::fleet::{Route, route};
 use farshore_sdk::health::Code;
+use farshore_sdk::health::fleet::{Route, route};
 use farshore_sdk::health::report::Report;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -12,9 +12,8 @@ use crate::output::json;
 use farshore_client::Client;
 use farshore_core::id::hex;
 use farshore_proto::wire::StripeExplained;
-use farshore_sdk::__private::fleet::complete;
 use farshore_sdk::health::Code;
-use farshore_sdk::health::report::load_report;
+use farshore_sdk::health::report::{complete, load_report};
 use schemars::JsonSchema;
 use serde::Serialize;
 

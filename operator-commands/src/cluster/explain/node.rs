@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn an_unreachable_draining_node_should_be_started() {
-        let node = Some(Node { state: NodeState::Draining.word().into(), ..Node::default() });
+        let node = Some(Node { state: NodeState::Draining.as_str().into(), ..Node::default() });
         let status = Some(NodeStatus { node, silent_ms: 90_000, ..NodeStatus::default() });
         let node = Explanation::new(NodeExplained { status, ..NodeExplained::default() });
         assert!(node.reason().contains("unreachable") && node.next_step().starts_with("start the node"));

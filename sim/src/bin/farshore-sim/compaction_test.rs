@@ -3,8 +3,8 @@
 
 use crate::shim;
 use crate::single::in_new_thread;
-use farshore_client::__private::forget_and_purge;
-use farshore_client::KdfParams;
+use farshore_client::client::purge::forget_and_purge;
+use farshore_client::crypto::KdfParams;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::PAGE_ROWS_MAX;

@@ -3,8 +3,9 @@
 //!
 //! `cargo run --release -p farshore-client --features benchmarks --example fleet -- MACHINES SOURCE`
 
-use farshore_client::__private::fleet::{self, Reported};
-use farshore_client::{Backup, Client, CreateOptions, KdfParams, Result};
+use farshore_client::client::fleet::{Reported, admission, reports};
+use farshore_client::crypto::KdfParams;
+use farshore_client::{Backup, Client, CreateOptions, Result};
 use farshore_core::catalogue::JobReport;
 use farshore_core::topology::Name;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -21,7 +22,7 @@ async fn add(client: &Client, number: usize, source: &str, passphrase: &str) -> 
     let repository =
         client.create(name.as_str(), passphrase, CreateOptions::default().kdf(KdfParams::CHEAPEST)).await?;
     let repo = repository.id();
-    fleet::admit(client, &name, repo, None).await?;
+    admission::admit(client, &name, repo, None).await?;
     let operator = client.operator()?;
     let run = [0; 16];
     operator.report_job(repo, &job, JobReport::Planned { promised_ms: Some(50 * 3_600_000) }).await?;
@@ -37,8 +38,8 @@ async fn add(client: &Client, number: usize, source: &str, passphrase: &str) -> 
         reported.codes.push("JOB_FAILED".into());
         reported.cause = cause.to_string();
     }
-    let details = fleet::seal_details(&(&repository).into(), &job, &format!("{:DETAILS_BYTES$}", "{}"))?;
-    fleet::report(client, repo, &job, reported, details).await
+    let details = reports::seal_details(&(&repository).into(), &job, &format!("{:DETAILS_BYTES$}", "{}"))?;
+    reports::report(client, repo, &job, reported, details).await
 }
 
 #[tokio::main]

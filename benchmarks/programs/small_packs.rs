@@ -1,8 +1,9 @@
 //! Creates a repository with smaller packs than `farshore init` permits, so that two gigabytes of small files
 //! have the chunks and packs of a terabyte. `benchmarks/terabyte.py` runs it.
 
+use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
-use farshore_client::{Client, KdfParams, Result};
+use farshore_client::{Client, Result};
 use farshore_core::policy::Policy;
 
 #[tokio::main]
