@@ -3,9 +3,6 @@
 //! A hook is one line at the place where the mistake could be made. A process has at most one
 //! mutant, which the simulator selects at startup. In a release build [`mutant`] is the constant
 //! `false`, so the hooks are compiled out.
-//!
-//! [`Mutant`] is exhaustive and cannot grow. New mutants are variants of [`Defect`], and their
-//! hooks call [`defect`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,23 +11,20 @@ use std::sync::OnceLock;
 /// Whether this build contains the mutants.
 pub const BUILT: bool = cfg!(debug_assertions);
 
-static CHOSEN: OnceLock<Defect> = OnceLock::new();
+static CHOSEN: OnceLock<Mutant> = OnceLock::new();
 
 /// Whether this mutant is active.
 #[inline(always)]
 pub fn mutant(mutant: Mutant) -> bool {
-    defect(Defect::Mutant(mutant))
-}
-
-/// Whether this defect is active.
-#[inline(always)]
-pub fn defect(defect: Defect) -> bool {
-    BUILT && CHOSEN.get() == Some(&defect)
+    BUILT && CHOSEN.get() == Some(&mutant)
 }
 
 /// Activates a mutant for the rest of the process's life.
 pub fn choose(mutant: Mutant) -> Result<(), MutantError> {
-    Defect::Mutant(mutant).activate()
+    if !BUILT {
+        return Err(MutantError::NotBuilt);
+    }
+    if *CHOSEN.get_or_init(|| mutant) == mutant { Ok(()) } else { Err(MutantError::Chosen) }
 }
 
 /// Why a mutant cannot be selected.
@@ -43,12 +37,8 @@ pub enum MutantError {
     #[error("this process has another deliberate defect already")]
     Chosen,
     /// The name is unknown.
-    #[error("there is no deliberate defect `{0}`; there are: {names}", names = names())]
+    #[error("there is no deliberate defect `{0}`; there are: {names}", names = Mutant::ALL.map(Mutant::name).join(", "))]
     Unknown(String),
-}
-
-fn names() -> String {
-    Defect::all().map(Defect::name).collect::<Vec<_>>().join(", ")
 }
 
 /// Defines each mutant: variant, name, violated invariant (see `docs/guarantees.md`)
@@ -166,59 +156,6 @@ mutants! {
         "Placement and repair keep a scheme's limit per region and ignore its limit per provider.";
     PartsNotLive, "parts-not-live", "durable",
         "Garbage collection ignores the live sets that are stored in parts.";
-}
-
-impl fmt::Display for Mutant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Mutant {
-    type Err = MutantError;
-
-    fn from_str(name: &str) -> Result<Self, MutantError> {
-        let found = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
-        found.ok_or_else(|| MutantError::Unknown(name.into()))
-    }
-}
-
-/// Defines the further variants of [`Defect`], in the same form as `mutants!`.
-macro_rules! defects {
-    ($($variant:ident, $name:literal, $attacks:literal, $statement:literal;)+) => {
-        /// Any deliberate defect.
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-        pub enum Defect {
-            /// A variant of [`Mutant`].
-            Mutant(Mutant),
-            $(#[doc = $statement] $variant,)+
-        }
-
-        impl Defect {
-            /// All defects.
-            pub fn all() -> impl Iterator<Item = Defect> {
-                Mutant::ALL.into_iter().map(Defect::Mutant).chain([$(Defect::$variant),+])
-            }
-            /// The name on the command line.
-            pub const fn name(self) -> &'static str {
-                match self { Defect::Mutant(mutant) => mutant.name(), $(Defect::$variant => $name,)+ }
-            }
-            /// The invariant that the defect violates.
-            pub const fn attacks(self) -> &'static str {
-                match self { Defect::Mutant(mutant) => mutant.attacks(), $(Defect::$variant => $attacks,)+ }
-            }
-            /// A description of the defect.
-            pub const fn statement(self) -> &'static str {
-                match self {
-                    Defect::Mutant(mutant) => mutant.statement(),
-                    $(Defect::$variant => $statement,)+
-                }
-            }
-        }
-    };
-}
-
-defects! {
     TrustReplica, "trust-replica", "restorable",
         "A node trusts its replica although its store records a later position of the catalogue.";
     DeleteSuspect, "delete-suspect", "restorable",
@@ -243,27 +180,18 @@ defects! {
         "A copy is given up although its replacement has not been read back.";
 }
 
-impl Defect {
-    /// Activates the defect for the rest of the process's life.
-    pub fn activate(self) -> Result<(), MutantError> {
-        if !BUILT {
-            return Err(MutantError::NotBuilt);
-        }
-        if *CHOSEN.get_or_init(|| self) == self { Ok(()) } else { Err(MutantError::Chosen) }
-    }
-}
-
-impl fmt::Display for Defect {
+impl fmt::Display for Mutant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl FromStr for Defect {
+impl FromStr for Mutant {
     type Err = MutantError;
 
     fn from_str(name: &str) -> Result<Self, MutantError> {
-        Defect::all().find(|defect| defect.name() == name).ok_or_else(|| MutantError::Unknown(name.into()))
+        let found = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
+        found.ok_or_else(|| MutantError::Unknown(name.into()))
     }
 }
 
@@ -274,9 +202,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_come_back() {
-        let names: BTreeSet<_> = Defect::all().map(Defect::name).collect();
-        assert_eq!(names.len(), Defect::all().count());
-        assert!(Defect::all().all(|defect| defect.to_string().parse() == Ok(defect)));
+        assert_eq!(BTreeSet::from(Mutant::ALL.map(Mutant::name)).len(), Mutant::ALL.len());
         for mutant in Mutant::ALL {
             assert_eq!(mutant.to_string().parse(), Ok(mutant));
         }
@@ -285,6 +211,6 @@ mod tests {
 
     #[test]
     fn nothing_is_wrong_unless_chosen() {
-        assert!(!Defect::all().any(defect));
+        assert!(!Mutant::ALL.into_iter().any(mutant));
     }
 }

@@ -6,7 +6,7 @@ use crate::plan::draw::draw;
 use crate::plan::pinned::pinned_script;
 use crate::plan::script::Script;
 use crate::plan::{BadPlan, Plan, Profile};
-use farshore_core::mutant::{Defect, Mutant};
+use farshore_core::mutant::Mutant;
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};
 
@@ -108,27 +108,19 @@ pub fn bound(mutant: Mutant) -> Bound {
         Mutant::StalePolicy => (Place::Pinned("outdated-policy"), 60),
         Mutant::CorruptTakesSpace => (Place::Pinned("corrupt-copy-on-full-node"), 60),
         Mutant::SpoiltStays => (Place::Worlds(Profile::Bitrot), 60),
+        Mutant::TrustReplica => (Place::Pinned("machine-rolled-back"), 20),
+        Mutant::DeleteSuspect => (Place::Pinned("files-away"), 20),
+        Mutant::BaseNotLive => (Place::Pinned("patched-file-outlives-base"), 20),
+        Mutant::CompactUnpaid => (Place::Pinned("compaction-over-budget"), 20),
+        Mutant::ListIndex => (Place::Pinned("store-emptied"), 20),
+        Mutant::DropUnverified => (Place::Worlds(Profile::Bitrot), 20),
+        Mutant::CodeForAbsent
+        | Mutant::DropStronger
+        | Mutant::ReuseUnreadable
+        | Mutant::IgnoreRefusal
+        | Mutant::RetryAtOnce => (Place::Worlds(Profile::Weeks), 20),
     };
     Bound { place, seeds }
-}
-
-/// Like [`bound`], for any defect.
-pub fn bound_of(defect: Defect) -> Bound {
-    let place = match defect {
-        Defect::Mutant(mutant) => return bound(mutant),
-        Defect::TrustReplica => Place::Pinned("machine-rolled-back"),
-        Defect::DeleteSuspect => Place::Pinned("files-away"),
-        Defect::BaseNotLive => Place::Pinned("patched-file-outlives-base"),
-        Defect::CompactUnpaid => Place::Pinned("compaction-over-budget"),
-        Defect::ListIndex => Place::Pinned("store-emptied"),
-        Defect::DropUnverified => Place::Worlds(Profile::Bitrot),
-        Defect::CodeForAbsent
-        | Defect::DropStronger
-        | Defect::ReuseUnreadable
-        | Defect::IgnoreRefusal
-        | Defect::RetryAtOnce => Place::Worlds(Profile::Weeks),
-    };
-    Bound { place, seeds: 20 }
 }
 
 /// The invariant that a violation names: the text before its first colon.
@@ -183,11 +175,6 @@ pub struct Row {
 impl Row {
     /// The row of a mutant after `seeds` seeds. `last` is the result of the last one.
     pub fn of(mutant: Mutant, bound: Bound, seeds: u64, last: Ended) -> Self {
-        Row::of_defect(Defect::Mutant(mutant), bound, seeds, last)
-    }
-
-    /// Like [`Row::of`], for any defect.
-    pub fn of_defect(mutant: Defect, bound: Bound, seeds: u64, last: Ended) -> Self {
         let row = Row {
             mutant: mutant.name().into(),
             statement: mutant.statement().into(),
@@ -277,8 +264,8 @@ mod tests {
 
     #[test]
     fn every_place_can_be_played() {
-        for mutant in Defect::all() {
-            let Bound { place, seeds } = bound_of(mutant);
+        for mutant in Mutant::ALL.into_iter() {
+            let Bound { place, seeds } = bound(mutant);
             assert_ne!(place.plan(1).unwrap().seed, place.plan(seeds).unwrap().seed, "{mutant}");
         }
         assert!(Place::Pinned("nothing").plan(1).is_err());

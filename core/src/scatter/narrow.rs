@@ -5,7 +5,7 @@ use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
 use crate::id::{NodeId, ShardHash, StripeId};
 use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
-use crate::mutant::{Defect, defect};
+use crate::mutant::{Mutant, mutant};
 use crate::placement::{Assignment, Level, assign, candidates};
 use crate::policy::{Policy, compile_at};
 use crate::topology::NodeRecord;
@@ -19,7 +19,7 @@ pub fn narrower_scheme(
     unusable: &BTreeSet<NodeId>,
     than: Scheme,
 ) -> Option<Scheme> {
-    if unusable.is_empty() || defect(Defect::CodeForAbsent) {
+    if unusable.is_empty() || mutant(Mutant::CodeForAbsent) {
         return None;
     }
     let usable = without(nodes, unusable);

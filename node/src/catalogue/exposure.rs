@@ -7,7 +7,7 @@ use super::view::View;
 use farshore_core::catalogue::{PackRecord, SnapshotRecord};
 use farshore_core::id::{NodeId, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::retention::lineage::{Succession, has_failed};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::cmp::Reverse;
@@ -111,7 +111,7 @@ impl View {
         for domain in BTreeSet::from_iter(nodes.iter().map(domain_of)) {
             let others = nodes.iter().filter(|node| domain_of(node) != domain).map(|node| node.id).collect();
             let lost = self.degraded_beyond(repo, &others)?;
-            if !lost.is_empty() && !defect(Defect::DropStronger) {
+            if !lost.is_empty() && !mutant(Mutant::DropStronger) {
                 exposure.0.insert(domain.into(), lost);
             }
         }

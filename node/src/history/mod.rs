@@ -31,7 +31,7 @@ use async_trait::async_trait;
 use farshore_core::host::Disk;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::limits::{HISTORY_PEERS_WAIT_MS, HISTORY_RETRY_MAX_MS};
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub(crate) fn check_at_start(
     own: NodeId,
     exports: &[ShardId],
 ) -> Result<(), WorkFailed> {
-    if defect(Defect::TrustReplica) {
+    if mutant(Mutant::TrustReplica) {
         return Ok(());
     }
     let classifier = Classifier::new(store, view, own);
@@ -186,7 +186,7 @@ impl Worker for HistoryChecker {
         // This notes the era's claim before the catalogue forgets it.
         recovery_hold(&self.ctx)?;
         let is_over =
-            matches!(self.ctx.store.standing(), Standing::Outdated(_)) || defect(Defect::TrustReplica);
+            matches!(self.ctx.store.standing(), Standing::Outdated(_)) || mutant(Mutant::TrustReplica);
         if is_over || self.is_settled(&self.still_unknown()?) {
             return Ok(Pace::Idle);
         }

@@ -9,7 +9,7 @@ use crate::worker::WorkFailed;
 use farshore_core::catalogue::StripeRecord;
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::limits::MOVED_SHARD_VERIFY_MS;
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::peer::{ShardError, ShardRef};
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) async fn read_back(
     stripe: &StripeRecord,
     needed: usize,
 ) -> Result<(), WorkFailed> {
-    if defect(Defect::DropUnverified) {
+    if mutant(Mutant::DropUnverified) {
         return Ok(());
     }
     let results = verify_stripe(ctx, repo, stripe).await?;

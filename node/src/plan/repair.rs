@@ -6,7 +6,7 @@
 use super::{Priority, Rebuild, Routes, Task};
 use farshore_core::catalogue::{Condemned, PackRecord};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::placement::{Candidate, Choice, Level, explain};
 use farshore_core::policy::{Excess, Policy};
 use farshore_core::shard::file_len;
@@ -144,7 +144,7 @@ impl PlanView {
             let may = |node: &NodeRecord| {
                 node.takes_shards() || (is_unreadable && node.state == NodeState::Draining)
             };
-            (record.node.is_some() || !defect(Defect::DeleteSuspect))
+            (record.node.is_some() || !mutant(Mutant::DeleteSuspect))
                 && self.nodes.get(&copy.node).is_some_and(may)
                 && PlacementScore::of(&self.nodes, &self.policies, pack, &then) < now
         };

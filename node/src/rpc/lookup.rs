@@ -7,7 +7,7 @@ use farshore_core::host::waiting;
 use farshore_core::id::{ChunkId, NodeId, Ordinal, RepoId};
 use farshore_core::level::LEVEL_DUPLICATES;
 use farshore_core::limits::STATUS_CONFIRM_MS;
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::NodeState;
 use farshore_proto::wire::NodeStatus;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ pub(super) async fn offered(
     only_readable: bool,
 ) -> Result<Vec<Option<Ordinal>>, CatalogueError> {
     let compute = ctx.host.compute.as_ref();
-    if view.level() < LEVEL_DUPLICATES || defect(Defect::ReuseUnreadable) {
+    if view.level() < LEVEL_DUPLICATES || mutant(Mutant::ReuseUnreadable) {
         return waiting(compute, move || view.offered(repo, &ids)).await;
     }
     let absent = uncounted(&view, repo, only_readable)?;

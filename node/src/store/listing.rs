@@ -8,7 +8,7 @@ use super::{SHARDS_DIR, ShardStore, StoreError, file_name, id_of_name, shard_dir
 use farshore_core::host::dir_of;
 use farshore_core::id::ShardId;
 use farshore_core::limits::{LISTED_AT_ONCE_MAX, STORE_LISTING_MS};
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -51,7 +51,7 @@ impl ShardStore {
     pub(crate) async fn list_files(&self) -> Result<(), StoreError> {
         let request = self.findings.requested.fetch_add(1, Ordering::Relaxed);
         let mut served = self.findings.served.lock().await;
-        if *served > request || defect(Defect::ListIndex) {
+        if *served > request || mutant(Mutant::ListIndex) {
             return Ok(());
         }
         let requested = self.findings.requested.load(Ordering::Relaxed);

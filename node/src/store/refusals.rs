@@ -26,7 +26,7 @@ use bytes::Bytes;
 use farshore_core::host::{DiskFull, KvError};
 use farshore_core::id::ShardId;
 use farshore_core::limits::{BUCKET_CONNECT_MS, BUCKET_READ_BYTES, FRESH_SHARD_MS, SMALL_TRANSFER_BYTES};
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -184,7 +184,7 @@ impl ShardStore {
         operation: Operation,
         error: &io::Error,
     ) -> Result<bool, StoreError> {
-        if defect(Defect::IgnoreRefusal) || !self.is_refusal(operation, error).await {
+        if mutant(Mutant::IgnoreRefusal) || !self.is_refusal(operation, error).await {
             return Ok(false);
         }
         let message = Some(error.to_string());
@@ -310,7 +310,7 @@ impl ShardStore {
     /// Tests the refused reads and writes again, if that is due. The sweep itself retries deletions.
     pub(crate) async fn probe_refusals(&self) -> Result<(), StoreError> {
         let is_requested =
-            self.refusals.is_retry_requested.swap(false, Ordering::Relaxed) || defect(Defect::RetryAtOnce);
+            self.refusals.is_retry_requested.swap(false, Ordering::Relaxed) || mutant(Mutant::RetryAtOnce);
         self.refusals.lock().delete.take_if(|_| is_requested);
         let Record { refused, write, read, .. } = self.refusals.lock().clone();
         if let Some((shard, backoff)) = read

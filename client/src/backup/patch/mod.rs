@@ -35,7 +35,7 @@ use crate::format::content::is_source;
 use crate::format::{ContentChunk, NewChunk};
 use farshore_core::host::compute;
 use farshore_core::id::{ChunkId, Ordinal};
-use farshore_core::mutant::{Defect, defect};
+use farshore_core::mutant::{Mutant, mutant};
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use index::{Cursor, Index, Row, SealedRecord};
@@ -304,7 +304,7 @@ impl Accept<'_> {
         let Some(patched) = proposal.record.patched() else { return Piece::Chunk(held) };
         for (id, ordinal) in found.into_iter().flatten() {
             let is_base = patched.sources.iter().any(|source| source.id == id && !source.is_patch);
-            if !(is_base && defect(Defect::BaseNotLive)) {
+            if !(is_base && mutant(Mutant::BaseNotLive)) {
                 self.tracker.present(id, ordinal);
             }
         }

@@ -29,7 +29,7 @@ use farshore_core::limits::{
     COMMIT_CHUNKS, COMPACTIONS_IN_FLIGHT_MAX, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT,
     PACK_BYTES_MAX,
 };
-use farshore_core::mutant::{Defect, Mutant, defect, mutant};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::pack::TRAILER_BYTES;
 use farshore_core::placement::{Candidate, candidates};
 use farshore_core::policy::{self, Policy};
@@ -257,7 +257,7 @@ impl Compactor<'_> {
 
     /// It waits a while for a rate, but not for the next day.
     async fn charge(&self, limits: &Upkeep, traffic: &Traffic) -> Result<(), BudgetExceeded> {
-        if defect(Defect::CompactUnpaid) {
+        if mutant(Mutant::CompactUnpaid) {
             self.ctx.budgets.lock().charge(traffic);
             return Ok(());
         }

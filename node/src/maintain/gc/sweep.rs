@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use farshore_core::catalogue::{Command, Condemned, EXPORT_REPO, ShardRecord};
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::limits::SWEEP_COPIES_MAX;
-use farshore_core::mutant::{Defect, Mutant, defect, mutant};
+use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -269,7 +269,7 @@ impl Classifier {
         let Some(record) = pack.stripe.shards.get(usize::from(copy.shard.index)) else {
             return Ok(Verdict::Garbage);
         };
-        if record.node.is_none() && defect(Defect::DeleteSuspect) {
+        if record.node.is_none() && mutant(Mutant::DeleteSuspect) {
             return Ok(Verdict::Garbage);
         }
         // A good copy goes only if the pack would survive the loss of its replacement.

@@ -1,7 +1,7 @@
 //! Arguments of the subcommands that run plans.
 
 use clap::Args;
-use farshore_core::mutant::Defect;
+use farshore_core::mutant::Mutant;
 use farshore_sim::plan::Profile;
 use std::path::PathBuf;
 
@@ -77,7 +77,7 @@ pub struct RunOptions {
     pub inject_nondeterminism: Option<u64>,
     /// Run with this deliberate defect
     #[arg(long, hide = true, value_name = "NAME")]
-    pub mutant: Option<Defect>,
+    pub mutant: Option<Mutant>,
 }
 
 /// Output files of a single run.

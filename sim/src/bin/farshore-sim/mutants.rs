@@ -9,8 +9,8 @@ use super::report::Report;
 use super::single::write_plan;
 use anyhow::{Result, bail};
 use clap::Args;
-use farshore_core::mutant::{self, Defect, MutantError};
-use farshore_sim::mutants::{Bound, Ended, Place, Row, bound_of, head, summary};
+use farshore_core::mutant::{self, Mutant, MutantError};
+use farshore_sim::mutants::{Bound, Ended, Place, Row, bound, head, summary};
 use farshore_sim::plan::Profile;
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub struct MutantsArgs {
     start: u64,
     /// Test only this defect (repeatable)
     #[arg(long, value_name = "NAME")]
-    only: Vec<Defect>,
+    only: Vec<Mutant>,
     /// Use this profile instead of each defect's default
     #[arg(long, value_enum)]
     profile: Option<Profile>,
@@ -51,8 +51,8 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
     if !args.json {
         println!("{}", head());
     }
-    for mutant in Defect::all().filter(|m| args.only.is_empty() || args.only.contains(m)) {
-        let stated = bound_of(mutant);
+    for mutant in Mutant::ALL.into_iter().filter(|m| args.only.is_empty() || args.only.contains(m)) {
+        let stated = bound(mutant);
         let bound = Bound {
             place: args.profile.map_or(stated.place, Place::Worlds),
             seeds: args.seeds.unwrap_or(stated.seeds),
@@ -60,7 +60,7 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
         let (seeds, last) = run.until_caught(mutant, bound)?;
         let most = used.entry(bound.place).or_default();
         *most = seeds.max(*most);
-        run.print_row(Row::of_defect(mutant, bound, seeds, last));
+        run.print_row(Row::of(mutant, bound, seeds, last));
     }
     for (place, seeds) in used {
         let last = run.check_baseline(place, seeds)?;
@@ -98,7 +98,7 @@ impl MutationRun<'_> {
 
     /// Runs seeds until one fails with the defect and passes without it. Returns the number of
     /// seeds run and the last result.
-    fn until_caught(&mut self, mutant: Defect, bound: Bound) -> Result<(u64, Ended)> {
+    fn until_caught(&mut self, mutant: Mutant, bound: Bound) -> Result<(u64, Ended)> {
         let seeds: Vec<u64> = (self.args.start..self.args.start.saturating_add(bound.seeds)).collect();
         let (_files, jobs) = self.jobs(bound.place, &seeds)?;
         let mut at = 0;
@@ -169,7 +169,7 @@ impl MutationRun<'_> {
         Ok((files, jobs))
     }
 
-    fn options(&self, mutant: Option<Defect>) -> RunOptions {
+    fn options(&self, mutant: Option<Mutant>) -> RunOptions {
         RunOptions {
             json: true,
             twice: false,

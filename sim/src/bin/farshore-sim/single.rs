@@ -6,7 +6,7 @@ use super::args::{Outputs, RunOptions};
 use super::report::Report;
 use super::{shim, timeline};
 use anyhow::{Context, Result};
-use farshore_core::mutant::Defect;
+use farshore_core::mutant;
 use farshore_sim::plan::script::Script;
 use farshore_sim::scenario::{self, Options};
 use std::fs::File;
@@ -19,7 +19,7 @@ pub fn run(script: Script, run_options: &RunOptions, outputs: &Outputs) -> Resul
     shim::disable_aslr();
     shim::keep_memory();
     log_if_wanted();
-    run_options.mutant.map_or(Ok(()), Defect::activate)?;
+    run_options.mutant.map_or(Ok(()), mutant::choose)?;
     let profile = script.plan.profile;
     let mut options = Options::of(script.plan.clone());
     if let Some(path) = &outputs.trace {
