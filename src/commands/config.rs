@@ -1,4 +1,4 @@
-//! `farshore config`: shows how the repository divides its data, and turns bundles and patches on.
+//! `farshore config`: shows how the repository divides its data, and turns bundles on.
 
 use crate::args::{ConfigArgs, Global};
 use crate::exit::{self, Exit};
@@ -12,25 +12,18 @@ pub async fn run(args: ConfigArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let before = *repository.config();
     let config = if args.enable_bundles { repository.enable_bundles().await? } else { before };
-    let had_patches = repository.has_patches().await?;
-    if args.enable_patches {
-        repository.enable_patches().await?;
-    }
-    let patches = had_patches || args.enable_patches;
     if global.json {
         json::print(&ConfigJson {
             chunk_bytes: config.chunks.mean,
             pack_bytes: config.pack_bytes,
             bundle_bytes: config.bundle_bytes,
-            patches,
+            patches: config.has_patches,
         });
     } else if !global.quiet {
-        let large = if patches { "patches of large files" } else { "no patches" };
+        let large = if config.has_patches { "patches of large files" } else { "no patches" };
         println!("{}, {large}", layout::describe(&config, profile::is_plain(global)));
-        for (is_new, what) in [(config != before, "bundles"), (patches != had_patches, "patches")] {
-            if is_new {
-                println!("Existing put-only keys write no {what} until you run: farshore key rotate");
-            }
+        if config != before {
+            println!("Existing put-only keys write no bundles until you run: farshore key rotate");
         }
     }
     Ok(exit::OK)

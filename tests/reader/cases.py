@@ -70,7 +70,7 @@ def check_a_later_configuration(farshore: str, work: Path) -> None:
     home.wait_until_stopped()
     read(home.stores, "-r", "dev", "snapshots", reader=older)
 
-    home.run("config", "-r", "dev", "--enable-patches")
+    home.run("backup", "-r", "dev", older)
     home.wait_until_stopped()
     # A new base would have the change in the record, and leave the log untested.
     assert read(home.stores, "exports").stdout.endswith("increment\n")

@@ -110,17 +110,17 @@ async fn a_slice_outside_its_bundle_is_damage() {
 }
 
 #[tokio::test]
-async fn bundles_are_turned_on_once_and_never_for_old_programs() {
+async fn bundles_are_turned_on_once() {
     let first = Planter::new(1 << 16).await.repository().await;
     let client = first.client();
     let policy = first.policy();
-    let note = SlotNote { user: "u".into(), host: "h".into(), created_ms: 1 };
-    let key = NewKey { secret: Secret::passphrase("x"), kdf: KdfParams::CHEAPEST, note };
-    let old = client.create_repository_with("old", policy, &key, RepoConfig::default(), true).await.unwrap();
+    let create = |name, config| client.create_repository_as(name, policy, "x", KdfParams::CHEAPEST, config);
+    let old =
+        create("old", RepoConfig { padded: false, bundle_bytes: 0, ..RepoConfig::default() }).await.unwrap();
     assert_eq!(old.config().bundle_bytes, 0);
     let enabled = RepoConfig { padded: false, ..RepoConfig::default() };
     assert_eq!([old.enable_bundles().await.unwrap(), old.enable_bundles().await.unwrap()], [enabled; 2]);
     assert_eq!(client.open_repository("old", "x").await.unwrap().config(), &enabled);
     let unsound = RepoConfig { pack_bytes: 1, ..enabled };
-    assert!(client.create_repository_with("bad", policy, &key, unsound, false).await.is_err());
+    assert!(create("bad", unsound).await.is_err());
 }

@@ -171,23 +171,6 @@ impl Client {
         };
         compute(self.0.host.compute.as_ref(), made).await
     }
-
-    /// Builds and test-opens a version 1 passphrase slot, for clients before feature level 5.
-    pub(super) async fn old_slot(
-        &self,
-        repo: RepoId,
-        root: &MasterKey,
-        new: &NewKey,
-    ) -> Result<(Vec<u8>, Unlocked)> {
-        let root = root.clone();
-        let new = new.clone();
-        let entropy = self.0.host.entropy.clone();
-        let made = move || {
-            let slot = wrap_1(&root, &new.secret, new.kdf, entropy.as_ref());
-            test_open(repo, slot, &root, &new.secret)
-        };
-        compute(self.0.host.compute.as_ref(), made).await
-    }
 }
 
 fn test_open<K: SlotContent + PartialEq>(

@@ -4,7 +4,7 @@ use super::{Client, Parts, Repository};
 use crate::cache::{Cache, IndexStore};
 use crate::error::Result;
 use crate::fetch::{ChunkReader, LayoutSearch, TreeReader};
-use crate::format::config::Settings;
+use crate::format::RepoConfig;
 use crate::keyring::KeyRing;
 use crate::patched::find_layouts;
 use farshore_core::catalogue::{RepoChange, RepoRecord};
@@ -13,20 +13,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl Repository {
-    /// Whether backups store only the changed blocks of large files. They also need a [`Cache`] for that.
-    pub async fn has_patches(&self) -> Result<bool> {
-        Ok(self.settings_in(&self.0.ring.reload().await?.0)?.has_patches)
-    }
-
-    /// Makes later backups store only the changed blocks of large files. The call is idempotent and cannot be
-    /// undone: programs without patches no longer open the repository. Put-only keys carry their own copy of
-    /// the settings, which [`Self::rotate_keys`] renews.
-    pub async fn enable_patches(&self) -> Result<()> {
-        self.change_settings(|settings| settings.has_patches = true).await.map(drop)
+    /// Turns patches on for a repository that was made without them, if this client may. Returns the record for a
+    /// backup. Put-only keys carry their own copy of the settings, which [`Self::rotate_keys`] renews.
+    pub(super) async fn with_patches(&self, record: RepoRecord) -> Result<RepoRecord> {
+        if self.settings_in(&record)?.has_patches || !self.dates().await?.may_revise {
+            return Ok(record);
+        }
+        self.change_settings(|config| config.has_patches = true).await?;
+        Ok(self.0.ring.reload().await?.0)
     }
 
     /// Returns the new settings.
-    pub(super) async fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<Settings> {
+    pub(super) async fn change_settings(&self, change: impl FnOnce(&mut RepoConfig)) -> Result<RepoConfig> {
         let old = self.settings_in(&self.0.ring.reload().await?.0)?;
         let mut new = old;
         change(&mut new);
@@ -49,7 +47,7 @@ impl Client {
 
     /// Lets a reader find the patched forms of chunks in the repository's snapshots, if it has patches.
     pub(super) fn layout_search(&self, record: &RepoRecord, ring: Arc<KeyRing>) -> Option<LayoutSearch> {
-        if Settings::open(ring.keys(), &record.sealed_config).is_ok_and(|settings| !settings.has_patches) {
+        if RepoConfig::open(ring.keys(), &record.sealed_config).is_ok_and(|settings| !settings.has_patches) {
             return None;
         }
         let client = self.clone();
@@ -63,7 +61,7 @@ impl Client {
     pub(super) fn indexes(
         &self,
         repo: RepoId,
-        settings: Settings,
+        settings: RepoConfig,
         dir: Option<&Path>,
     ) -> Option<Arc<dyn IndexStore>> {
         if !settings.has_patches {

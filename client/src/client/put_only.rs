@@ -12,7 +12,7 @@ use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
-use crate::format::config::Settings;
+use crate::format::RepoConfig;
 use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
@@ -85,7 +85,7 @@ impl PutOnly {
 
     /// Where backups keep block hashes, if anywhere.
     pub(crate) fn indexes(&self, cache: Option<&Path>) -> Result<Option<Arc<dyn IndexStore>>> {
-        Ok(self.client.indexes(self.record.id, Settings::read(self.unlocked.root.settings())?, cache))
+        Ok(self.client.indexes(self.record.id, RepoConfig::read(self.unlocked.root.settings())?, cache))
     }
 
     pub(crate) async fn backup_context(

@@ -12,7 +12,6 @@ use crate::files::{Source, Target};
 use crate::format::ChunkSource;
 use crate::format::RepoConfig;
 use crate::format::SnapshotInfo;
-use crate::format::config::Settings;
 use crate::format::scope::Scope;
 use crate::keyring::KeyRing;
 use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
@@ -138,8 +137,8 @@ impl Repository {
         &self.0.config
     }
     /// Opens the settings in a reloaded record, which may be newer than [`Self::config`].
-    pub(super) fn settings_in(&self, record: &RepoRecord) -> Result<Settings> {
-        Settings::open(self.keys_of(), &record.sealed_config)
+    pub(super) fn settings_in(&self, record: &RepoRecord) -> Result<RepoConfig> {
+        RepoConfig::open(self.keys_of(), &record.sealed_config)
     }
     /// Where a backup with this context keeps block hashes, if anywhere.
     pub(crate) fn indexes(&self, ctx: &backup::Context) -> Result<Option<Arc<dyn IndexStore>>> {
@@ -424,12 +423,12 @@ impl Repository {
     /// idempotent and cannot be undone: programs without bundles no longer open the repository.
     /// Put-only keys carry their own copy of the settings, which [`Self::rotate_keys`] renews.
     pub async fn enable_bundles(&self) -> Result<RepoConfig> {
-        let enable = |Settings { config, .. }: &mut Settings| {
+        let enable = |config: &mut RepoConfig| {
             if config.bundle_bytes == 0 {
                 config.bundle_bytes = RepoConfig::default().bundle_bytes;
             }
         };
-        Ok(self.change_settings(enable).await?.config)
+        self.change_settings(enable).await
     }
 
     /// Records that all data of a snapshot has just been read and verified.
@@ -483,6 +482,7 @@ impl Repository {
     ) -> Result<backup::Summary> {
         let parts = &self.0.client.0;
         let options = backup::without_cache(options, parts.cache.as_ref().filter(|_| !source.is_snapshot()));
+        let record = if options.dry_run { record } else { self.with_patches(record).await? };
         self.0.ring.learn_from(&record)?;
         let context = self.context_with(record, source, progress)?;
         let confirmed = SetOnce::new();
@@ -557,7 +557,7 @@ impl Repository {
             catalogue: parts.api.clone(),
             shards: self.0.watch.clone(),
             health: parts.health.clone(),
-            config: self.settings_in(&repo)?.config,
+            config: self.settings_in(&repo)?,
             repo,
             keys: self.keys_of().clone(),
             chunks: self.0.trees.clone(),

@@ -57,6 +57,9 @@ pub struct RepoConfig {
     /// Files that are one chunk of up to this many bytes are stored in bundles. 0 turns that off.
     #[serde(skip)]
     pub bundle_bytes: u32,
+    /// Whether backups store only the changed blocks of large files. They also need a cache for that.
+    #[serde(skip)]
+    pub has_patches: bool,
 }
 
 impl Default for RepoConfig {
@@ -67,6 +70,7 @@ impl Default for RepoConfig {
             zstd_level: 0,
             padded: true,
             bundle_bytes: 16 << 10,
+            has_patches: true,
         }
     }
 }
@@ -104,6 +108,7 @@ impl RepoConfig {
     /// Encodes the settings.
     pub fn plain(&self) -> Vec<u8> {
         match (self.bundle_bytes, self.padded) {
+            _ if self.has_patches => encode(&(PATCHED_VERSION, self, self.padded, self.bundle_bytes)),
             (0, false) => encode(&(UNPADDED_VERSION, self)),
             (0, true) => encode(&(PADDED_VERSION, self)),
             _ => encode(&(BUNDLED_VERSION, self, self.padded, self.bundle_bytes)),
@@ -121,7 +126,7 @@ impl RepoConfig {
         };
         let (config, padded, bundle_bytes): (Self, _, _) =
             decoded.map_err(|_| corrupt("it does not decode"))?;
-        let config = RepoConfig { padded, bundle_bytes, ..config };
+        let config = RepoConfig { padded, bundle_bytes, has_patches: plain[0] == PATCHED_VERSION, ..config };
         if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes are invalid")) }
     }
     /// Seals the settings for the repository's record.
@@ -129,39 +134,6 @@ impl RepoConfig {
         seal_blob(keys, entropy, PURPOSE, &self.plain())
     }
     /// Opens the repository's settings.
-    pub fn open(keys: &RepoKeys, sealed: &[u8]) -> Result<Self> {
-        Ok(Settings::open(keys, sealed)?.config)
-    }
-}
-
-/// All stored settings. [`RepoConfig`] is exhaustive, so it cannot take the later ones.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Settings {
-    pub config: RepoConfig,
-    pub has_patches: bool,
-}
-
-impl Settings {
-    pub fn plain(&self) -> Vec<u8> {
-        let config = &self.config;
-        if self.has_patches {
-            encode(&(PATCHED_VERSION, config, config.padded, config.bundle_bytes))
-        } else {
-            config.plain()
-        }
-    }
-
-    pub fn read(plain: &[u8]) -> Result<Self> {
-        Ok(Settings {
-            config: RepoConfig::read(plain)?,
-            has_patches: plain.first() == Some(&PATCHED_VERSION),
-        })
-    }
-
-    pub fn seal(&self, keys: &RepoKeys, entropy: &dyn Entropy) -> Vec<u8> {
-        seal_blob(keys, entropy, PURPOSE, &self.plain())
-    }
-
     pub fn open(keys: &RepoKeys, sealed: &[u8]) -> Result<Self> {
         let plain = open_owners_blob(keys, PURPOSE, sealed);
         Self::read(&plain.map_err(|e| Error::corrupt("configuration of the repository", e))?)
@@ -191,15 +163,15 @@ mod tests {
     }
 
     #[test]
-    fn only_bundles_need_version_3_and_only_patches_version_4() {
-        for (padded, bundle_bytes, version) in [(false, 0, 1), (true, 0, 2), (false, 1, 3), (true, 9_000, 3)]
-        {
-            let config = RepoConfig { padded, bundle_bytes, ..RepoConfig::large() };
+    fn every_version_is_read() {
+        let old = RepoConfig { bundle_bytes: 0, has_patches: false, ..RepoConfig::large() };
+        for (version, padded) in [(UNPADDED_VERSION, false), (PADDED_VERSION, true)] {
+            assert_eq!(RepoConfig::read(&encode(&(version, old))).unwrap(), RepoConfig { padded, ..old });
+        }
+        for (has_patches, version) in [(false, 3), (true, 4)] {
+            let config = RepoConfig { has_patches, bundle_bytes: 9_000, ..old };
             assert_eq!((config.plain()[0], RepoConfig::read(&config.plain()).unwrap()), (version, config));
         }
-        let patched =
-            Settings { config: RepoConfig { bundle_bytes: 0, ..RepoConfig::large() }, has_patches: true };
-        assert_eq!((patched.plain()[0], Settings::read(&patched.plain()).unwrap()), (4, patched));
         assert!(RepoConfig::read(&[5]).unwrap_err().to_string().contains("newer program"));
         let huge = RepoConfig { bundle_bytes: RepoConfig::BUNDLE_BYTES_MAX + 1, ..RepoConfig::default() };
         assert!(RepoConfig::read(&huge.plain()).is_err());

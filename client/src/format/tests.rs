@@ -49,7 +49,7 @@ fn keys() -> RepoKeys {
 }
 
 fn unpadded() -> RepoConfig {
-    RepoConfig { padded: false, bundle_bytes: 0, ..RepoConfig::default() }
+    RepoConfig { padded: false, bundle_bytes: 0, has_patches: false, ..RepoConfig::default() }
 }
 
 fn meta() -> Meta {

@@ -421,15 +421,19 @@ async fn a_patch_that_gives_other_bytes_is_damage() {
 }
 
 #[tokio::test]
-async fn patches_are_turned_on_once_and_stay_on() {
-    let first = Planter::new(1 << 16).await.repository().await;
-    let note = SlotNote { user: "u".into(), host: "h".into(), created_ms: 1 };
-    let key = NewKey { secret: Secret::passphrase("x"), kdf: KdfParams::CHEAPEST, note };
-    let old = first.client().create_repository_with("old", first.policy(), &key, RepoConfig::default(), true);
+async fn a_backup_turns_patches_on_and_they_stay_on() {
+    let planter = Planter::new(1 << 16).await;
+    planter.cluster.upgrade();
+    let first = planter.repository().await;
+    let config = RepoConfig { has_patches: false, bundle_bytes: 0, ..RepoConfig::default() };
+    let old = first.client().create_repository_as("old", first.policy(), "x", KdfParams::CHEAPEST, config);
     let old = old.await.unwrap();
-    assert!(!old.has_patches().await.unwrap());
-    old.enable_patches().await.unwrap();
+    let has_patches = async || first.client().open_repository("old", "x").await.unwrap().config().has_patches;
+    let backup = || crate::Backup::of_stream(&old, "/file", &b"data"[..]);
+    backup().options(|all| all.dry_run = true).run().await.unwrap();
+    assert!(!has_patches().await);
+    backup().run().await.unwrap();
     old.enable_bundles().await.unwrap();
-    old.rotate_keys(&key.note).await.unwrap();
-    assert!(old.has_patches().await.unwrap());
+    old.rotate_keys(&SlotNote { user: "u".into(), host: "h".into(), created_ms: 1 }).await.unwrap();
+    assert!(has_patches().await);
 }
