@@ -6,7 +6,7 @@
 //! because data written at it must stay readable.
 //!
 //! To add a feature, define the next level here and raise `FEATURE_LEVEL`. Then require the level
-//! in `Operation::level`, in the table of rows, or where the meaning changes.
+//! in `Command::level`, in the table of rows, or where the meaning changes.
 
 /// The level at which clusters are bootstrapped.
 pub const LEVEL_FIRST: u32 = 1;
@@ -26,7 +26,7 @@ pub const LEVEL_ADMIN_LOCKS: u32 = 7;
 pub const LEVEL_PROVIDERS: u32 = 8;
 /// Live sets can be stored in parts, and a repository's sealed settings can be replaced.
 pub const LEVEL_LIVE_PARTS: u32 = 9;
-/// Operations (`catalogue/operation.rs`): default policies follow the topology, clock jumps expire
+/// Default policies follow the topology, clock jumps expire
 /// nothing, and grace periods survive restarts.
 pub const LEVEL_OPERATIONS: u32 = 10;
 /// Administrators can commit snapshots with a past date, and rewrite snapshots.

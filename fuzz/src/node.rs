@@ -6,10 +6,7 @@
 
 use super::sample::{fixtures, life};
 use super::{Recode, Target, exact, joined, one_of, pieces, seeds_for, settles};
-use farshore_core::catalogue::command::COMMAND_VERSION;
-use farshore_core::catalogue::live_parts;
-use farshore_core::catalogue::operation::OPERATION_VERSION;
-use farshore_core::catalogue::{Actor, Asked, Command, Operation, OperationReply, Proposal, Reply};
+use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Reply, live_parts};
 use farshore_core::id::{ClusterId, ExportId, NodeId, hash_parts};
 use farshore_node::catalogue::part::{PART_HEADER_BYTES, PartHeader};
 use farshore_node::catalogue::{
@@ -22,10 +19,11 @@ use farshore_node::kv::journal::whole_batches;
 use farshore_node::kv::memory::MemoryKv;
 use farshore_node::kv::record::{open_record, seal_record};
 use farshore_node::offline::manifest::Manifest;
-use farshore_node::raft::mark;
-use farshore_node::raft::types::{
-    Entry, LogId, MESSAGE_VERSION, SnapshotMeta, StoredMembership, Vote, open_message, seal_message,
+use farshore_node::raft::encoding::{
+    MESSAGE_VERSION, Payload, open_asked, open_message, open_reply, seal_asked, seal_message, seal_reply,
 };
+use farshore_node::raft::mark;
+use farshore_node::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 use farshore_node::rpc::raft::is_append;
 use farshore_node::store::Entry as IndexEntry;
 use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
@@ -51,14 +49,23 @@ fn message<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(seal_message(MESSAGE_VERSION, &open_message::<T>(MESSAGE_VERSION, bytes).ok()?).to_vec())
 }
 
-fn operation<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Vec<u8>> {
-    Some(seal_message(OPERATION_VERSION, &open_message::<T>(OPERATION_VERSION, bytes).ok()?).to_vec())
+fn proposal(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(Payload::seal(&Payload(bytes.to_vec().into()).open().ok()?).ok()?.0.to_vec())
+}
+
+fn asked(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(seal_asked(&open_asked(bytes).ok()?).to_vec())
+}
+
+/// The reply to a command of the second version.
+fn second_reply(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(seal_reply(&[2], &open_reply(&[2], bytes).ok()?).to_vec())
 }
 
 const MESSAGES: &[Recode] = &[
     message::<Command>,
-    message::<Proposal>,
-    message::<Asked>,
+    proposal,
+    asked,
     message::<Reply>,
     message::<Entry>,
     message::<Option<LogId>>,
@@ -68,12 +75,8 @@ const MESSAGES: &[Recode] = &[
     message::<VoteResponse<u64>>,
     message::<AppendEntriesResponse<u64>>,
     message::<Vote>,
-    message::<OperationReply>,
-    operation::<(u64, Actor, Operation)>,
-    operation::<(Actor, Operation)>,
+    second_reply,
 ];
-
-const _: () = assert!(COMMAND_VERSION == MESSAGE_VERSION);
 
 fn messages(bytes: &[u8]) {
     one_of(MESSAGES, settles, bytes);
@@ -268,10 +271,8 @@ fn commands(bytes: &[u8]) {
     let catalogue = new_catalogue();
     let mut tx = catalogue.begin();
     for (index, piece) in (1..).zip(pieces(bytes)) {
-        if let Ok((time_ms, actor, operation)) =
-            open_message::<(u64, Actor, Operation)>(OPERATION_VERSION, piece)
-        {
-            tx.operate(index, time_ms, &actor, &operation).expect("no operation stops a replica");
+        if let (Some(2), Ok(proposal)) = (piece.first(), Payload(piece.to_vec().into()).open()) {
+            tx.apply(index, &proposal).expect("no command stops a replica");
             continue;
         }
         let Ok((command, rest)) = postcard::take_from_bytes::<Command>(piece) else { continue };

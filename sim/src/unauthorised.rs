@@ -9,7 +9,6 @@ use crate::cluster::Cluster;
 use crate::world::Violation;
 use bytes::Bytes;
 use farshore_client::Client;
-use farshore_core::catalogue::command::COMMAND_VERSION;
 use farshore_core::catalogue::{Command, RepoRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::{Host, random};
@@ -17,7 +16,7 @@ use farshore_core::id::{NodeId, PackId, RepoId, ShardHash};
 use farshore_core::policy::Policy;
 use farshore_core::shard::PackInfo;
 use farshore_core::topology::{NodeRecord, NodeState};
-use farshore_node::raft::types::seal_message;
+use farshore_node::raft::encoding::{MESSAGE_VERSION, seal_message};
 use farshore_proto::channel;
 use farshore_proto::channel::Channel;
 use farshore_proto::pki::{Authority, Validity};
@@ -194,7 +193,7 @@ async fn call_node_only_rpcs(
         ("ask for a read index", answer(raft.read_index(wire::ReadIndexRequest::default())).await),
     ];
     if let Ok(repo) = marker.repository() {
-        let body = seal_message(COMMAND_VERSION, &Command::CreateRepository { repo });
+        let body = seal_message(MESSAGE_VERSION, &Command::CreateRepository { repo });
         answers
             .push(("pass on a command", answer(raft.propose(RaftMessage { body, era_plus_one: 0 })).await));
     }

@@ -14,15 +14,17 @@ use super::upkeep::{StripeRead, Subject, Upkeep};
 use crate::erasure::Scheme;
 use crate::id::{ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
 use crate::level::{
-    LEVEL_ACCESS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_MIGRATE, LEVEL_PROVIDERS, LEVEL_RECODE,
+    LEVEL_ACCESS, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_MEMBERS, LEVEL_MIGRATE,
+    LEVEL_OPERATIONS, LEVEL_PROVIDERS, LEVEL_RECODE, LEVEL_REWRITE,
 };
 use crate::policy::Policy;
 use crate::topology::{Change, Name, NodeRecord, NodeState, Region};
 use crate::units::rfc3339;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Version byte in front of an encoded [`Proposal`].
-pub const COMMAND_VERSION: u8 = 1;
+/// Starts the keys of the fleet's settings in the list of members.
+pub const FLEET_PREFIX: &str = "fleet/";
 
 /// A command and its origin, as forwarded to the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -45,7 +47,8 @@ pub struct Proposal {
     pub command: Command,
 }
 
-/// A change to the catalogue. This type is closed: add new changes to [`super::Operation`].
+/// A change to the catalogue. Each is idempotent, because a lost reply causes a retry. Stored by position: only
+/// append variants.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Command {
@@ -140,6 +143,48 @@ pub enum Command {
     /// Stores a part of a live set, after the same checks as for a snapshot's. Its chunks are live
     /// from now on, until the session has ended and no snapshot lists the part. Idempotent.
     CommitLivePart { session: SessionId, repo: RepoId, part: Vec<u8> },
+    /// Only advances catalogue time.
+    Tick,
+    /// Takes back unconfirmed clock jumps, as far as `to_ms`, and re-dates what lies beyond.
+    CorrectTime { to_ms: u64 },
+    /// Accepts all clock jumps so far, if the operator's time `now_ms` agrees with the catalogue's.
+    ConfirmTime { now_ms: u64 },
+    /// Replaces the record of how much of its grace period each unreachable node has used.
+    RecordGrace { used_ms: BTreeMap<NodeId, u64> },
+    /// Makes a repository's policy a default, which follows the topology from these `regions` on.
+    UseDefaultPolicy { repo: RepoId, regions: BTreeSet<Region> },
+    /// Records that the policy of a repository from before level 10 was the default for some
+    /// regions, or with `None` that it was chosen. Ignored if that is known already.
+    ClassifyPolicy { repo: RepoId, default_for: Option<BTreeSet<Region>> },
+    /// Adapts a default policy to these `regions`, and has packs of another `scheme` re-encoded.
+    /// Ignored if the policy was chosen.
+    AdaptPolicy { repo: RepoId, policy: Policy, scheme: Scheme, regions: BTreeSet<Region> },
+    /// Commits a snapshot of the past, and removes its run's `checkpoint`.
+    CommitRevision {
+        session: SessionId,
+        snapshot: Box<SnapshotRecord>,
+        checkpoint: Option<SnapshotId>,
+        revision: Revision,
+    },
+    /// Takes those chunks out of a `pack` that a fully redundant pack holds too.
+    DropDuplicates { pack: PackNo },
+    /// Sets `entries` in the list of members, where an empty value removes one. With `versions`, the list must
+    /// have the first, and gets the second.
+    ChangeMembers { versions: Option<(u64, u64)>, entries: BTreeMap<String, String> },
+    /// Replaces what a job's machine knows: its health `codes`, the `cause` of its last failure as one word, and
+    /// the sealed `details`.
+    ReportFindings { repo: RepoId, job: Name, codes: Vec<String>, cause: String, details: Vec<u8> },
+}
+
+/// How a snapshot changes a repository's past. Stored by position: only append variants.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's sentence names its fields")]
+pub enum Revision {
+    /// A new snapshot that counts by `date_ms`. The one to `forget` moves to the trash in the same step.
+    Dated { date_ms: u64, forget: Option<SnapshotId> },
+    /// Replaces the description and live set of the snapshot with the same id, if its description has
+    /// the `expected` hash.
+    InPlace { expected: [u8; 32] },
 }
 
 impl Command {
@@ -175,6 +220,16 @@ impl Command {
             | Command::RecordVerified { .. }
             | Command::SetUpkeep { .. } => LEVEL_MIGRATE,
             Command::Grant { .. } | Command::Revoke { .. } | Command::ReportJob { .. } => LEVEL_ACCESS,
+            Command::Tick
+            | Command::CorrectTime { .. }
+            | Command::ConfirmTime { .. }
+            | Command::RecordGrace { .. }
+            | Command::UseDefaultPolicy { .. }
+            | Command::ClassifyPolicy { .. }
+            | Command::AdaptPolicy { .. } => LEVEL_OPERATIONS,
+            Command::CommitRevision { .. } => LEVEL_REWRITE,
+            Command::DropDuplicates { .. } => LEVEL_DUPLICATES,
+            Command::ChangeMembers { .. } | Command::ReportFindings { .. } => LEVEL_MEMBERS,
             Command::FormCluster { .. }
             | Command::PutNode { .. }
             | Command::SetNodeState { .. }
@@ -272,6 +327,20 @@ pub enum Reply {
     Changed { count: u32 },
     /// The snapshot is not recorded yet: the parts at these positions of its manifest are missing.
     PartsMissing { parts: Vec<u32> },
+    /// Refused: the operator's time is too far from `catalogue_ms`.
+    TimeDiffers { catalogue_ms: u64 },
+    /// Refused: the list of members has another version than the expected one.
+    Outdated,
+}
+
+impl Reply {
+    /// Whether the command was refused, and so is rolled back.
+    pub fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Reply::Refused(_) | Reply::PartsMissing { .. } | Reply::TimeDiffers { .. } | Reply::Outdated
+        )
+    }
 }
 
 /// Why a command changed nothing.

@@ -2,6 +2,7 @@
 //! layout, so a release that cannot show them still verifies them as links.
 
 use super::audit::{AUDIT_VERSION, ActOutcome, Actor, AuditHead, encode, hash_of};
+use super::command::{Command, Revision};
 use crate::id::AuditHash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -72,5 +73,35 @@ impl EventRecord {
         let payload = stored.strip_prefix(&[AUDIT_VERSION])?;
         let record: Self = postcard::from_bytes(payload).ok()?;
         (record.event.tag == EVENT_TAG && encode(&record) == payload).then_some(record)
+    }
+}
+
+impl Command {
+    /// Its audit event, if it has one that is no [`Act`](super::Act). The text is replicated state, so it must never change.
+    pub fn event(&self) -> Option<Event> {
+        Some(match self {
+            Command::CorrectTime { to_ms } => Event::new("correct-time").with("to_ms", to_ms),
+            Command::ConfirmTime { now_ms } => Event::new("confirm-time").with("now_ms", now_ms),
+            Command::UseDefaultPolicy { repo, .. } => Event::new("use-default-policy").with("repo", repo),
+            Command::AdaptPolicy { repo, policy, scheme, .. } => {
+                Event::new("adapt-policy").with("repo", repo).with("survive", policy).with("scheme", scheme)
+            }
+            Command::CommitRevision { snapshot, revision, .. } => {
+                let event = match revision {
+                    Revision::Dated { date_ms, forget: None } => {
+                        Event::new("date-snapshot").with("date_ms", date_ms)
+                    }
+                    Revision::Dated { date_ms, forget: Some(id) } => {
+                        Event::new("replace-snapshot").with("date_ms", date_ms).with("original", id)
+                    }
+                    Revision::InPlace { .. } => Event::new("rebundle-snapshot"),
+                };
+                event.with("repo", &snapshot.repo).with("snapshot", &snapshot.id)
+            }
+            Command::ChangeMembers { versions, entries } => Event::new("change-members")
+                .with("version", &versions.as_ref()?.1)
+                .with("entries", &entries.len()),
+            _ => return None,
+        })
     }
 }

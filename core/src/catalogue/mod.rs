@@ -8,7 +8,6 @@ pub mod export;
 pub mod job;
 pub mod job_snapshots;
 pub mod live_parts;
-pub mod operation;
 pub mod quota;
 pub mod record;
 pub mod upkeep;
@@ -18,11 +17,10 @@ pub use audit::{
     Act, ActOutcome, Actor, AuditCheck, AuditEntry, AuditFault, AuditHead, AuditRecord, RepoAct,
     SomeSnapshots,
 };
-pub use command::{Asked, Command, Proposal, Refusal, Reply, RepoChange};
+pub use command::{Asked, Command, Proposal, Refusal, Reply, RepoChange, Revision};
 pub use event::{Event, EventRecord};
 pub use export::{EXPORT_REPO, ExportPart, ExportRecord};
 pub use job::{JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved};
-pub use operation::{Operation, OperationReply, Revision};
 pub use quota::{OverQuota, Quota, QuotaUse};
 pub use record::*;
 pub use upkeep::{LinkBudget, Migration, StripeRead, Subject, Upkeep, Verification, VerifiedStripe};

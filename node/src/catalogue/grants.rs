@@ -105,9 +105,11 @@ fn required_right(rows: &impl Read, level: u32, command: &Command) -> Result<(Ri
         Command::OpenSession { repo, .. } => (Right::Add, Reach::Repo(*repo)),
         Command::CommitPacks { session, .. } => (Right::Add, reach_of(rows, session)?),
         Command::CommitSnapshot { snapshot, .. } => (Right::Add, Reach::Repo(snapshot.repo)),
-        Command::CommitLivePart { repo, .. } | Command::ReportJob { repo, .. } => {
-            (Right::Add, Reach::Repo(*repo))
-        }
+        Command::CommitRevision { snapshot, .. } => (Right::Govern, Reach::Repo(snapshot.repo)),
+        Command::UseDefaultPolicy { repo, .. } => (Right::Govern, Reach::Repo(*repo)),
+        Command::CommitLivePart { repo, .. }
+        | Command::ReportJob { repo, .. }
+        | Command::ReportFindings { repo, .. } => (Right::Add, Reach::Repo(*repo)),
         // Only an operator sets quotas, so that a tenant cannot raise its own.
         Command::ChangeRepository { change: RepoChange::SetQuota { .. }, .. } => {
             (Right::Operate, Reach::Cluster)

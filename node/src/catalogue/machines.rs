@@ -7,7 +7,7 @@ use super::tables::{
     Admissions, Clients, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
 };
 use super::view::View;
-use farshore_core::catalogue::operation::FLEET_PREFIX;
+use farshore_core::catalogue::command::FLEET_PREFIX;
 use farshore_core::catalogue::{Grants, RepoRecord, Role};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::SUSPICION_HOLD_MS;

@@ -12,9 +12,10 @@ use super::inventory::{FoundStripe, Remote, fetch, join_headers};
 use super::listing::{self, ListedStripe, ListedStripes, Listing, Walk};
 use super::retry::with_retries;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
+use crate::raft::encoding::Payload;
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::open_note;
-use crate::raft::types::{Entry, EntryPayload, LogId, Payload};
+use crate::raft::types::{Entry, EntryPayload, LogId};
 use bytes::Bytes;
 use farshore_core::catalogue::{
     Actor, ChunkSpan, Command, Condemned, EXPORT_REPO, PackCommit, PackRecord, Proposal, ShardRecord,

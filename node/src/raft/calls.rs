@@ -3,10 +3,9 @@
 
 use super::Consensus;
 use super::admission::Load;
+use super::encoding::{Payload, PayloadError, open_asked, open_reply, seal_asked};
 use super::network::within;
-use super::types::{MESSAGE_VERSION, Payload, PayloadError, open_message, seal_message};
 use bytes::Bytes;
-use farshore_core::catalogue::command::COMMAND_VERSION;
 use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Refusal, Reply};
 use farshore_core::id::NodeId;
 use farshore_core::limits::COMMAND_BYTES_MAX;
@@ -18,7 +17,6 @@ use farshore_proto::trace;
 use farshore_proto::wire::raft_client::RaftClient;
 use farshore_proto::wire::{RaftMessage, ReadIndexRequest};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
-use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -75,7 +73,7 @@ impl Consensus {
     /// idempotent.
     pub async fn propose_as(&self, actor: Actor, command: Command) -> Result<Reply, ConsensusError> {
         let asked = Asked { actor, command };
-        let body = seal_message(COMMAND_VERSION, &asked);
+        let body = seal_asked(&asked);
         check_size(body.len())?;
         let deadline = self.deadline();
         let load = Load::of(&asked.command, self.catalogue());
@@ -141,8 +139,7 @@ impl Consensus {
     /// node is the leader.
     pub async fn propose_for(&self, from: NodeId, body: &[u8]) -> Result<Reply, ConsensusError> {
         check_size(body.len())?;
-        let asked =
-            open_message(COMMAND_VERSION, body).map_err(|e| ConsensusError::Invalid(e.to_string()))?;
+        let asked = open_asked(body).map_err(|e| ConsensusError::Invalid(e.to_string()))?;
         if !may_forward(from, &asked) {
             tracing::warn!(%from, ?asked, "rejected a command that this node may not forward");
             return Err(ConsensusError::Invalid(format!("node {from} may not forward this command")));
@@ -267,7 +264,7 @@ impl Consensus {
         // An entry that cannot be decoded would stop every replica.
         let payload = Payload::seal(&proposal).and_then(|payload| payload.open().map(|_| payload));
         let payload = payload.map_err(|e| Attempt::Fail(ConsensusError::Invalid(e.to_string())))?;
-        Ok(self.append(payload, deadline).await?.1)
+        self.append(payload, deadline).await
     }
 
     /// A guest must not act as the leader because its host is.
@@ -275,12 +272,12 @@ impl Consensus {
         if self.is_guest() { Err(Attempt::Retry("this node does not lead".into())) } else { Ok(()) }
     }
 
-    /// Commits and applies an entry on the leader. Returns its index and its reply.
-    pub(super) async fn append(&self, payload: Payload, deadline: Instant) -> Result<(u64, Reply), Attempt> {
+    /// Commits and applies an entry on the leader.
+    async fn append(&self, payload: Payload, deadline: Instant) -> Result<Reply, Attempt> {
         self.check_own_replica()?;
         let written = tokio::time::timeout_at(deadline, self.inner.replica.client_write(payload)).await;
         match written.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
-            Ok(written) => Ok((written.log_id.index, written.data)),
+            Ok(written) => Ok(written.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
                 Err(Attempt::Retry("the leader has changed".into()))
             }
@@ -289,17 +286,17 @@ impl Consensus {
         }
     }
 
-    pub(super) async fn forward_proposal<T: DeserializeOwned>(
+    async fn forward_proposal(
         &self,
         leader: NodeId,
         body: Bytes,
         deadline: Instant,
-    ) -> Result<T, Attempt> {
+    ) -> Result<Reply, Attempt> {
         let mut client = self.client(leader)?;
-        let message = RaftMessage { body, era_plus_one: era_to_wire(self.era()) };
+        let message = RaftMessage { body: body.clone(), era_plus_one: era_to_wire(self.era()) };
         let call = self.inner.identity.stamp(leader, message);
         let answer = self.while_led_by(leader, within(time_left(deadline), client.propose(call))).await?;
-        open_message(MESSAGE_VERSION, &answer.body)
+        open_reply(&body, &answer.body)
             .map_err(|e| Attempt::Fail(ConsensusError::Invalid(format!("the leader's answer: {e}"))))
     }
 
@@ -424,7 +421,7 @@ fn needs_time(command: &Command) -> bool {
 ///
 /// - A node may report only on its own shards, so that a faulty one cannot erase the records of
 ///   others.
-/// - Only the leader decides shard placement, exports, garbage collection and the feature level.
+/// - Only the leader decides shard placement, exports, garbage collection, time and the feature level.
 /// - Only an operator begins an era, on a stopped node.
 /// - A node may not act as another node. It may act for any client, since clients work through
 ///   nodes.
@@ -443,9 +440,21 @@ fn may_forward(from: NodeId, asked: &Asked) -> bool {
         | Command::CompactPacks { .. }
         | Command::RecordExport { .. }
         | Command::RaiseLevel { .. }
-        | Command::BeginEra { .. } => false,
-        // Only an administrator's are forwarded. The leader proposes its configured grants itself.
-        Command::Grant { .. } | Command::Revoke { .. } => matches!(asked.actor, Actor::Client(_)),
+        | Command::BeginEra { .. }
+        | Command::Tick
+        | Command::CorrectTime { .. }
+        | Command::RecordGrace { .. }
+        | Command::ClassifyPolicy { .. }
+        | Command::AdaptPolicy { .. }
+        | Command::DropDuplicates { .. } => false,
+        // Only a client's are forwarded. The leader proposes its configured grants itself.
+        Command::Grant { .. }
+        | Command::Revoke { .. }
+        | Command::ConfirmTime { .. }
+        | Command::UseDefaultPolicy { .. }
+        | Command::CommitRevision { .. }
+        | Command::ChangeMembers { .. }
+        | Command::ReportFindings { .. } => matches!(asked.actor, Actor::Client(_)),
         _ => true,
     }
 }

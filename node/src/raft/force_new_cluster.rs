@@ -6,11 +6,12 @@
 //! They may have been acknowledged, and no quorum is left to say otherwise.
 
 use super::damage::{has_mark, reset_mark};
+use super::encoding::{Payload, PayloadError};
 use super::era::{era_of, first_term, next_era};
 use super::log::{LogStore, RaftStoreError};
 use super::machine::Machine;
 use super::snapshot::open_note;
-use super::types::{Entry, LogId, Payload, PayloadError, StoredMembership, Vote};
+use super::types::{Entry, LogId, StoredMembership, Vote};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
 use farshore_core::catalogue::{Actor, Command, Proposal};
 use farshore_core::host::{Disk, Kv, dir_of};

@@ -36,7 +36,6 @@ impl Consensus {
             diverged_from: shared.diverged_from.clone(),
             reachability: Default::default(),
             time: Default::default(),
-            replies: Default::default(),
             log: shared.log.clone(),
             retention: shared.retention.clone(),
             tuning: shared.tuning.clone(),

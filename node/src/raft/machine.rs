@@ -5,49 +5,23 @@
 //! An entry that this replica cannot apply stops it. Skipping the entry would make the replicas
 //! diverge.
 
+use super::encoding::{Payload, PayloadError};
 use super::peer_identity::PeerIdentity;
 use super::retention::{Hold, Retention};
 use super::snapshot::{CatalogueSnapshot, Frozen, Transfers, open_note, seal_note};
-use super::types::{
-    Entry, LogId, Payload, PayloadError, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types,
-    is_operation,
-};
+use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, Tx};
-use farshore_core::catalogue::{Command, OperationReply, Reply};
+use farshore_core::catalogue::{Command, Reply};
 use farshore_core::host::task::Owned;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
 
 /// Maximum number of entries in one transaction.
 const TX_ENTRIES_MAX: usize = 64;
 /// A transaction ends with the entry that reaches this many bytes of commands. Its changes stay in
 /// memory until the commit and are several times as large.
 const TX_BYTES_MAX: usize = 4 << 20;
-
-/// Replies kept for their proposers. One that comes too late repeats its operation.
-const REPLIES_KEPT: usize = 256;
-
-/// The replies to recent operations, by log index. They bypass openraft, whose reply type is the
-/// closed [`Reply`]. Clones share the table.
-#[derive(Clone, Default)]
-pub(super) struct Replies(Arc<Mutex<BTreeMap<u64, OperationReply>>>);
-
-impl Replies {
-    fn put(&self, index: u64, reply: OperationReply) {
-        let mut replies = self.0.lock().expect("lock poisoned");
-        replies.insert(index, reply);
-        if replies.len() > REPLIES_KEPT {
-            replies.pop_first();
-        }
-    }
-
-    pub fn take(&self, index: u64) -> Option<OperationReply> {
-        self.0.lock().expect("lock poisoned").remove(&index)
-    }
-}
 
 /// The state machine of one replica.
 pub struct Machine {
@@ -62,7 +36,6 @@ pub struct Machine {
     transfers: Transfers,
     retention: Retention,
     sweeping: Option<Owned>,
-    pub(super) replies: Replies,
 }
 
 /// Why an entry could not be applied.
@@ -89,7 +62,6 @@ impl Machine {
             transfers: Transfers::default(),
             retention: Retention::default(),
             sweeping: None,
-            replies: Replies::default(),
         }
     }
     /// Delays log compaction until the receivers of these snapshots have caught up.
@@ -137,9 +109,7 @@ impl Machine {
             let mut last = None;
             let mut nodes = false;
             for entry in batch {
-                replies.push(
-                    apply_one(&mut tx, entry, &mut nodes, &self.replies).map_err(|e| (entry.log_id, e))?,
-                );
+                replies.push(apply_one(&mut tx, entry, &mut nodes).map_err(|e| (entry.log_id, e))?);
                 last = Some(entry.log_id);
             }
             let Some(last) = last else { continue };
@@ -196,14 +166,9 @@ fn concerns_nodes(command: &Command) -> bool {
 }
 
 /// Applies one entry deterministically. Sets `nodes` if it may have changed the nodes.
-fn apply_one(tx: &mut Tx, entry: &Entry, nodes: &mut bool, replies: &Replies) -> Result<Reply, ApplyError> {
+fn apply_one(tx: &mut Tx, entry: &Entry, nodes: &mut bool) -> Result<Reply, ApplyError> {
     let index = entry.log_id.index;
     match &entry.payload {
-        EntryPayload::Normal(payload) if is_operation(&payload.0) => {
-            let (time_ms, actor, operation) = payload.open_operation()?;
-            replies.put(index, tx.operate(index, time_ms, &actor, &operation)?);
-            Ok(Reply::Done)
-        }
         EntryPayload::Normal(payload) => apply_command(tx, index, payload, nodes),
         EntryPayload::Blank => pass(tx, index),
         EntryPayload::Membership(members) => {

@@ -17,8 +17,6 @@ pub(crate) mod roster;
 
 pub mod voters;
 
-mod operations;
-
 mod callers;
 mod divergence;
 mod timers;
@@ -55,6 +53,8 @@ pub mod clock;
 
 pub mod types;
 
+pub mod encoding;
+
 #[cfg(test)]
 mod tests;
 
@@ -69,7 +69,7 @@ use crate::raft::admission::Admission;
 use crate::raft::clock::{StampInputs, TimeKeeper};
 use crate::raft::era::{Superseded, era_of};
 use crate::raft::log::{LogReader, LogStore};
-use crate::raft::machine::{Machine, Replies};
+use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::reachability::{LastContact, Reachability};
@@ -197,7 +197,6 @@ struct Inner {
     diverged_from: watch::Sender<Option<NodeId>>,
     reachability: Reachability,
     time: TimeKeeper,
-    replies: Replies,
     log: LogReader,
     retention: Retention,
     tuning: RaftTuning,
@@ -270,7 +269,6 @@ impl Consensus {
             .with_peer_identity(identity.clone())
             .with_retention(retention.clone())
             .with_transfers(transfers.clone());
-        let replies = machine.replies.clone();
         let config = Arc::new(Config { enable_elect: false, ..tuning.config()? });
         let replica = Replica::new(own.0, config, network.clone(), log, machine).await;
         // openraft reduces our errors to text, so ask the stores whether they found corruption.
@@ -318,7 +316,6 @@ impl Consensus {
             diverged_from: watch::Sender::default(),
             reachability,
             time: TimeKeeper::default(),
-            replies,
             log: reader,
             retention,
             tuning,

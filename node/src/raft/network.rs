@@ -6,11 +6,12 @@
 //! starts at the same entry waits for that task, and sends an empty append as a heartbeat
 //! meanwhile.
 
+use super::encoding::{MESSAGE_VERSION, open_message, seal_message};
 use super::era::{self, Superseded, era_of};
 use super::peer_identity::PeerIdentity;
 use super::reachability::{LastContact, Reachability};
 use super::snapshot::{CatalogueSnapshot, StreamProgress, Transfers};
-use super::types::{LogId, MESSAGE_VERSION, Snapshot, Types, Vote, open_message, seal_message};
+use super::types::{LogId, Snapshot, Types, Vote};
 use farshore_core::host::task::Owned;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{RAFT_APPEND_MS, RAFT_SNAPSHOT_STALL_MS};

@@ -1,9 +1,8 @@
 //! Raft snapshots of the catalogue: a frozen view on the sender, staged rows on the receiver.
 //! Neither side holds more than one page in memory, and a broken stream installs nothing.
 
-use super::types::{
-    LogId, MESSAGE_VERSION, SnapshotMeta, StorageError, StoredMembership, Vote, open_message, seal_message,
-};
+use super::encoding::{MESSAGE_VERSION, open_message, seal_message};
+use super::types::{LogId, SnapshotMeta, StorageError, StoredMembership, Vote};
 use crate::catalogue::{
     Catalogue, CatalogueError, Counts, ImagePage, ImageReader, ImageRow, ImageWriter, NoteKey, StateHash,
 };

@@ -4,16 +4,13 @@
 //! task's random stream. A simulated run is therefore deterministic, and a simulated crash ends
 //! every task of a node.
 
+use super::encoding::{Payload, PayloadError, open_message, seal_message};
 use super::snapshot::CatalogueSnapshot;
 use bytes::Bytes;
-use farshore_core::catalogue::command::COMMAND_VERSION;
-use farshore_core::catalogue::operation::OPERATION_VERSION;
-use farshore_core::catalogue::{Actor, Operation, Proposal, Reply};
+use farshore_core::catalogue::Reply;
 use farshore_core::host::Entropy;
 use farshore_core::host::task;
-use farshore_core::limits::COMMAND_BYTES_MAX;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,45 +47,6 @@ pub type StorageError = openraft::StorageError<u64>;
 /// openraft's report of its own state.
 pub type Metrics = openraft::RaftMetrics<u64, openraft::BasicNode>;
 
-/// An encoded [`Proposal`] or [`Operation`]: a version byte, then postcard. It stays encoded, so a
-/// replica can store and forward an entry without decoding it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Payload(pub Bytes);
-
-/// Why an encoded command cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PayloadError {
-    /// Written by a newer release. The replica must stop, because skipping the entry would make it
-    /// diverge.
-    #[error("command has version {0}, this node knows up to {OPERATION_VERSION}: upgrade this node")]
-    Newer(u8),
-    /// Not a command, or one that only a later release knows.
-    #[error("command does not decode; if a later release wrote it, upgrade this node")]
-    Garbage,
-    /// Above [`COMMAND_BYTES_MAX`].
-    #[error("command has {0} bytes, the limit is {COMMAND_BYTES_MAX}")]
-    TooLarge(usize),
-}
-
-/// Version byte in front of every message between replicas.
-pub const MESSAGE_VERSION: u8 = 1;
-
-/// Encodes a value behind a version byte.
-pub fn seal_message<T: Serialize>(version: u8, value: &T) -> Bytes {
-    Bytes::from(postcard::to_vec(&(version, value)).expect("our own types always encode into memory"))
-}
-
-/// Decodes the output of [`seal_message`]. Trailing bytes are an error.
-pub fn open_message<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Result<T, PayloadError> {
-    match bytes.split_first() {
-        Some((v, body)) if *v == version => {
-            postcard::from_bytes_exact(body).map_err(|_| PayloadError::Garbage)
-        }
-        Some((v, _)) if *v > version => Err(PayloadError::Newer(*v)),
-        _ => Err(PayloadError::Garbage),
-    }
-}
-
 /// Version byte of a log entry in an incremental export.
 const ENTRY_VERSION: u8 = 1;
 
@@ -100,39 +58,6 @@ pub fn seal_entry(entry: &Entry) -> Bytes {
 /// Decodes the output of [`seal_entry`].
 pub fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
     open_message(ENTRY_VERSION, bytes)
-}
-
-/// Whether a log entry or a forwarded call holds an operation.
-pub(crate) fn is_operation(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&OPERATION_VERSION)
-}
-
-impl Payload {
-    /// Encodes a proposal.
-    pub fn seal(proposal: &Proposal) -> Result<Self, PayloadError> {
-        let bytes = seal_message(COMMAND_VERSION, proposal);
-        if bytes.len() > COMMAND_BYTES_MAX {
-            Err(PayloadError::TooLarge(bytes.len()))
-        } else {
-            Ok(Payload(bytes))
-        }
-    }
-    /// Decodes the proposal.
-    pub fn open(&self) -> Result<Proposal, PayloadError> {
-        open_message(COMMAND_VERSION, &self.0)
-    }
-    /// Encodes an operation with the leader's timestamp and its caller.
-    pub(crate) fn seal_operation(time_ms: u64, actor: &Actor, operation: &Operation) -> Self {
-        Payload(seal_message(OPERATION_VERSION, &(time_ms, actor, operation)))
-    }
-    /// Decodes the output of [`Payload::seal_operation`].
-    pub(crate) fn open_operation(&self) -> Result<(u64, Actor, Operation), PayloadError> {
-        open_message(OPERATION_VERSION, &self.0)
-    }
-    /// The operation in this entry, if it holds one.
-    pub fn operation(&self) -> Option<Operation> {
-        self.open_operation().ok().map(|(_, _, operation)| operation)
-    }
 }
 
 /// openraft's async runtime, on top of the host interface.
@@ -221,42 +146,5 @@ impl AsyncRuntime for ScopedRuntime {
     }
     fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
         TokioRuntime::oneshot()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use farshore_core::catalogue::{Actor, Command};
-    use farshore_core::id::{ClusterId, NodeId};
-    use proptest::prelude::*;
-
-    fn proposal() -> Proposal {
-        Proposal {
-            time_ms: 7,
-            actor: Actor::Node(NodeId(1)),
-            command: Command::FormCluster { cluster: ClusterId([3; 16]) },
-        }
-    }
-
-    #[test]
-    fn a_newer_command_is_distinguished_from_garbage() {
-        let sealed = Payload::seal(&proposal()).unwrap();
-        assert_eq!(sealed.open(), Ok(proposal()));
-        let mut newer = sealed.0.to_vec();
-        newer[0] = COMMAND_VERSION + 1;
-        assert_eq!(Payload(newer.into()).open(), Err(PayloadError::Newer(COMMAND_VERSION + 1)));
-        let mut longer = sealed.0.to_vec();
-        longer.push(0);
-        assert_eq!(Payload(longer.into()).open(), Err(PayloadError::Garbage));
-        assert_eq!(Payload(Bytes::new()).open(), Err(PayloadError::Garbage));
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
-        #[test]
-        fn rubbish_never_panics(bytes: Vec<u8>) {
-            let _ = Payload(bytes.into()).open();
-        }
     }
 }

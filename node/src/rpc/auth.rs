@@ -8,11 +8,11 @@
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
-use crate::maintain::export::awaited::{is_awaited, reported_snapshot};
+use crate::maintain::export::awaited::is_awaited;
 use crate::raft::Consensus;
 use crate::rpc::export_wait::wait_after;
 use crate::rpc::internal;
-use farshore_core::catalogue::{Actor, Command, Operation, OperationReply, Reach, Refusal, Reply, Right};
+use farshore_core::catalogue::{Actor, Command, Reach, Refusal, Reply, Right};
 use farshore_core::topology::Name;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
@@ -231,7 +231,7 @@ impl Gate {
             return Ok(Err(refusal));
         }
         let waits = ctx.waits_for_export && is_awaited(&command);
-        let reported = reported_snapshot(&command);
+        let change = Change::of(&command);
         match ctx.consensus.propose_as(actor, command).await? {
             Reply::Refused(refusal) => {
                 if let Refusal::NotGranted { client, .. } = &refusal {
@@ -239,34 +239,10 @@ impl Gate {
                 }
                 Ok(Err(refusal))
             }
-            reply if waits => wait_after(ctx, reported, &reply).await.map(|()| Ok(reply)),
-            reply => Ok(Ok(reply)),
-        }
-    }
-
-    /// Like [`Gate::submit`], for an operation. The caller handles the operation's own refusals.
-    pub(crate) async fn operate(
-        &self,
-        ctx: &NodeContext,
-        caller: Caller,
-        operation: Operation,
-    ) -> Result<OperationReply, ApiError> {
-        let actor = actor(caller)?;
-        if let Actor::Client(client) = &actor
-            && self.denials.is_rate_limited(client)
-            && let Some((right, reach)) = operation.required_right()
-            && let Some(refusal) = self.lacks(client, right, reach)?
-        {
-            return Err(refusal.into());
-        }
-        match ctx.consensus.operate_as(actor, operation).await? {
-            OperationReply::Refused(refusal) => {
-                if let Refusal::NotGranted { client, .. } = &refusal {
-                    self.denials.note(client, &refusal);
-                }
-                Err(refusal.into())
+            reply if waits && !reply.is_refusal() => {
+                wait_for_export(ctx, change, &reply).await.map(|()| Ok(reply))
             }
-            reply => Ok(reply),
+            reply => Ok(Ok(reply)),
         }
     }
 

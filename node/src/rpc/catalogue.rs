@@ -3,7 +3,6 @@
 //! validates the input, and the catalogue's state machine makes all decisions.
 
 use super::auth::Gate;
-use super::export_wait::{Change, wait_for_export};
 use super::{answer, internal, jobs};
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::{NodeContext, PeerHealth};
@@ -12,9 +11,7 @@ use crate::maintain::gc::stronger::readable_chunks;
 use crate::maintain::leases::Leases;
 use crate::maintain::scrub::listing::{list_store, missing_of};
 use crate::maintain::scrub::suspects::Reports;
-use farshore_core::catalogue::{
-    ChunkRecord, Command, Operation, OperationReply, Reach, Reply, RepoRecord, Right, SnapshotRecord,
-};
+use farshore_core::catalogue::{ChunkRecord, Command, Reach, Reply, RepoRecord, Right, SnapshotRecord};
 use farshore_core::host::waiting;
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, SessionId, SnapshotId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, PAGE_ROWS_MAX, STATUS_CONFIRM_MS};
@@ -57,16 +54,6 @@ impl CatalogueService {
     /// Proposes a command on behalf of a client.
     async fn change(&self, caller: Caller, command: Command) -> Result<Reply, ApiError> {
         self.gate.submit(&self.ctx, caller, command).await
-    }
-
-    /// Proposes an operation on behalf of a client.
-    async fn operate(&self, caller: Caller, operation: Operation) -> Result<OperationReply, ApiError> {
-        let waits = self.ctx.waits_for_export && operation.is_awaited();
-        let reply = self.gate.operate(&self.ctx, caller, operation).await?;
-        if waits && !reply.is_refusal() {
-            wait_for_export(&self.ctx, Change::Audited).await?;
-        }
-        Ok(reply)
     }
 
     async fn clock(&self, stale: bool) -> Result<wire::ClockReply, ApiError> {
@@ -589,9 +576,9 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::ConfirmTimeRequest>,
     ) -> Result<Response<wire::ClockReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        let operation = Operation::ConfirmTime { now_ms: request.get_ref().now_ms };
-        answer(match self.operate(caller, operation).await? {
-            OperationReply::TimeDiffers { catalogue_ms } => Err(ApiError::Invalid(format!(
+        let command = Command::ConfirmTime { now_ms: request.get_ref().now_ms };
+        answer(match self.gate.submit(&self.ctx, caller, command).await? {
+            Reply::TimeDiffers { catalogue_ms } => Err(ApiError::Invalid(format!(
                 "the cluster's clock says {}, which is another date; correct the clock or the date",
                 rfc3339(catalogue_ms)
             ))),
@@ -608,7 +595,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         let view = self.read().await?;
         let regions =
             member_regions(&view.nodes().map_err(internal)?, &view.intent().map_err(internal)?.leaving);
-        let reply = self.operate(caller, Operation::UseDefaultPolicy { repo, regions }).await;
+        let reply = self.gate.submit(&self.ctx, caller, Command::UseDefaultPolicy { repo, regions }).await;
         answer(reply.map(|_| wire::UseDefaultPolicyReply::default()))
     }
 

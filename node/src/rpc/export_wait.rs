@@ -6,10 +6,10 @@
 use super::internal;
 use crate::catalogue::CatalogueError;
 use crate::maintain::context::NodeContext;
-use crate::maintain::export::awaited::{first_report, last_awaited};
+use crate::maintain::export::awaited::{first_report, last_awaited, reported_snapshot};
 use crate::plan::export::{is_chain_durable, without_unwritable};
-use farshore_core::catalogue::Reply;
 use farshore_core::catalogue::audit::AuditRecord;
+use farshore_core::catalogue::{Command, Reply, Revision};
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::{BUCKET_RETRY_MS, CATALOGUE_CALL_MS, DISK_RESERVE_BYTES, STATUS_CONFIRM_MS};
 use farshore_proto::status::ApiError;
@@ -24,43 +24,45 @@ const WAIT: Duration = Duration::from_millis(CATALOGUE_CALL_MS / 2);
 /// the export of its own, which a slow link would never finish in time.
 #[derive(Clone, Copy)]
 pub(super) enum Change {
-    /// A snapshot, with its commit time. Any later export covers it.
-    Snapshot(u64),
+    /// A new snapshot. Any export after its commit time covers it.
+    Snapshot,
     /// The report that confirms this snapshot.
     Confirmation(SnapshotId),
     /// Every other awaited change is audited, and its retry is not.
     Audited,
 }
 
-/// Waits for the export of an awaited command that got this reply, and has `reported` that snapshot.
-pub(super) async fn wait_after(
-    ctx: &NodeContext,
-    reported: Option<SnapshotId>,
-    reply: &Reply,
-) -> Result<(), ApiError> {
-    match reply {
-        Reply::Refused(_) | Reply::PartsMissing { .. } => Ok(()),
-        Reply::SnapshotCommitted { committed_ms, .. } => {
-            wait_for_export(ctx, Change::Snapshot(*committed_ms)).await
+impl Change {
+    pub fn of(command: &Command) -> Change {
+        match command {
+            Command::CommitSnapshot { .. }
+            | Command::CommitRevision { revision: Revision::Dated { .. }, .. } => Change::Snapshot,
+            _ => reported_snapshot(command).map_or(Change::Audited, Change::Confirmation),
         }
-        _ => wait_for_export(ctx, reported.map_or(Change::Audited, Change::Confirmation)).await,
     }
 }
 
-/// Waits until durable exports cover the change that this node has just committed.
-pub(super) async fn wait_for_export(ctx: &NodeContext, change: Change) -> Result<(), ApiError> {
+/// Waits until durable exports cover the change that this node has just committed with this reply.
+pub(super) async fn wait_for_export(
+    ctx: &NodeContext,
+    change: Change,
+    reply: &Reply,
+) -> Result<(), ApiError> {
     let deadline = Instant::now() + WAIT;
     let index = ctx.consensus.read_index().await?;
     let exported = ctx.view().and_then(|view| view.exports()).map_err(internal)?.last().map_or(0, |e| e.to);
     // `index` itself may be the record of an export, which triggers no export.
     let awaited = last_awaited(ctx, exported, index).map_err(internal)?.unwrap_or(0);
     let first_attempt = match change {
-        Change::Snapshot(_) => None,
+        Change::Snapshot => None,
         Change::Confirmation(snapshot) => first_report(ctx, exported, index, snapshot).map_err(internal)?,
         Change::Audited => last_audited(ctx).map_err(internal)?,
     };
     let awaited = first_attempt.map_or(awaited, |first| first.min(awaited));
-    let committed_ms = if let Change::Snapshot(at_ms) = change { Some(at_ms) } else { None };
+    let committed_ms = match (change, reply) {
+        (Change::Snapshot, Reply::SnapshotCommitted { committed_ms, .. }) => Some(*committed_ms),
+        _ => None,
+    };
     let mut seen = index;
     while !is_exported(ctx, awaited, committed_ms).await? {
         if Instant::now() >= deadline {

@@ -1,11 +1,10 @@
 //! The Members service: the list of the cluster's machines, their state, and what this node trusts.
 
 use super::auth::Gate;
-use super::export_wait::{Change, wait_for_export};
 use super::{answer, internal, machines};
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
-use farshore_core::catalogue::{Operation, OperationReply, Reach};
+use farshore_core::catalogue::{Command, Reach, Reply};
 use farshore_core::id::RepoId;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
@@ -35,8 +34,8 @@ impl MembersService {
         let wire::JobFindings { repo, job, codes, cause, .. } = request.findings.unwrap_or_default();
         let repo = RepoId::from_slice(&repo)?;
         let details = request.details.into();
-        let operation = Operation::ReportFindings { repo, job: job.parse()?, codes, cause, details };
-        self.gate.operate(&self.ctx, caller, operation).await.map(drop)
+        let command = Command::ReportFindings { repo, job: job.parse()?, codes, cause, details };
+        self.gate.submit(&self.ctx, caller, command).await.map(drop)
     }
 
     async fn change(
@@ -45,14 +44,9 @@ impl MembersService {
         request: wire::ChangeMembersRequest,
     ) -> Result<wire::ChangeMembersReply, ApiError> {
         let versions = (request.new_version > 0).then_some((request.expected_version, request.new_version));
-        let operation = Operation::ChangeMembers { versions, entries: request.entries };
-        let reply = wire::ChangeMembersReply {
-            is_outdated: self.gate.operate(&self.ctx, caller, operation).await? == OperationReply::Outdated,
-        };
-        if self.ctx.waits_for_export && versions.is_some() && !reply.is_outdated {
-            wait_for_export(&self.ctx, Change::Audited).await?;
-        }
-        Ok(reply)
+        let command = Command::ChangeMembers { versions, entries: request.entries };
+        let reply = self.gate.submit(&self.ctx, caller, command).await?;
+        Ok(wire::ChangeMembersReply { is_outdated: reply == Reply::Outdated })
     }
 }
 

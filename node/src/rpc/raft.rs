@@ -4,12 +4,11 @@
 //! Messages are validated here first, because openraft panics on input that must be refused.
 
 use super::auth::Gate;
+use crate::raft::encoding::{MESSAGE_VERSION, open_message, seal_message, seal_reply};
 use crate::raft::era::era_of;
 use crate::raft::peer_identity::Purpose;
 use crate::raft::snapshot::SnapshotStream;
-use crate::raft::types::{
-    Entry, LogId, MESSAGE_VERSION, Types, Vote, is_operation, open_message, seal_message,
-};
+use crate::raft::types::{Entry, LogId, Types, Vote};
 use crate::raft::{APPEND_ENTRIES_MAX, Consensus};
 use async_trait::async_trait;
 use farshore_core::catalogue::Reach;
@@ -192,10 +191,8 @@ impl wire::raft_server::Raft for RaftService {
         let from = self.node(&request, Purpose::Ask).await?;
         self.consensus.check_era(era_from_wire(request.get_ref().era_plus_one))?;
         let body = &request.get_ref().body;
-        if is_operation(body) {
-            return Ok(seal(&self.consensus.operate_for(from, body).await.map_err(ApiError::from)?));
-        }
-        Ok(seal(&self.consensus.propose_for(from, body).await.map_err(ApiError::from)?))
+        let reply = self.consensus.propose_for(from, body).await.map_err(ApiError::from)?;
+        Ok(Response::new(RaftMessage { body: seal_reply(body, &reply), era_plus_one: 0 }))
     }
 
     async fn read_index(

@@ -4,11 +4,12 @@ use farshore_client::files::Meta;
 use farshore_client::format::content::{Content, ContentChunk};
 use farshore_client::format::nodes::Link;
 use farshore_client::format::{Entry, Node, SnapshotInfo};
-use farshore_core::catalogue::operation::Revision;
+use farshore_core::catalogue::command::Revision;
 use farshore_core::catalogue::{
-    Actor, Command, JobReport, Operation, RepoChange, RepoRecord, SnapshotKind, SnapshotRecord,
+    Actor, Command, JobReport, RepoChange, RepoRecord, SnapshotKind, SnapshotRecord,
 };
 use farshore_core::id::{SessionId, unhex};
+use farshore_node::raft::encoding::{Payload, SECOND_VERSION_FROM};
 use farshore_node::raft::types::{Entry as LogEntry, EntryPayload};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -85,23 +86,31 @@ fn stored_types() -> Registry {
     let checkpoint = Some(snapshot.id);
     let commit = Command::CommitSnapshot { session, snapshot: snapshot.clone(), replaces: checkpoint };
     let revision = Revision::InPlace { expected: [0; 32] };
-    let revise = Operation::CommitRevision { session, snapshot: snapshot.into(), checkpoint, revision };
+    let revise = Command::CommitRevision { session, snapshot: snapshot.into(), checkpoint, revision };
     tracer.trace_value(&mut Samples::new(), &(commit, revise)).unwrap();
     // No default text is both a name and a region. The fixtures have every variant, but no checkpoint.
-    trace_fixtures::<Command>(&mut tracer, include_str!("../../../node/fixtures/commands-v1.txt"), "");
-    let operations = include_str!("../../../node/fixtures/operations-v2.txt");
-    trace_fixtures::<(u64, Actor, Operation)>(&mut tracer, operations, "entry");
-    tracer.registry_unchecked()
+    for bytes in fixtures(include_str!("../../../node/fixtures/commands-v1.txt"), "") {
+        tracer
+            .trace_value(&mut Samples::new(), &postcard::from_bytes::<Command>(&bytes[1..]).unwrap())
+            .unwrap();
+    }
+    for bytes in fixtures(include_str!("../../../node/fixtures/operations-v2.txt"), "entry") {
+        tracer.trace_value(&mut Samples::new(), &Payload(bytes.into()).open().unwrap().command).unwrap();
+    }
+    let mut types = tracer.registry_unchecked();
+    // The second version of the encoding has its own table.
+    let Some(ContainerFormat::Enum(commands)) = types.get_mut("Command") else { panic!("no commands") };
+    let later = commands.split_off(&SECOND_VERSION_FROM.into());
+    types.insert("Operation".into(), ContainerFormat::Enum((0..).zip(later.into_values()).collect()));
+    types
 }
 
-fn trace_fixtures<T: Serialize + DeserializeOwned>(tracer: &mut Tracer, fixtures: &str, prefix: &str) {
-    for (_, hex) in
-        fixtures.lines().filter(|line| line.starts_with(prefix)).filter_map(|line| line.split_once(" = "))
-    {
-        let bytes =
-            Vec::from_iter((2..hex.len()).step_by(2).map(|at| unhex::<1>(&hex[at..at + 2]).unwrap()[0]));
-        tracer.trace_value(&mut Samples::new(), &postcard::from_bytes::<T>(&bytes).unwrap()).unwrap();
-    }
+fn fixtures(text: &str, prefix: &str) -> Vec<Vec<u8>> {
+    let lines =
+        text.lines().filter(|line| line.starts_with(prefix)).filter_map(|line| line.split_once(" = "));
+    let bytes =
+        |hex: &str| (0..hex.len()).step_by(2).map(|at| unhex::<1>(&hex[at..at + 2]).unwrap()[0]).collect();
+    lines.map(|(_, hex)| bytes(hex)).collect()
 }
 
 struct Page {

@@ -18,7 +18,8 @@ use farshore_core::pack::PackBuilder;
 use farshore_core::shard::hash_shard;
 use farshore_core::stripe::{self, Coding};
 use farshore_node::catalogue::{PartBuilder, PartHeader, StateHash};
-use farshore_node::raft::types::{self as raft, EntryPayload, LogId, Payload};
+use farshore_node::raft::encoding::Payload;
+use farshore_node::raft::types::{self as raft, EntryPayload, LogId};
 use std::fmt::Write;
 
 const HEAD: &str = "# Test vectors

@@ -3,7 +3,7 @@
 use super::super::Client;
 use super::super::members::has_members;
 use crate::error::{Error, Result};
-use farshore_core::catalogue::operation::FLEET_PREFIX;
+use farshore_core::catalogue::command::FLEET_PREFIX;
 use farshore_core::catalogue::{RepoLock, Role};
 use farshore_core::id::RepoId;
 use farshore_core::policy::Policy;

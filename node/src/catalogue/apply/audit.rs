@@ -8,8 +8,8 @@ use super::super::tables::*;
 use super::super::tx::Tx;
 use super::time;
 use farshore_core::catalogue::{
-    Act, ActOutcome, Actor, AuditEntry, AuditHead, AuditRecord, Command, Event, EventRecord, OperationReply,
-    Refusal, Reply, RepoAct, RepoChange, RepoRecord, SomeSnapshots, sealed_hash, slots_hash,
+    Act, ActOutcome, Actor, AuditEntry, AuditHead, AuditRecord, Command, Event, EventRecord, Refusal, Reply,
+    RepoAct, RepoChange, RepoRecord, SomeSnapshots, sealed_hash, slots_hash,
 };
 use farshore_core::id::{AuditHash, RepoId};
 use farshore_core::limits::CLOCK_JUMP_REPORTED_MS;
@@ -57,25 +57,8 @@ pub(super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, Catalogu
         Command::Revoke { client, repo } => {
             resolve_repo_name(tx, *repo)?.map(|repo| Act::Revoke { client: client.clone(), repo })
         }
-        // The audit chain starts after bootstrap.
-        Command::FormCluster { .. } => None,
-        Command::OpenSession { .. }
-        | Command::EndSessions { .. }
-        | Command::CommitPacks { .. }
-        | Command::CommitSnapshot { .. }
-        | Command::CommitLivePart { .. }
-        | Command::PlaceShard { .. }
-        | Command::ShardBad { .. }
-        | Command::Recheck { .. }
-        | Command::Swept { .. }
-        | Command::CondemnPacks { .. }
-        | Command::RevivePacks { .. }
-        | Command::DropPacks { .. }
-        | Command::CondemnOrphans { .. }
-        | Command::CompactPacks { .. }
-        | Command::RecordExport { .. }
-        | Command::RecordVerified { .. }
-        | Command::ReportJob { .. } => None,
+        // The others are routine, precede the chain, or have an `Event`.
+        _ => None,
     })
 }
 
@@ -153,16 +136,16 @@ pub(super) fn record_act(
     tx.put::<Audits>(&AuditKey(seq), &AuditRecord::behind(head.hash, entry))
 }
 
-/// Like [`record_act`], for an operation. Call it after a refusal has been rolled back.
+/// Like [`record_act`], for a command with an event. Call it after a refusal has been rolled back.
 pub(super) fn record_event(
     tx: &mut Tx,
     index: u64,
     actor: &Actor,
     event: Event,
-    reply: &OperationReply,
+    reply: &Reply,
 ) -> Result<(), CatalogueError> {
     let outcome = match reply {
-        OperationReply::Refused(refusal) => outcome_of_refusal(refusal),
+        Reply::Refused(refusal) => outcome_of_refusal(refusal),
         _ => tx.step_changed_rows().then_some(ActOutcome::Done),
     };
     let Some(outcome) = outcome else { return Ok(()) };

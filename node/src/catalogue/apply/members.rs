@@ -4,7 +4,7 @@ use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::Stop;
-use farshore_core::catalogue::{OperationReply, Refusal};
+use farshore_core::catalogue::{Refusal, Reply};
 use farshore_core::id::sum_parts;
 use farshore_core::limits::{MEMBER_KEY_BYTES_MAX, MEMBER_LIST_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub(super) fn change(
     tx: &mut Tx,
     versions: Option<(u64, u64)>,
     entries: &BTreeMap<String, String>,
-) -> Result<OperationReply, Stop> {
+) -> Result<Reply, Stop> {
     let mut head = tx.get::<MemberHeads>(&IntentKey)?.unwrap_or_default();
     if let Some((expected, new)) = versions {
         let parts = entries.iter().flat_map(|(key, value)| [key.as_bytes(), value.as_bytes()]);
@@ -24,9 +24,9 @@ pub(super) fn change(
         if new <= expected {
             return Err(Refusal::Malformed("the version of the list of members must rise".into()).into());
         } else if (head.version, head.last_change) == (new, change) {
-            return Ok(OperationReply::Done);
+            return Ok(Reply::Done);
         } else if head.version != expected {
-            return Ok(OperationReply::Outdated);
+            return Ok(Reply::Outdated);
         }
         head = MemberHead { version: new, last_change: change, ..head };
     }
@@ -49,5 +49,5 @@ pub(super) fn change(
         return Err(Refusal::Malformed("the list of members is full; offboard clients first".into()).into());
     }
     tx.put::<MemberHeads>(&IntentKey, &head)?;
-    Ok(OperationReply::Done)
+    Ok(Reply::Done)
 }

@@ -4,8 +4,6 @@
 //! tables. Their work is bounded by the command's size or a fixed limit, except for the first count
 //! of a quota, the revival of condemned packs and the correction of a clock.
 
-mod operations;
-
 mod members;
 
 mod revisions;
@@ -100,7 +98,7 @@ impl Tx {
             Err(Stop::Failed(error)) => return Err(error),
         };
         let changed = self.step_changed_rows();
-        if matches!(reply, Reply::Refused(_)) && !mutant(Mutant::HalfRefused) {
+        if reply.is_refusal() && !mutant(Mutant::HalfRefused) {
             self.roll_back(savepoint);
         }
         if let Some(act) = act
@@ -108,6 +106,9 @@ impl Tx {
         {
             // Written after the rollback, so that refused attempts are audited too.
             audit::record_act(self, index, &proposal.actor, act, &reply, changed)?;
+        }
+        if let Some(event) = proposal.command.event() {
+            audit::record_event(self, index, &proposal.actor, event, &reply)?;
         }
         self.finish_step();
         Ok(reply)
@@ -167,7 +168,31 @@ fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcom
         Command::Grant { client, repo, role } => access::grant(tx, actor, client, *repo, *role),
         Command::Revoke { client, repo } => access::revoke(tx, client, *repo),
         Command::ReportJob { repo, job, report } => jobs::report(tx, *repo, job, report),
+        Command::Tick => Ok(Reply::Done),
+        Command::CorrectTime { to_ms } => done(time::correct(tx, *to_ms)),
+        Command::ConfirmTime { now_ms } => Ok(time::confirm(tx, *now_ms)?),
+        Command::RecordGrace { used_ms } => done(tx.put::<Graces>(&IntentKey, used_ms)),
+        Command::UseDefaultPolicy { repo, regions } => done(policies::use_default(tx, *repo, regions)),
+        Command::ClassifyPolicy { repo, default_for } => {
+            done(policies::classify(tx, *repo, default_for.as_ref()))
+        }
+        Command::AdaptPolicy { repo, policy, scheme, regions } => {
+            done(policies::adapt(tx, *repo, *policy, *scheme, regions))
+        }
+        Command::CommitRevision { session, snapshot, checkpoint, revision } => {
+            revisions::commit(tx, *session, snapshot, *checkpoint, *revision)
+        }
+        Command::DropDuplicates { pack } => done(locations::drop_duplicates(tx, *pack)),
+        Command::ChangeMembers { versions, entries } => members::change(tx, *versions, entries),
+        Command::ReportFindings { repo, job, codes, cause, details } => {
+            let findings = JobFindings { codes: codes.clone(), cause: cause.clone() };
+            done(jobs::report_findings(tx, actor, (*repo, job), findings, details))
+        }
     }
+}
+
+fn done(result: Result<(), impl Into<Stop>>) -> Outcome {
+    result.map(|()| Reply::Done).map_err(Into::into)
 }
 
 fn form_cluster(tx: &mut Tx, cluster: ClusterId) -> Outcome {

@@ -5,7 +5,7 @@ use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
 use super::{Outcome, Stop, live_parts, retention, snapshots};
-use farshore_core::catalogue::{OperationReply, Refusal, Reply, Revision, SnapshotRecord};
+use farshore_core::catalogue::{Refusal, Reply, Revision, SnapshotRecord};
 use farshore_core::id::{SessionId, SnapshotId};
 
 /// A refusal, which includes `PartsMissing`, makes the caller roll back whatever was written.
@@ -15,23 +15,14 @@ pub(super) fn commit(
     snapshot: &SnapshotRecord,
     checkpoint: Option<SnapshotId>,
     revision: Revision,
-) -> Result<OperationReply, Stop> {
+) -> Result<Reply, Stop> {
     if snapshot.label.partial {
         return Err(Refusal::Malformed("a checkpoint cannot be dated or rewritten".into()).into());
     }
     let commit = |tx: &mut Tx| snapshots::commit(tx, session, snapshot, checkpoint);
-    let reply = match revision {
-        Revision::Dated { date_ms, forget } => {
-            date(tx, snapshot, date_ms, forget).and_then(|()| commit(tx))?
-        }
-        Revision::InPlace { expected } => replace(tx, snapshot, expected, commit)?,
-    };
-    match reply {
-        Reply::SnapshotCommitted { committed_ms, under_target } => {
-            Ok(OperationReply::SnapshotCommitted { committed_ms, under_target })
-        }
-        Reply::PartsMissing { parts } => Ok(OperationReply::PartsMissing { parts }),
-        _ => Err(CatalogueError::Torn("a commit has an unknown reply").into()),
+    match revision {
+        Revision::Dated { date_ms, forget } => date(tx, snapshot, date_ms, forget).and_then(|()| commit(tx)),
+        Revision::InPlace { expected } => replace(tx, snapshot, expected, commit),
     }
 }
 

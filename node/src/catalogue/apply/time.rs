@@ -5,7 +5,7 @@ use super::super::error::CatalogueError;
 use super::super::read::{Read, clock_of};
 use super::super::tables::*;
 use super::super::tx::Tx;
-use farshore_core::catalogue::{JobRecord, OperationReply, RepoSettings, SnapshotRecord};
+use farshore_core::catalogue::{JobRecord, Reply, RepoSettings, SnapshotRecord};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{CLOCK_CONFIRM_WITHIN_MS, PAGE_ROWS_MAX};
 use farshore_core::mutant::{Mutant, mutant};
@@ -31,13 +31,13 @@ pub(super) fn note_recovery(tx: &mut Tx, era: u32) -> Result<(), CatalogueError>
     update(tx, |clock| clock.recovered = Some((era, now_ms)))
 }
 
-pub(super) fn confirm(tx: &mut Tx, now_ms: u64) -> Result<OperationReply, CatalogueError> {
+pub(super) fn confirm(tx: &mut Tx, now_ms: u64) -> Result<Reply, CatalogueError> {
     let catalogue_ms = tx.state.time_ms;
     if catalogue_ms.abs_diff(now_ms) > CLOCK_CONFIRM_WITHIN_MS {
-        return Ok(OperationReply::TimeDiffers { catalogue_ms });
+        return Ok(Reply::TimeDiffers { catalogue_ms });
     }
     update(tx, Clock::confirm)?;
-    Ok(OperationReply::Done)
+    Ok(Reply::Done)
 }
 
 /// Moves catalogue time back, with the dates that would otherwise lie in the future: such a

@@ -4,12 +4,13 @@ use super::audit::records;
 use crate::catalogue::migrate::{check_row, decode, decode_key, encode};
 use crate::catalogue::ordinals::{Bits, Segment};
 use crate::catalogue::*;
-use crate::raft::types::{
-    Entry, EntryPayload, LogId, MESSAGE_VERSION, Payload, PayloadError, open_message, seal_message,
+use crate::raft::encoding::{
+    MESSAGE_VERSION, Payload, PayloadError, SECOND_VERSION_FROM, open_asked, open_message, open_reply,
+    seal_asked, seal_message, seal_reply,
 };
-use crate::raft::types::{open_entry, seal_entry};
+use crate::raft::types::{Entry, EntryPayload, LogId, open_entry, seal_entry};
 use crate::testkit::{Fixtures, variants};
-use farshore_core::catalogue::command::{COMMAND_VERSION, PackCommitted};
+use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::*;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::*;
@@ -293,7 +294,7 @@ fn every_table_has_a_fixture_of_its_rows() {
     let default = PolicySource::Default { initial: Policy::default(), regions: [node().region].into() };
     book.row::<PolicySources>("default policy", &REPO, &default);
     book.row::<Dates>("date", &(REPO, SNAPSHOT), &300);
-    for event in operations().iter().filter_map(Operation::event) {
+    for event in operations().iter().filter_map(Command::event) {
         let record = EventRecord::behind(AuditHead::default(), 300, 7, client(), event, ActOutcome::Done);
         book.row::<Events>(&format!("event {}", record.event.name), &AuditKey(1), &record);
     }
@@ -469,7 +470,7 @@ fn every_command_has_a_fixture() {
         },
         Command::CommitLivePart { session: SESSION, repo: REPO, part: vec![1, 2, 3] },
     ];
-    every("commands-v1", COMMAND_VERSION, variants, samples);
+    every("commands-v1", MESSAGE_VERSION, variants, samples);
 }
 
 #[test]
@@ -499,7 +500,7 @@ fn every_change_of_a_repository_has_a_fixture() {
         RepoChange::SetQuota { quota: quota() },
         RepoChange::SetConfig { sealed_config: vec![1, 2] },
     ];
-    every("changes-v1", COMMAND_VERSION, variants, samples);
+    every("changes-v1", MESSAGE_VERSION, variants, samples);
 }
 
 #[test]
@@ -558,22 +559,22 @@ fn every_reply_and_refusal_has_a_fixture() {
 }
 
 /// One of each, in the order of their declaration, and one for each further audit event.
-fn operations() -> Vec<Operation> {
+fn operations() -> Vec<Command> {
     let regions = || BTreeSet::from([node().region]);
-    let revise = |revision| Operation::CommitRevision {
+    let revise = |revision| Command::CommitRevision {
         session: SessionId([4; 16]),
         snapshot: Box::new(snapshot()),
         checkpoint: None,
         revision,
     };
     vec![
-        Operation::Tick,
-        Operation::CorrectTime { to_ms: 300 },
-        Operation::ConfirmTime { now_ms: 301 },
-        Operation::RecordGrace { used_ms: [(NODE, 300)].into() },
-        Operation::UseDefaultPolicy { repo: REPO, regions: regions() },
-        Operation::ClassifyPolicy { repo: REPO, default_for: Some(regions()) },
-        Operation::AdaptPolicy {
+        Command::Tick,
+        Command::CorrectTime { to_ms: 300 },
+        Command::ConfirmTime { now_ms: 301 },
+        Command::RecordGrace { used_ms: [(NODE, 300)].into() },
+        Command::UseDefaultPolicy { repo: REPO, regions: regions() },
+        Command::ClassifyPolicy { repo: REPO, default_for: Some(regions()) },
+        Command::AdaptPolicy {
             repo: REPO,
             policy: Policy::ONE_PROVIDER,
             scheme: scheme(),
@@ -582,9 +583,9 @@ fn operations() -> Vec<Operation> {
         revise(Revision::Dated { date_ms: 300, forget: None }),
         revise(Revision::Dated { date_ms: 300, forget: Some(SNAPSHOT) }),
         revise(Revision::InPlace { expected: [7; 32] }),
-        Operation::DropDuplicates { pack: PackNo(300) },
-        Operation::ChangeMembers { versions: Some((0, 300)), entries: [("a".into(), "b".into())].into() },
-        Operation::ReportFindings {
+        Command::DropDuplicates { pack: PackNo(300) },
+        Command::ChangeMembers { versions: Some((0, 300)), entries: [("a".into(), "b".into())].into() },
+        Command::ReportFindings {
             repo: REPO,
             job: "web.etc".parse().unwrap(),
             codes: vec!["JOB_FAILED".into()],
@@ -605,30 +606,32 @@ fn every_operation_has_a_fixture_and_a_handler() {
     let mut tx = super::commands::new_catalogue().begin();
     tx.state.level = farshore_core::level::FEATURE_LEVEL;
     for (number, operation) in (0..).zip(operations()) {
-        tx.operate(number + 1, 300, &Actor::Node(NODE), &operation).unwrap();
-        let kept =
-            fixtures.kept(&format!("entry {number}"), &Payload::seal_operation(300, &client(), &operation).0);
-        assert_eq!(Payload(kept.into()).open_operation(), Ok((300, client(), operation)));
+        let proposal = |actor| Proposal { time_ms: 300, actor, command: operation.clone() };
+        tx.apply(number + 1, &proposal(Actor::Node(NODE))).unwrap();
+        let kept = fixtures.kept(&format!("entry {number}"), &Payload::seal(&proposal(client())).unwrap().0);
+        assert_eq!(Payload(kept.into()).open(), Ok(proposal(client())));
     }
-    fixtures.kept("forwarded", &seal_message(operation::OPERATION_VERSION, &(client(), &operations()[2])));
+    let asked = Asked { actor: client(), command: operations().remove(2) };
+    let forwarded = fixtures.kept("forwarded", &seal_asked(&asked));
+    assert_eq!(open_asked(&forwarded), Ok(asked));
     let replies = [
-        OperationReply::Done,
-        OperationReply::Refused(Refusal::NoRepo),
-        OperationReply::TimeDiffers { catalogue_ms: 300 },
-        OperationReply::SnapshotCommitted { committed_ms: 300, under_target: 2 },
-        OperationReply::PartsMissing { parts: vec![1] },
-        OperationReply::Outdated,
+        Reply::Done,
+        Reply::Refused(Refusal::NoRepo),
+        Reply::TimeDiffers { catalogue_ms: 300 },
+        Reply::SnapshotCommitted { committed_ms: 300, under_target: 2 },
+        Reply::PartsMissing { parts: vec![1] },
+        Reply::Outdated,
     ];
     let mut variants = operations();
     variants.dedup_by_key(|operation| std::mem::discriminant(operation));
     assert!(
-        has_only::<Operation>(variants.len())
+        has_only::<Command>(usize::from(SECOND_VERSION_FROM) + variants.len())
             && has_only::<Revision>(2)
-            && has_only::<OperationReply>(replies.len())
+            && has_only::<Reply>(9)
     );
     for (number, reply) in replies.into_iter().enumerate() {
-        let kept = fixtures.kept(&format!("reply {number}"), &seal_message(MESSAGE_VERSION, &reply));
-        assert_eq!(open_message(MESSAGE_VERSION, &kept), Ok(reply));
+        let kept = fixtures.kept(&format!("reply {number}"), &seal_reply(&forwarded, &reply));
+        assert_eq!(open_reply(&forwarded, &kept), Ok(reply));
     }
     fixtures.end();
 }
@@ -642,8 +645,8 @@ fn framing_formats_have_fixtures() {
     let kept = fixtures.kept("proposal of a client", &payload.0);
     assert_eq!(Payload(kept.into()).open(), Ok(by_client));
     let asked = Asked { actor: Actor::Node(NODE), command };
-    let kept = fixtures.kept("command passed on", &seal_message(COMMAND_VERSION, &asked));
-    assert_eq!(open_message(COMMAND_VERSION, &kept), Ok(asked));
+    let kept = fixtures.kept("command passed on", &seal_asked(&asked));
+    assert_eq!(open_asked(&kept), Ok(asked));
 
     let log_id = LogId::new(CommittedLeaderId::new(1 << 32 | 1, NODE.0), 300);
     let members = openraft::Membership::new(

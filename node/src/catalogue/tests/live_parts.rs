@@ -162,21 +162,26 @@ fn a_replacement_in_place_is_atomic_and_releases_the_former_parts() {
         let revision = Revision::InPlace { expected: former.sealed_hash() };
         let snapshot = Box::new(SnapshotRecord { live, sealed: vec![sealed; 9], ..former });
         let mut tx = bench.0.begin();
-        let operation = Operation::CommitRevision { session: SESSION, snapshot, checkpoint: None, revision };
-        let reply = tx.operate(bench.0.applied() + 1, 99, &ACTOR, &operation).unwrap();
+        let operation = Command::CommitRevision { session: SESSION, snapshot, checkpoint: None, revision };
+        let reply = tx
+            .apply(
+                bench.0.applied() + 1,
+                &Proposal { time_ms: 99, actor: ACTOR.clone(), command: operation.clone() },
+            )
+            .unwrap();
         tx.commit().unwrap();
         recount(&bench.0);
         reply
     };
-    assert_eq!((replace(8), bench.live()), (OperationReply::PartsMissing { parts: vec![1] }, set(&[0, 1])));
+    assert_eq!((replace(8), bench.live()), (Reply::PartsMissing { parts: vec![1] }, set(&[0, 1])));
     bench.send(&[2]);
     for _ in 0..2 {
         assert_eq!(
             (replace(8), bench.live()),
-            (OperationReply::SnapshotCommitted { committed_ms, under_target }, set(&[1, 2]))
+            (Reply::SnapshotCommitted { committed_ms, under_target }, set(&[1, 2]))
         );
     }
-    assert!(matches!(replace(9), OperationReply::Refused(Refusal::StaleSnapshot(_))));
+    assert!(matches!(replace(9), Reply::Refused(Refusal::StaleSnapshot(_))));
     bench.remove(0);
     assert!(bench.live().is_empty());
 }

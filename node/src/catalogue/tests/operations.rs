@@ -46,9 +46,14 @@ impl Bench {
         reply
     }
 
-    fn operate(&self, actor: &Actor, operation: Operation) -> OperationReply {
+    fn operate(&self, actor: &Actor, operation: Command) -> Reply {
         let mut tx = self.catalogue.begin();
-        let reply = tx.operate(self.catalogue.applied() + 1, self.now_ms, actor, &operation).unwrap();
+        let reply = tx
+            .apply(
+                self.catalogue.applied() + 1,
+                &Proposal { time_ms: self.now_ms, actor: actor.clone(), command: operation.clone() },
+            )
+            .unwrap();
         tx.commit().unwrap();
         recount(&self.catalogue);
         reply
@@ -124,12 +129,12 @@ fn a_corrected_clock_takes_its_dates_back_but_no_witnessed_time() {
     bench.commit(2);
     bench.apply(Command::BeginEra { era: 9, node: NodeId(1) });
     bench.now_ms = START + HOUR;
-    bench.operate(&ACTOR, Operation::CorrectTime { to_ms: bench.now_ms });
+    bench.operate(&ACTOR, Command::CorrectTime { to_ms: bench.now_ms });
     assert_eq!([1, 2].map(|which| bench.commit(which)), [START + 1, START + HOUR]);
     assert_eq!(bench.view().settings(REPO).unwrap().last_committed_ms, START + HOUR);
     assert_eq!(bench.view().recovered_ms(9).unwrap(), Some(START + HOUR));
     assert_eq!(bench.events(), [("correct-time".into(), ActOutcome::Done)]);
-    bench.operate(&ACTOR, Operation::CorrectTime { to_ms: 1 });
+    bench.operate(&ACTOR, Command::CorrectTime { to_ms: 1 });
     assert_eq!((bench.view().time_ms(), bench.view().witnessed_ms().unwrap()), (START, START));
 }
 
@@ -139,13 +144,13 @@ fn only_an_administrator_who_knows_the_date_confirms_a_jump() {
     bench.apply(Command::Grant { client: "ops".parse().unwrap(), repo: None, role: Role::Admin });
     bench.now_ms += 60 * DAY;
     let confirm = |name: &str, now_ms| {
-        bench.operate(&Actor::Client(name.parse().unwrap()), Operation::ConfirmTime { now_ms })
+        bench.operate(&Actor::Client(name.parse().unwrap()), Command::ConfirmTime { now_ms })
     };
-    assert!(matches!(confirm("laptop", bench.now_ms), OperationReply::Refused(Refusal::NotGranted { .. })));
-    assert_eq!(confirm("ops", START), OperationReply::TimeDiffers { catalogue_ms: bench.now_ms });
+    assert!(matches!(confirm("laptop", bench.now_ms), Reply::Refused(Refusal::NotGranted { .. })));
+    assert_eq!(confirm("ops", START), Reply::TimeDiffers { catalogue_ms: bench.now_ms });
     assert!(!bench.forgets(1) && !bench.purges(0));
     for _ in 0..2 {
-        assert_eq!(confirm("ops", bench.now_ms), OperationReply::Done);
+        assert_eq!(confirm("ops", bench.now_ms), Reply::Done);
     }
     assert!(bench.forgets(1) && bench.purges(0));
     let outcomes: Vec<_> = bench.events().into_iter().map(|(_, outcome)| outcome).collect();
@@ -169,7 +174,7 @@ fn an_older_policy_is_a_default_if_init_would_have_picked_it() {
 #[test]
 fn a_default_weakens_only_by_removal_and_a_choice_ends_it() {
     let bench = Bench::new(vec![]);
-    bench.operate(&ACTOR, Operation::UseDefaultPolicy { repo: REPO, regions: [].into() });
+    bench.operate(&ACTOR, Command::UseDefaultPolicy { repo: REPO, regions: [].into() });
     let with = |state| [bench.view().nodes().unwrap(), vec![of_another_provider(state)]].concat();
     let on = |nodes: &[NodeRecord]| bench.view().policies_on(nodes).unwrap()[&REPO];
     let policy = Policy::ONE_PROVIDER;
@@ -177,7 +182,7 @@ fn a_default_weakens_only_by_removal_and_a_choice_ends_it() {
     assert_eq!((on(&nodes), on(&with(NodeState::Lost))), (policy, DEFAULTS[1]));
     let scheme = compile(&policy, &nodes).unwrap();
     let adapt =
-        || bench.operate(&ACTOR, Operation::AdaptPolicy { repo: REPO, policy, scheme, regions: [].into() });
+        || bench.operate(&ACTOR, Command::AdaptPolicy { repo: REPO, policy, scheme, regions: [].into() });
     adapt();
     let states = [NodeState::Down, NodeState::Lost, NodeState::Draining];
     assert_eq!(states.map(|state| on(&with(state))), [policy, policy, DEFAULTS[1]]);
@@ -187,8 +192,8 @@ fn a_default_weakens_only_by_removal_and_a_choice_ends_it() {
     assert_eq!(on(&nodes), DEFAULTS[0]);
 }
 
-fn revise(snapshot: SnapshotRecord, revision: Revision) -> Operation {
-    Operation::CommitRevision {
+fn revise(snapshot: SnapshotRecord, revision: Revision) -> Command {
+    Command::CommitRevision {
         session: SessionId([0; 16]),
         snapshot: Box::new(snapshot),
         checkpoint: None,
@@ -196,7 +201,7 @@ fn revise(snapshot: SnapshotRecord, revision: Revision) -> Operation {
     }
 }
 
-fn dated(which: u8, forget: Option<u8>) -> Operation {
+fn dated(which: u8, forget: Option<u8>) -> Command {
     revise(
         snapshot(which, 0, &[], 0),
         Revision::Dated { date_ms: DAY, forget: forget.map(|n| SnapshotId([n; 32])) },
@@ -210,11 +215,11 @@ fn only_an_administrator_backdates_and_no_lock_gives_way() {
         bench.apply(Command::Grant { client: client.parse().unwrap(), repo: None, role });
     }
     let by = |name: &str, operation| bench.operate(&Actor::Client(name.parse().unwrap()), operation);
-    assert!(matches!(by("laptop", dated(2, None)), OperationReply::Refused(Refusal::NotGranted { .. })));
+    assert!(matches!(by("laptop", dated(2, None)), Reply::Refused(Refusal::NotGranted { .. })));
     let locked = snapshot(1, 0, &[], 0);
     let in_place = Revision::InPlace { expected: locked.sealed_hash() };
     for operation in [dated(2, Some(1)), revise(SnapshotRecord { sealed: vec![9; 9], ..locked }, in_place)] {
-        assert!(matches!(by("ops", operation), OperationReply::Refused(Refusal::Locked(..))));
+        assert!(matches!(by("ops", operation), Reply::Refused(Refusal::Locked(..))));
     }
     assert!(bench.view().dates(REPO, None).unwrap().rows.is_empty());
     assert_eq!(by("ops", dated(2, None)), by("ops", dated(2, None)));
@@ -228,10 +233,7 @@ fn an_original_is_replaced_once_and_a_date_goes_with_its_snapshot() {
     let mut bench = Bench::new(vec![]);
     bench.commit(0);
     assert!(!bench.operate(&ACTOR, dated(1, Some(0))).is_refusal());
-    assert!(matches!(
-        bench.operate(&ACTOR, dated(2, Some(0))),
-        OperationReply::Refused(Refusal::NoSnapshot(_))
-    ));
+    assert!(matches!(bench.operate(&ACTOR, dated(2, Some(0))), Reply::Refused(Refusal::NoSnapshot(_))));
     bench.change(RepoChange::Undelete { snapshots: vec![SnapshotId([0; 32])] });
     assert!(!bench.operate(&ACTOR, dated(1, Some(0))).is_refusal());
     assert_eq!(bench.view().counts().trash, 0, "a retry does not forget it again");
@@ -268,7 +270,7 @@ fn a_later_upload_replaces_a_chunk_only_if_its_first_pack_is_lost() {
             bench.view().packs_with_surplus(REPO, 9).unwrap(),
             Vec::from_iter(holder.map(|no| PackNo(1 - no)))
         );
-        (0..2).for_each(|no| _ = bench.operate(&ACTOR, Operation::DropDuplicates { pack: PackNo(no) }));
+        (0..2).for_each(|no| _ = bench.operate(&ACTOR, Command::DropDuplicates { pack: PackNo(no) }));
         let found = bench.view().lookup(REPO, &[first.chunks[1].id]).unwrap()[0].unwrap();
         assert_eq!((found.pack, found.ordinal), (PackNo(holder.unwrap_or(0)), Ordinal(1)));
         assert_eq!(bench.view().has_duplicates(), holder.is_none());
@@ -281,17 +283,17 @@ fn of_two_changes_to_one_version_of_the_members_one_wins() {
     let change = |versions, key: &str, value: &str| {
         bench.operate(
             &ACTOR,
-            Operation::ChangeMembers { versions, entries: [(key.into(), value.into())].into() },
+            Command::ChangeMembers { versions, entries: [(key.into(), value.into())].into() },
         )
     };
-    assert_eq!(change(Some((0, 1)), "ann", "1"), OperationReply::Done);
-    assert_eq!(change(Some((0, 1)), "bob", "1"), OperationReply::Outdated);
-    assert_eq!(change(None, "fact", "1"), OperationReply::Done);
-    assert_eq!(change(Some((0, 1)), "ann", "1"), OperationReply::Done, "a retry is no conflict");
-    assert_eq!(change(Some((1, 7)), "ann", ""), OperationReply::Done);
+    assert_eq!(change(Some((0, 1)), "ann", "1"), Reply::Done);
+    assert_eq!(change(Some((0, 1)), "bob", "1"), Reply::Outdated);
+    assert_eq!(change(None, "fact", "1"), Reply::Done);
+    assert_eq!(change(Some((0, 1)), "ann", "1"), Reply::Done, "a retry is no conflict");
+    assert_eq!(change(Some((1, 7)), "ann", ""), Reply::Done);
     let huge = "x".repeat(farshore_core::limits::MEMBER_LIST_BYTES_MAX);
     for refused in [change(Some((7, 7)), "a", "1"), change(None, "", "1"), change(Some((7, 8)), "a", &huge)] {
-        assert!(matches!(refused, OperationReply::Refused(Refusal::Malformed(_))));
+        assert!(matches!(refused, Reply::Refused(Refusal::Malformed(_))));
     }
     assert_eq!(bench.view().members().unwrap(), (7, [("fact".into(), "1".into())].into()));
 }
@@ -301,6 +303,6 @@ fn a_list_of_members_is_read_whole_however_long_it_is() {
     let bench = Bench::new(vec![]);
     let entries =
         std::collections::BTreeMap::from_iter((0..2_500).map(|at| (format!("clients/{at}"), "1".to_owned())));
-    bench.operate(&ACTOR, Operation::ChangeMembers { versions: None, entries: entries.clone() });
+    bench.operate(&ACTOR, Command::ChangeMembers { versions: None, entries: entries.clone() });
     assert!(bench.view().members().unwrap().1 == entries);
 }

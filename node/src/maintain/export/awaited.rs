@@ -14,7 +14,13 @@ pub(crate) fn is_awaited(command: &Command) -> bool {
     match command {
         Command::CommitSnapshot { snapshot, .. } => !snapshot.label.partial,
         Command::ChangeRepository { change, .. } => !matches!(change, RepoChange::MarkVerified { .. }),
+        Command::ChangeMembers { versions, .. } => versions.is_some(),
         Command::CreateRepository { .. }
+        | Command::CorrectTime { .. }
+        | Command::ConfirmTime { .. }
+        | Command::UseDefaultPolicy { .. }
+        | Command::AdaptPolicy { .. }
+        | Command::CommitRevision { .. }
         | Command::ChangeTopology { .. }
         | Command::Migrate { .. }
         | Command::EndMigration { .. }
@@ -87,5 +93,4 @@ fn entries_where(
 fn holds_awaited(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
     payload.open().is_ok_and(|proposed| is_awaited(&proposed.command))
-        || payload.operation().is_some_and(|operation| operation.is_awaited())
 }

@@ -486,11 +486,11 @@ fn is_interim_change(entry: &Entry) -> bool {
 fn is_change(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
     match payload.open().map(|proposed| proposed.command) {
-        Ok(Command::RecordExport { .. }) => false,
+        Ok(Command::RecordExport { .. } | Command::Tick | Command::RecordGrace { .. }) => false,
         Ok(Command::EndSessions { sessions }) => !sessions.iter().all(Claim::is_id),
         // A linearizable read writes a `Recheck` without packs.
         Ok(Command::Recheck { packs }) => !packs.is_empty(),
-        _ => payload.operation().is_none_or(|operation| operation.is_change()),
+        _ => true,
     }
 }
 
@@ -580,7 +580,8 @@ const POLL_PERIOD_MAX: Duration = Duration::from_secs(60);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{LogId, Payload};
+    use crate::raft::encoding::Payload;
+    use crate::raft::types::LogId;
     use farshore_core::catalogue::{Actor, Proposal};
     use farshore_core::id::{NodeId, PackNo};
 

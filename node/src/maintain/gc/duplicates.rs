@@ -5,7 +5,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::read_back::read_back_all;
 use crate::store::compactions::Purpose;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Operation, PackRecord};
+use farshore_core::catalogue::{Command, PackRecord};
 use farshore_core::host::waiting;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{COLLECT_CALL_MS, GARBAGE_PACKS_MAX};
@@ -46,7 +46,7 @@ pub(super) async fn drop_duplicates(
             attempts.note_success(task)?;
             verified.insert(keeper.no);
         }
-        ctx.consensus.operate_leading(Operation::DropDuplicates { pack }).await?;
+        ctx.consensus.propose_leading(Command::DropDuplicates { pack }).await?;
         has_dropped = true;
     }
     Ok(has_dropped)

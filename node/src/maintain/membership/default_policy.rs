@@ -4,7 +4,7 @@
 use crate::catalogue::{CatalogueError, PolicySource, View};
 use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::Operation;
+use farshore_core::catalogue::Command;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::level::LEVEL_OPERATIONS;
@@ -46,23 +46,23 @@ impl DefaultPolicies {
             if due.is_empty() {
                 self.settled_at = audited;
             }
-            for operation in due {
-                let reply = ctx.consensus.operate_leading(operation.clone()).await?;
-                tracing::info!(?operation, ?reply, "a default policy follows the topology");
+            for command in due {
+                let reply = ctx.consensus.propose_leading(command.clone()).await?;
+                tracing::info!(?command, ?reply, "a default policy follows the topology");
             }
         }
         Ok(())
     }
 }
 
-fn plan(view: &View) -> Result<Vec<Operation>, CatalogueError> {
+fn plan(view: &View) -> Result<Vec<Command>, CatalogueError> {
     let nodes = view.nodes()?;
     let mut adapter = Adapter::new(view, &nodes)?;
     let mut due = Vec::new();
     for (repo, current) in view.policies()? {
         match view.policy_source(repo)? {
             _ if due.len() == OPERATIONS_MAX => break,
-            None => due.push(Operation::ClassifyPolicy { repo, default_for: view.infer_default(repo)? }),
+            None => due.push(Command::ClassifyPolicy { repo, default_for: view.infer_default(repo)? }),
             Some(_) => due.extend(adapter.adaptation(repo, current)?),
         }
     }
@@ -88,8 +88,8 @@ impl<'a> Adapter<'a> {
         Ok(Adapter { view, nodes, leaving, regions, too_wide, targets: BTreeMap::new() })
     }
 
-    /// The operation that adapts a repository's default policy, if its packs need that.
-    pub fn adaptation(&mut self, repo: RepoId, current: Policy) -> Result<Option<Operation>, CatalogueError> {
+    /// The command that adapts a repository's default policy, if its packs need that.
+    pub fn adaptation(&mut self, repo: RepoId, current: Policy) -> Result<Option<Command>, CatalogueError> {
         let Some(PolicySource::Default { initial, regions: before }) = self.view.policy_source(repo)? else {
             return Ok(None);
         };
@@ -102,7 +102,7 @@ impl<'a> Adapter<'a> {
             || !before.is_subset(&self.regions)
             || self.too_wide.contains(&repo)
             || (before != self.regions && is_recoding_obsolete(self.view, repo, scheme)?);
-        Ok(is_due.then(|| Operation::AdaptPolicy { repo, policy, scheme, regions: self.regions.clone() }))
+        Ok(is_due.then(|| Command::AdaptPolicy { repo, policy, scheme, regions: self.regions.clone() }))
     }
 }
 

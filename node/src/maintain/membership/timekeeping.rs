@@ -3,7 +3,7 @@
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::Operation;
+use farshore_core::catalogue::Command;
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::CLOCK_TICK_MS;
 use tokio::time::Instant;
@@ -24,9 +24,9 @@ pub(super) async fn keep_time(ctx: &NodeContext) -> Result<(), WorkFailed> {
     let is_correction = |clock_ms: &u64| (witnessed_ms..time_ms).contains(&clock_ms.saturating_add(SKEW_MS));
     if let Some(to_ms) = consensus.clock_ceiling_ms().filter(is_correction) {
         tracing::warn!(from_ms = time_ms, to_ms, "the clock was corrected; catalogue time follows it back");
-        consensus.operate_leading(Operation::CorrectTime { to_ms }).await?;
+        consensus.propose_leading(Command::CorrectTime { to_ms }).await?;
     } else if consensus.clock_ms().is_some_and(|now_ms| now_ms.saturating_sub(time_ms) >= CLOCK_TICK_MS) {
-        consensus.operate_leading(Operation::Tick).await?;
+        consensus.propose_leading(Command::Tick).await?;
     }
     Ok(())
 }
@@ -41,7 +41,7 @@ pub(super) async fn record_grace(
     if view.level() >= LEVEL_OPERATIONS
         && let Some(used_ms) = health.grace_to_record(&view.nodes()?, &view.grace_used_ms()?, now)
     {
-        ctx.consensus.operate_leading(Operation::RecordGrace { used_ms }).await?;
+        ctx.consensus.propose_leading(Command::RecordGrace { used_ms }).await?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 use super::replicas::{Node, SlowNet, TestMachine, eventually, machines, memory, tuning};
 use crate::catalogue::{Catalogue, NoteKey};
 use crate::kv::memory::MemoryKv;
+use crate::raft::encoding::{MESSAGE_VERSION, seal_message};
 use crate::raft::force_new_cluster::{
     NewEra, Unfinished, begin_era, begin_era_after_rebuild, inspect, may_start, unfinished,
 };
@@ -11,7 +12,7 @@ use crate::raft::mark::MARK_FILE;
 use crate::raft::membership::MembershipError;
 use crate::raft::snapshot::{Frozen, StreamProgress, seal_note};
 use crate::raft::testkit::SlotDisk;
-use crate::raft::types::{LogId, MESSAGE_VERSION, Types, Vote, seal_message};
+use crate::raft::types::{LogId, Types, Vote};
 use crate::raft::{ConsensusError, RaftTuning};
 use farshore_core::catalogue::{Command, Reply, RepoRecord, SnapshotKind, SnapshotRecord};
 use farshore_core::host::{KvOp, Net};

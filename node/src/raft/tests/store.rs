@@ -7,14 +7,14 @@ use crate::kv::RealKv;
 use crate::kv::memory::MemoryKv;
 use crate::kv::record::seal_record;
 use crate::kv::testkit::Watched;
+use crate::raft::encoding::Payload;
 use crate::raft::log::{LogStore, RaftStoreError};
 use crate::raft::machine::Machine;
 use crate::raft::mark::{MARK_FILE, MarkError};
 use crate::raft::peer_identity::{PeerIdentity, Purpose};
 use crate::raft::snapshot::CatalogueSnapshot;
 use crate::raft::testkit::SlotDisk;
-use crate::raft::types::{Entry, LogId, Payload, Snapshot, StorageError, Types, Vote};
-use farshore_core::catalogue::command::COMMAND_VERSION;
+use crate::raft::types::{Entry, LogId, Snapshot, StorageError, Types, Vote};
 use farshore_core::catalogue::{Actor, Command, Proposal, Reply};
 use farshore_core::host::Disk;
 use farshore_core::host::kv::{Kv, KvFactory, KvOp, KvRole};
@@ -377,7 +377,7 @@ async fn replication_reads_are_bounded_but_never_empty() {
 async fn what_is_not_understood_stops_the_replica() {
     let mut machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
     machine.apply([members(0), command(1, form(5))]).await.unwrap();
-    for later in [vec![COMMAND_VERSION, 200, 200], vec![COMMAND_VERSION + 1]] {
+    for later in [vec![1, 200, 200], vec![3]] {
         assert!(machine.apply([blank(1, 2), command(3, Payload(later.into()))]).await.is_err());
         let applied = machine.applied_state().await.unwrap().0;
         assert_eq!(applied, Some(id(1, 1)), "nothing of a failed batch is kept");

@@ -4,13 +4,12 @@ mod remnants;
 
 use super::admin::garbage_report;
 use super::auth::Gate;
-use super::export_wait::{Change, wait_for_export};
 use super::{answer, internal, leader_channel};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::collect::request_collection;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::gc::stronger::{only_space_is_lacking, snapshots_to_keep};
-use farshore_core::catalogue::{Operation, OperationReply, Reach, Revision, Right, SnapshotRecord};
+use farshore_core::catalogue::{Command, Reach, Reply, Revision, Right, SnapshotRecord};
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_REWRITE;
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
@@ -60,18 +59,13 @@ impl RewriteService {
         caller: Caller,
         request: wire::CommitRevisionRequest,
     ) -> Result<wire::CommitSnapshotReply, ApiError> {
-        let is_new = request.expected.is_empty();
-        let operation = operation(request)?;
-        self.refuse_weaker(&operation).await?;
-        match self.gate.operate(&self.ctx, caller, operation).await? {
-            OperationReply::SnapshotCommitted { committed_ms, under_target } => {
-                if self.ctx.waits_for_export {
-                    let change = if is_new { Change::Snapshot(committed_ms) } else { Change::Audited };
-                    wait_for_export(&self.ctx, change).await?;
-                }
+        let command = command(request)?;
+        self.refuse_weaker(&command).await?;
+        match self.gate.submit(&self.ctx, caller, command).await? {
+            Reply::SnapshotCommitted { committed_ms, under_target } => {
                 Ok(wire::CommitSnapshotReply { committed_ms, under_target, missing_parts: Vec::new() })
             }
-            OperationReply::PartsMissing { parts } => {
+            Reply::PartsMissing { parts } => {
                 Ok(wire::CommitSnapshotReply { missing_parts: parts, ..Default::default() })
             }
             reply => Err(ApiError::Internal(format!("unexpected reply from the catalogue: {reply:?}"))),
@@ -79,8 +73,8 @@ impl RewriteService {
     }
 
     /// Refuses a revision that would survive fewer losses than the snapshot which it replaces.
-    async fn refuse_weaker(&self, operation: &Operation) -> Result<(), ApiError> {
-        let Operation::CommitRevision { snapshot, revision, .. } = operation else { return Ok(()) };
+    async fn refuse_weaker(&self, command: &Command) -> Result<(), ApiError> {
+        let Command::CommitRevision { snapshot, revision, .. } = command else { return Ok(()) };
         let old = match revision {
             Revision::Dated { forget: None, .. } => return Ok(()),
             Revision::Dated { forget: Some(old), .. } => *old,
@@ -126,7 +120,7 @@ impl RewriteService {
     }
 }
 
-fn operation(request: wire::CommitRevisionRequest) -> Result<Operation, ApiError> {
+fn command(request: wire::CommitRevisionRequest) -> Result<Command, ApiError> {
     let revision = match request.expected[..].try_into() {
         Ok(expected) => Revision::InPlace { expected },
         Err(_) if request.expected.is_empty() => {
@@ -135,7 +129,7 @@ fn operation(request: wire::CommitRevisionRequest) -> Result<Operation, ApiError
         Err(_) => return Err(ApiError::Invalid("the hash of a description has 32 bytes".into())),
     };
     let commit = required(request.commit, "commit")?;
-    Ok(Operation::CommitRevision {
+    Ok(Command::CommitRevision {
         session: SessionId::from_slice(&commit.session)?,
         snapshot: Box::new(SnapshotRecord {
             committed_ms: 0,

@@ -302,6 +302,7 @@ impl Model {
             }
             command @ (Command::Grant { .. } | Command::Revoke { .. }) => self.set_grant(actor, command),
             Command::ReportJob { repo, job, report } => self.report_job(repo, &job, report),
+            _ => unreachable!("`operations.rs` tests the later commands"),
         }
     }
 
