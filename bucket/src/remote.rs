@@ -26,6 +26,13 @@ pub struct ShardOptions {
     pub lock: Option<LockPeriod>,
 }
 
+impl Remote {
+    /// Its options, if it is a bucket.
+    pub fn bucket(&self) -> Option<&BucketOptions> {
+        if let Remote::Bucket(options, _) = self { Some(options) } else { None }
+    }
+}
+
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

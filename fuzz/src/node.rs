@@ -6,7 +6,7 @@
 
 use super::sample::{fixtures, life};
 use super::{Recode, Target, exact, joined, one_of, pieces, seeds_for, settles};
-use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Reply, live_parts};
+use farshore_core::catalogue::{Actor, Command, Proposal, Reply, live_parts};
 use farshore_core::id::{ClusterId, ExportId, NodeId, hash_parts};
 use farshore_node::catalogue::part::{PART_HEADER_BYTES, PartHeader};
 use farshore_node::catalogue::{

@@ -16,6 +16,7 @@ use farshore_core::limits::{
 use farshore_core::topology::{Name, Region};
 use farshore_core::units::{Bytes, parse_duration};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -82,6 +83,11 @@ pub struct Timing {
     pub export_every: Duration,
     /// Every row of this node's catalogue is verified within about this period.
     pub prove_every: Duration,
+    /// Changes by clients are acknowledged only once they are exported.
+    pub wait_for_export: bool,
+    /// Interval at which an idle node checks its bucket and renews its ownership marker. `None`
+    /// checks at every heartbeat and renews every [`MARKER_RENEW_EVERY`].
+    pub store_poll: Option<Duration>,
 }
 
 impl Default for Timing {
@@ -98,6 +104,8 @@ impl Default for Timing {
             compact_below: SPARSE_PERCENT_DEFAULT as u8,
             export_every: Duration::from_secs(10),
             prove_every: Duration::from_secs(86_400),
+            wait_for_export: false,
+            store_poll: None,
         }
     }
 }
@@ -121,9 +129,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Bytes offered for shards, and the node's placement weight. 0 for a witness.
     pub capacity: u64,
-    /// A bucket for the shards; its credentials come from the environment. [`parse_store`] also
-    /// returns its storage class, and a store that is no bucket.
-    pub bucket: Option<BucketOptions>,
+    /// Where the shards are, if not in the data directory. Its credentials come from the environment.
+    pub store: Option<Remote>,
     /// Paths of the PEM files.
     pub credentials: CredentialFiles,
     /// Nodes to contact before the catalogue is available.
@@ -148,33 +155,18 @@ pub struct Config {
 impl Config {
     /// Parses and validates a configuration.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        Self::parse_with_options(text).map(|(config, _)| config)
-    }
-
-    /// Like [`Config::parse`], and also returns the keys that `Config` has no field for.
-    pub fn parse_with_options(text: &str) -> Result<(Self, Options), ConfigError> {
-        let raw: RawConfig =
-            toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
-        let options = raw.timing.options()?;
-        let config = raw.check()?;
-        options.check(&config.timing)?;
-        Ok((config, options))
+        from_toml::<RawConfig>(text)?.check()
     }
 }
 
 /// Parses and validates only the `[timing]` table of a configuration. Other keys are ignored.
-pub fn parse_timing(text: &str) -> Result<(Timing, Options), ConfigError> {
+pub fn parse_timing(text: &str) -> Result<Timing, ConfigError> {
     #[derive(Deserialize)]
     struct OnlyTiming {
         #[serde(default)]
         timing: RawTiming,
     }
-    let raw: OnlyTiming =
-        toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
-    let options = raw.timing.options()?;
-    let timing = raw.timing.check()?;
-    options.check(&timing)?;
-    Ok((timing, options))
+    from_toml::<OnlyTiming>(text)?.timing.check()
 }
 
 /// Parses and validates only the `[store]` table. `None` keeps the shards in the data directory.
@@ -183,41 +175,16 @@ pub fn parse_store(text: &str) -> Result<Option<Remote>, ConfigError> {
     struct OnlyStore {
         store: Option<RawStore>,
     }
-    let raw: OnlyStore =
-        toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
-    raw.store.map(RawStore::check).transpose()
+    from_toml::<OnlyStore>(text)?.store.map(RawStore::check).transpose()
 }
 
-/// The part of a configuration that is outside [`Config`], which cannot gain fields.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Options {
-    /// Changes by clients are acknowledged only once they are exported.
-    pub wait_for_export: bool,
-    /// Interval at which an idle node checks its bucket and renews its ownership marker. `None`
-    /// checks at every heartbeat and renews every [`MARKER_RENEW_EVERY`].
-    pub store_poll: Option<Duration>,
-    /// The node starts along with its peers, so it does not wait for its last leader to call. This
-    /// is no key of the file.
-    pub starts_with_peers: bool,
+fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
+    toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))
 }
 
 /// How often the ownership marker is renewed by default. A clone of the machine that is older than
 /// twice the interval does not start on the same bucket.
 pub const MARKER_RENEW_EVERY: Duration = Duration::from_secs(60);
-
-impl Options {
-    fn check(&self, timing: &Timing) -> Result<(), ConfigError> {
-        if self.wait_for_export && timing.export_every.is_zero() {
-            return Err(value(
-                "timing.wait_for_export",
-                "needs exports, which `export_every = \"0s\"` disables",
-            ));
-        }
-        // All nodes must notice a shared outage before the first of them is declared lost.
-        let poll = self.store_poll.unwrap_or_default();
-        require_longer("timing.grace", timing.grace, "timing.store_poll", poll)
-    }
-}
 
 /// The configuration as written, before validation.
 #[derive(Deserialize)]
@@ -457,7 +424,7 @@ impl RawConfig {
             advertise: self.advertise.map(|a| address("advertise", a, false)).transpose()?,
             data_dir: self.data_dir,
             capacity: capacity(self.role, self.capacity.as_deref())?,
-            bucket: bucket(self.role, self.store)?,
+            store: store(self.role, self.store)?,
             credentials: CredentialFiles { ca: credentials.ca, cert: credentials.cert, key: credentials.key },
             peers: seeds(self.peers)?,
             timing: self.timing.check()?,
@@ -480,14 +447,9 @@ fn feature_level(raw: Option<u32>) -> Result<u32, ConfigError> {
 }
 
 impl RawTiming {
-    fn options(&self) -> Result<Options, ConfigError> {
-        let poll = |text| duration("timing.store_poll", Some(text), Duration::ZERO);
-        let store_poll = self.store_poll.clone().map(poll).transpose()?;
-        Ok(Options { wait_for_export: self.wait_for_export, store_poll, starts_with_peers: false })
-    }
-
     fn check(self) -> Result<Timing, ConfigError> {
         let d = Timing::default();
+        let poll = |text| duration("timing.store_poll", Some(text), Duration::ZERO);
         let timing = Timing {
             heartbeat: duration("timing.heartbeat", self.heartbeat, d.heartbeat)?,
             suspect_after: duration("timing.suspect_after", self.suspect_after, d.suspect_after)?,
@@ -503,7 +465,22 @@ impl RawTiming {
                 _ => duration("timing.export_every", self.export_every, d.export_every)?,
             },
             prove_every: duration("timing.prove_every", self.prove_every, d.prove_every)?,
+            wait_for_export: self.wait_for_export,
+            store_poll: self.store_poll.map(poll).transpose()?,
         };
+        if timing.wait_for_export && timing.export_every.is_zero() {
+            return Err(value(
+                "timing.wait_for_export",
+                "needs exports, which `export_every = \"0s\"` disables",
+            ));
+        }
+        // All nodes must notice a shared outage before the first of them is declared lost.
+        require_longer(
+            "timing.grace",
+            timing.grace,
+            "timing.store_poll",
+            timing.store_poll.unwrap_or_default(),
+        )?;
         if timing.session_lease <= Duration::from_millis(SESSION_RENEW_MS) {
             return Err(value(
                 "timing.session_lease",
@@ -591,13 +568,10 @@ fn capacity(role: Role, text: Option<&str>) -> Result<u64, ConfigError> {
     }
 }
 
-fn bucket(role: Role, raw: Option<RawStore>) -> Result<Option<BucketOptions>, ConfigError> {
+fn store(role: Role, raw: Option<RawStore>) -> Result<Option<Remote>, ConfigError> {
     match (role, raw) {
-        (_, None) => Ok(None),
         (Role::Witness, Some(_)) => Err(value("store", "a witness keeps no shards; leave it out")),
-        (Role::Storage, Some(raw)) => {
-            Ok(if let Remote::Bucket(options, _) = raw.check()? { Some(options) } else { None })
-        }
+        (_, raw) => raw.map(RawStore::check).transpose(),
     }
 }
 
@@ -667,8 +641,7 @@ impl RawStore {
             class.map(|class| storage_class(url.provider, &class).map_err(|why| value("store.class", why)));
         let lock =
             lock.map(|lock| LockPeriod::parse(url.provider, &lock).map_err(|why| value("store.lock", why)));
-        let mut shards = ShardOptions::default();
-        (shards.class, shards.lock) = (class.transpose()?, lock.transpose()?);
+        let shards = ShardOptions { class: class.transpose()?, lock: lock.transpose()? };
         Ok(Remote::Bucket(BucketOptions { url, endpoint, region, account, allow_http }, shards))
     }
 }

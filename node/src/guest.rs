@@ -29,6 +29,8 @@ const GUEST_FILE: &str = "raft/guest";
 /// The other nodes of this process.
 #[async_trait]
 pub(crate) trait Neighbours: Send + Sync {
+    /// Whether one of the other nodes knows a leader.
+    fn knows_leader(&self) -> bool;
     fn roster(&self) -> &Roster;
     /// Resolves once they have been without a leader for longer than a start takes.
     async fn leaderless(&self);

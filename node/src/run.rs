@@ -5,12 +5,13 @@ use crate::attach;
 use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::catalogue_rebuild;
-use crate::config::{Config, Options};
+use crate::config::Config;
 use crate::guest::{self, Neighbours};
 use crate::history::HistoryChecker;
 use crate::identity::{Claim, Identity, IdentityError};
 use crate::listen::{Listening, listen};
 use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::maintain::export::flush_before_stop;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::requests::GcRequests;
@@ -146,16 +147,6 @@ impl Node {
         Self::start_through(host, config, credentials, &|sums| sums).await
     }
 
-    /// Like [`Node::start`], with the options from [`Config::parse_with_options`].
-    pub async fn start_with_options(
-        host: Host,
-        config: Config,
-        options: Options,
-        credentials: Credentials,
-    ) -> Result<Self, StartError> {
-        Self::start_boxed(host, config, options, credentials, &|sums| sums, None).await
-    }
-
     /// Like [`Node::start`], but receives partial sums through `wrap`, so that tests can corrupt
     /// them.
     pub async fn start_through(
@@ -164,7 +155,7 @@ impl Node {
         credentials: Credentials,
         wrap: SumIoWrapper<'_>,
     ) -> Result<Self, StartError> {
-        Self::start_boxed(host, config, Options::default(), credentials, wrap, None).await
+        Self::start_boxed(host, config, credentials, wrap, None).await
     }
 
     /// The body of an `async fn` is compiled in each crate that awaits it. Boxing it here compiles
@@ -173,26 +164,17 @@ impl Node {
     pub(crate) fn start_boxed<'a>(
         host: Host,
         config: Config,
-        options: Options,
         credentials: Credentials,
         wrap: SumIoWrapper<'a>,
         neighbours: Option<&'a dyn Neighbours>,
     ) -> BoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
-            match Self::start_once(
-                host.clone(),
-                config.clone(),
-                options,
-                credentials.clone(),
-                wrap,
-                neighbours,
-            )
-            .await
+            match Self::start_once(host.clone(), config.clone(), credentials.clone(), wrap, neighbours).await
             {
                 Err(damaged) if damaged.is_damage() => {
                     let noted = damage::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
                     noted.map_err(ResetError::Io)?;
-                    Self::start_once(host, config, options, credentials, wrap, neighbours).await
+                    Self::start_once(host, config, credentials, wrap, neighbours).await
                 }
                 started => started,
             }
@@ -202,11 +184,12 @@ impl Node {
     async fn start_once(
         host: Host,
         config: Config,
-        options: Options,
         credentials: Credentials,
         wrap: SumIoWrapper<'_>,
         neighbours: Option<&dyn Neighbours>,
     ) -> Result<Self, StartError> {
+        // Such a node does not wait for its last leader to call.
+        let starts_with_peers = neighbours.is_some_and(|all| !all.knows_leader());
         let tls = Arc::new(Tls::new(&credentials, host.clock.clone())?);
         let id = own_id(&tls, &config)?;
         tracing::info!(node = %id, name = %config.name, region = %config.region, "starting");
@@ -274,7 +257,7 @@ impl Node {
             owner.for_guest(&host, id, peers.clone(), peer_identity)
         } else {
             let roster = neighbours.map(|all| all.roster().clone()).unwrap_or_default();
-            let settings = (config.raft.clone(), options.starts_with_peers, roster);
+            let settings = (config.raft.clone(), starts_with_peers, roster);
             Consensus::start_with(&host, id, catalogue, state.clone(), peers.clone(), peer_identity, settings)
                 .await?
         };
@@ -290,32 +273,40 @@ impl Node {
         let builder =
             Builder::new(config.cluster, place, store.clone(), io, sums, compute, foreground.clone());
 
-        let shared = Arc::new(Shared {
+        let health = FailureDetector::new(config.timing);
+        let detector = health.clone();
+        let repairs = Repairs::default();
+        let ctx = Arc::new(NodeContext {
             cluster: config.cluster,
             own,
             level: config.feature_level_max,
             admins: config.admins.clone(),
-            refused: Arc::default(),
+            seeds: config.peers.clone(),
             timing: config.timing,
+            host,
             consensus,
             store,
+            peers,
+            peer_health: NodeHealth::new(),
+            is_unwritable: Box::new(move |node| detector.is_unwritable(node)),
             shards,
+            budgets: repairs.budgets(),
+            denials: Arc::default(),
+        });
+        let shared = Arc::new(Shared {
+            ctx,
             builder,
             foreground,
             orders,
-            peers,
-            seeds: config.peers.clone(),
-            reached: NodeHealth::new(),
             reports,
-            health: FailureDetector::new(config.timing),
+            health,
             leases: Leases::new(config.timing.session_lease),
             surveyed: RedundancyCache::default(),
-            repairs: Repairs::default(),
+            repairs,
             collecting: GcRequests::default(),
-            exports: Exports::new(options.wait_for_export),
-            host,
+            exports: Exports::default(),
         });
-        if options.starts_with_peers {
+        if starts_with_peers {
             shared.surveyed.restore(&shared.store, &at_start);
         }
         drop(at_start);
@@ -323,13 +314,13 @@ impl Node {
         tracing::info!("answering");
 
         let bootstrap =
-            config.bootstrap.map(|voters| bootstrap::spawn(shared.context(), voters, config.peers));
+            config.bootstrap.map(|voters| bootstrap::spawn(shared.ctx.clone(), voters, config.peers));
         let mut workers = Workers::default();
-        shared.start_workers_with(&mut workers, options);
-        workers.start(HistoryChecker::new(shared.context()));
+        shared.start_workers(&mut workers, starts_with_peers);
+        workers.start(HistoryChecker::new(shared.ctx.clone()));
         tracing::info!("workers started");
         let attaching = (!shared.store.is_attached())
-            .then(|| Owned::spawn(attach::attach_later(shared.context(), shared.reports.clone())));
+            .then(|| Owned::spawn(attach::attach_later(shared.ctx.clone(), shared.reports.clone())));
         Ok(Node {
             shared,
             state,
@@ -352,7 +343,7 @@ impl Node {
     /// Starts to maintain the locks in the node's bucket, if it has the `lock` option.
     pub fn maintain_locks(&mut self, bucket: Arc<VersionedBucket>) {
         self.shared.store.object_locks.bucket.get_or_init(|| bucket.clone());
-        if let Some(worker) = LockWorker::new(self.shared.context(), self.shared.reports.clone(), bucket) {
+        if let Some(worker) = LockWorker::new(self.shared.ctx.clone(), self.shared.reports.clone(), bucket) {
             self.workers.start(worker);
         }
     }
@@ -361,7 +352,7 @@ impl Node {
     /// listener and consensus.
     pub async fn stop(self) {
         drop(self.attaching);
-        flush_before_stop(self.shared.context()).await;
+        flush_before_stop(self.shared.ctx.clone()).await;
         self.workers.stop(Duration::from_millis(WORKER_STOP_MS)).await;
         tracing::info!("workers stopped");
         self.listening.stop().await;
@@ -375,7 +366,7 @@ impl Node {
             tracing::warn!(%error, "cannot checkpoint the catalogue; the next start replays its journal");
         }
         if self.is_in_cohort
-            && let Err(error) = RedundancyCache::save(&self.shared.context()).await
+            && let Err(error) = RedundancyCache::save(&self.shared.ctx.clone()).await
         {
             tracing::warn!(%error, "cannot save the redundancy statistics; the next start scans the catalogue");
         }

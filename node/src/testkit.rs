@@ -70,13 +70,14 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 /// A function that names a value's variant, and the list of all variant names. It fails to compile
-/// if a variant is not listed.
+/// if a variant is not listed. Those after a semicolon are left out of the list.
 #[allow(unused_macros, reason = "each crate that keeps fixtures compiles this file")]
 macro_rules! variants {
-    ($kind:ident: $($variant:ident),* $(,)?) => {{
+    ($kind:ident: $($variant:ident),* $(,)? $(; $($other:ident),*)?) => {{
         fn name(value: &$kind) -> &'static str {
             match value {
                 $($kind::$variant { .. } => stringify!($variant),)*
+                $($($kind::$other { .. } => stringify!($other),)*)?
             }
         }
         (name as fn(&$kind) -> &'static str, [$(stringify!($variant)),*].as_slice())

@@ -33,7 +33,7 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::{Name, Region};
 use farshore_node::Node;
 use farshore_node::catalogue::View;
-use farshore_node::config::{Config, CredentialFiles, Options, Seed, Timing};
+use farshore_node::config::{Config, CredentialFiles, Seed, Timing};
 use farshore_node::kv::KvCache;
 use farshore_node::raft::RaftTuning;
 use farshore_proto::pki::{Authority, Validity};
@@ -114,7 +114,6 @@ impl Machine {
         let hub = cluster.hub.clone();
         let exits = cluster.exits.clone();
         let relays = cluster.relays.clone();
-        let options = cluster.options;
         let label = self.label;
         let disk = self.disk.clone();
         let stores = self.stores.clone();
@@ -144,12 +143,7 @@ impl Machine {
                 };
                 let ended = scope.spawn(seed, async move {
                     let wrap = |sums| relays.wrap(sums);
-                    let started = if options == Options::default() {
-                        Node::start_through(host, config, credentials, &wrap).await
-                    } else {
-                        Node::start_with_options(host, config, options, credentials).await
-                    };
-                    match started {
+                    match Node::start_through(host, config, credentials, &wrap).await {
                         Ok(node) => {
                             let node = Arc::new(node);
                             keep.lock().expect("lock poisoned").node = Some(node.clone());
@@ -215,8 +209,6 @@ pub struct Cluster {
     pub(crate) bundle_bytes: u32,
     /// The clients' cache of block hashes. Without it they store every chunk whole.
     pub(crate) indexes: Option<std::sync::Arc<crate::database::MemoryIndexes>>,
-    /// The nodes' options. Relays can lie only under the default ones.
-    pub(crate) options: Options,
     /// The name in the clients' certificates.
     pub(crate) client_name: &'static str,
     authority: Authority,
@@ -293,7 +285,6 @@ impl Cluster {
             part_sizes: PartSizes::default(),
             bundle_bytes: RepoConfig::default().bundle_bytes,
             indexes: None,
-            options: Options::default(),
             client_name: "sim",
             authority,
             settings,
@@ -696,7 +687,7 @@ fn config(
         data_dir: "data".into(),
         feature_level_max: farshore_core::level::FEATURE_LEVEL,
         capacity: settings.capacity,
-        bucket: None,
+        store: None,
         credentials: CredentialFiles { ca: "ca".into(), cert: "cert".into(), key: "key".into() },
         peers: Vec::new(),
         timing: settings.timing,

@@ -23,7 +23,8 @@ impl Bucket {
         let id = nodes.iter().find(|node| node["name"] == name).unwrap()["id"].as_str().unwrap();
         let owner = format!("node {id} of cluster {}", config.cluster);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let disk = runtime.block_on(BucketDisk::open(&config.bucket.unwrap(), owner)).unwrap();
+        let disk =
+            runtime.block_on(BucketDisk::open(config.store.unwrap().bucket().unwrap(), owner)).unwrap();
         Bucket { disk, runtime }
     }
     fn shards(&self) -> Vec<String> {

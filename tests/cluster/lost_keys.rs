@@ -77,8 +77,7 @@ fn nodes_on_one_machine_get_directories_of_their_own() {
     let [a, b, c] = NAMES.map(config);
     assert!(a.data_dir != b.data_dir && a.credentials.key != b.credentials.key);
     assert_eq!((c.data_dir.to_str(), c.capacity), (Some("/var/lib/farshore"), 1 << 30));
-    assert_eq!(
-        c.bucket.map(|bucket| (bucket.url.prefix, bucket.region)),
-        Some(("c".into(), Some("eu".into())))
-    );
+    let store = c.store.unwrap();
+    let bucket = store.bucket().unwrap();
+    assert_eq!((bucket.url.prefix.as_str(), bucket.region.as_deref()), ("c", Some("eu")));
 }

@@ -87,7 +87,7 @@ async fn what_the_text_names(repository: Repository, cluster: farshore_sdk::Embe
 
     process::tune(Workload::Backup);
     process::on_warning(|text| eprintln!("{text}"));
-    Connector::new("profile.toml").program("/usr/bin/farshore");
+    let _ = Connector::new("profile.toml").program("/usr/bin/farshore");
     let unreadable = Backup::new(&repository, ["/"]).run().await?.info.stats.unreadable;
     let problems = Restore::new(&repository, &repository.latest().await?, "/").run().await?.problems;
     MachineRestore::new(&repository, "/").run_with_report().await?;

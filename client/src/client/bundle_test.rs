@@ -1,7 +1,7 @@
 //! Tests of the readers on snapshots with bundles.
 
-use super::{NewKey, Repository};
-use crate::crypto::{KdfParams, SlotNote};
+use super::Repository;
+use crate::crypto::KdfParams;
 use crate::diff::Side;
 use crate::dump::Archive;
 use crate::files::{RealTarget, WriteMode};
@@ -10,7 +10,7 @@ use crate::list::{Filter, Snapshot};
 use crate::progress::Silent;
 use crate::stats::Mode;
 use crate::testing::{Planter, entry, host};
-use crate::{Secret, check, restore, vfs};
+use crate::{check, restore, vfs};
 use farshore_core::catalogue::PackKind;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Creates repositories.
 
 use super::{Client, NewKey, Repository, parse_name};
-use crate::crypto::{KdfParams, MasterKey, Secret, SlotKind, SlotNote};
+use crate::crypto::{KdfParams, MasterKey, Secret, SlotNote};
 use crate::error::{Error, Result};
 use crate::format::RepoConfig;
 use crate::local;

@@ -11,7 +11,7 @@ use crate::api::await_confirmation;
 use crate::backup;
 use crate::crypto::{
     Epochs, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotContent, SlotInfo, SlotNote, Unlocked,
-    WrongSecret, describe, is_rewrappable, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
+    WrongSecret, describe, is_rewrappable, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap,
 };
 use crate::error::{Error, Result};
 use crate::files::Source;

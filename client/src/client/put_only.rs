@@ -12,7 +12,6 @@ use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
-use crate::format::RepoConfig;
 use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;

@@ -77,19 +77,14 @@ pub(crate) fn estimate_at(
     node_toml: &str,
     usage: Usage,
 ) -> Result<Estimate, Exit> {
-    let (timing, options) = parse_timing(node_toml).map_err(Exit::failure)?;
+    let timing = parse_timing(node_toml).map_err(Exit::failure)?;
     if usage.every.is_zero() {
         return Err(Exit::failure("the interval between backups must be greater than zero"));
     }
     let scheme = scheme_for(stores)?;
     let nodes = stores.iter().map(|store| store.nodes).sum();
-    let model = Model {
-        layout: Layout { k: scheme.k(), n: scheme.n(), nodes },
-        timing,
-        options,
-        usage,
-        is_on_demand: false,
-    };
+    let model =
+        Model { layout: Layout { k: scheme.k(), n: scheme.n(), nodes }, timing, usage, is_on_demand: false };
     Ok(Estimate {
         stores: stores
             .iter()

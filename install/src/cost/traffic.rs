@@ -8,7 +8,7 @@ use farshore_core::limits::{
     EXPORT_REMOTE_VERIFY_MS, OWNERSHIP_LEASE_MS, PACK_BYTES_DEFAULT, STORE_LISTING_MS,
 };
 use farshore_core::reliability::economy::{YEAR_DAYS, index_bytes};
-use farshore_node::config::{MARKER_RENEW_EVERY, Options, Timing};
+use farshore_node::config::{MARKER_RENEW_EVERY, Timing};
 use farshore_node::plan::export::export_scheme;
 use std::ops::{Add, Mul};
 use std::time::Duration;
@@ -134,7 +134,6 @@ pub struct Counts {
 pub struct Model {
     pub layout: Layout,
     pub timing: Timing,
-    pub options: Options,
     pub usage: Usage,
     /// The nodes run only for the backups.
     pub is_on_demand: bool,
@@ -227,8 +226,8 @@ impl Model {
     fn idle_hour(&self) -> Traffic {
         let per_hour = |every: Duration| HOUR_S / every.as_secs_f64();
         let Timing { heartbeat, maintain_every, .. } = self.timing;
-        let check = self.options.store_poll.unwrap_or_default().max(heartbeat);
-        let renewal = self.options.store_poll.unwrap_or(MARKER_RENEW_EVERY).max(maintain_every);
+        let check = self.timing.store_poll.unwrap_or_default().max(heartbeat);
+        let renewal = self.timing.store_poll.unwrap_or(MARKER_RENEW_EVERY).max(maintain_every);
         (CHECK * per_hour(check) + RENEWAL * per_hour(renewal)) * self.layout.nodes as f64
     }
 

@@ -122,7 +122,7 @@ impl Cohort {
         leader.exports.end_backoff();
         for node in self.members().nodes().filter(|node| leader.health.is_fresh(node.own.id, Instant::now()))
         {
-            leader.peer_health().record_reply(node.own.id);
+            leader.peer_health.record_reply(node.own.id);
         }
     }
 

@@ -67,7 +67,7 @@ impl Cohort {
 
     /// Ends the open sessions, as the expiry of their leases would. The caller knows that no client is left.
     pub async fn end_sessions(&self) -> Result<(), WorkFailed> {
-        let Some(leader) = self.leader().map(|leader| leader.node.context()) else { return Ok(()) };
+        let Some(leader) = self.leader().map(|leader| leader.node.ctx.clone()) else { return Ok(()) };
         let open = leader.view()?.sessions(None, PAGE_ROWS_MAX)?.rows;
         let sessions = open.iter().map(|session| session.id).collect();
         leader.propose_leading(Command::EndSessions { sessions }).await.map(drop)

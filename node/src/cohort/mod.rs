@@ -20,6 +20,7 @@ pub use {
     supervisor::{Launcher, STOP_WAIT, Supervised, Supervisor},
 };
 
+use crate::guest::Neighbours;
 use crate::maintain::Shared;
 use crate::maintain::membership::heartbeat;
 use crate::raft::ReplicaStatus;
@@ -33,7 +34,6 @@ use farshore_core::topology::NodeState;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -53,9 +53,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub struct Cohort {
     members: Mutex<Members>,
-    // This type was released as unwind safe, and a panic leaves these two intact.
-    roster: AssertUnwindSafe<Roster>,
-    expelling: AssertUnwindSafe<tokio::sync::Mutex<()>>,
+    roster: Roster,
+    expelling: tokio::sync::Mutex<()>,
     changed: Notify,
     last_run: Mutex<downtime::LastRun>,
     expected_absences: BTreeMap<NodeId, Duration>,
@@ -145,11 +144,6 @@ impl Cohort {
 
     fn leader(&self) -> Option<Member> {
         self.members().0.values().find(|member| member.node.consensus.is_leader()).cloned()
-    }
-
-    /// Whether one of these nodes knows a leader.
-    pub fn knows_leader(&self) -> bool {
-        self.members().nodes().any(|node| node.consensus.leader().is_some())
     }
 
     /// Resolves once these nodes know a leader and have compared their catalogue with their stores, or

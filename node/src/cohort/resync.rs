@@ -1,6 +1,7 @@
 //! Waits for nodes that copy the catalogue. A large one takes minutes, and a stop makes the copy start over.
 
 use super::Cohort;
+use crate::guest::Neighbours;
 use crate::maintain::Shared;
 use farshore_core::limits::RAFT_SNAPSHOT_TRANSFER_MS;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::{Cohort, Member, START_MAX, START_STEP};
 use crate::catalogue::Catalogue;
-use crate::config::{Config, Options};
+use crate::config::Config;
 use crate::guest::Neighbours;
 use crate::maintain::Shared;
 use crate::raft::Consensus;
@@ -29,15 +29,17 @@ pub fn start_in_cohort(
     cohort: &Cohort,
     host: Host,
     config: Config,
-    mut options: Options,
     credentials: Credentials,
 ) -> BoxFuture<'_, Result<Node, StartError>> {
-    options.starts_with_peers = !cohort.knows_leader();
-    Node::start_boxed(host, config, options, credentials, &|sums| sums, Some(cohort))
+    Node::start_boxed(host, config, credentials, &|sums| sums, Some(cohort))
 }
 
 #[async_trait]
 impl Neighbours for Cohort {
+    fn knows_leader(&self) -> bool {
+        self.members().nodes().any(|node| node.consensus.leader().is_some())
+    }
+
     fn roster(&self) -> &Roster {
         &self.roster
     }

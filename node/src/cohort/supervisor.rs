@@ -11,7 +11,6 @@ use farshore_core::topology::{Name, NodeRecord, NodeState};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::BTreeSet;
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -88,7 +87,7 @@ impl<L: Launcher> Supervisor<L> {
     pub fn start(launchers: Vec<L>, entropy: Arc<dyn Entropy>) -> Self {
         let expected_absences =
             launchers.iter().filter_map(|node| Some((node.id(), node.expected_absence()?))).collect();
-        let roster = AssertUnwindSafe(Roster::of(launchers.iter().map(Launcher::id)));
+        let roster = Roster::of(launchers.iter().map(Launcher::id));
         let cohort = Arc::new(Cohort { expected_absences, roster, ..Cohort::default() });
         let shared = Arc::new(Shared { cohort, entropy, changed: Notify::new() });
         let nodes = launchers.into_iter().map(|launcher| {

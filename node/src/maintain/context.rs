@@ -4,6 +4,7 @@
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};
 use crate::maintain::budgets::SharedBudgets;
+use crate::maintain::denials::Denials;
 use crate::raft::Consensus;
 use crate::store::ShardStore;
 use crate::store::standing::Standing;
@@ -18,12 +19,12 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel;
 use farshore_proto::peers::Peers;
 use farshore_proto::wire::{GetFactsRequest, NodeFacts, StatusReply, StatusRequest};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A node's identity and configuration, and its access to the catalogue, shards and peers.
-pub(crate) struct NodeContext {
+#[expect(missing_docs, reason = "the types say what most fields are")]
+pub struct NodeContext {
     pub cluster: ClusterId,
     /// This node's own description. Its state is meaningless: the leader decides that.
     pub own: NodeRecord,
@@ -34,19 +35,21 @@ pub(crate) struct NodeContext {
     /// The peer addresses in this node's configuration.
     pub seeds: Vec<Seed>,
     pub timing: Timing,
-    /// `timing.wait_for_export`.
-    pub waits_for_export: bool,
     pub host: Host,
     pub consensus: Consensus,
     /// The shards of this node.
     pub store: Arc<ShardStore>,
     pub peers: Arc<Peers>,
+    /// The peers that are slow or have failed recently.
+    pub peer_health: NodeHealth,
     /// Whether a node's last heartbeat said that it can store nothing, if this node leads.
     pub is_unwritable: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Reads and writes shards on any node.
     pub shards: Arc<dyn ShardIo>,
     /// What the cluster's own traffic is charged to, if this node leads.
-    pub budgets: SharedBudgets,
+    pub(crate) budgets: SharedBudgets,
+    /// Recently denied client calls.
+    pub denials: Arc<Denials>,
 }
 
 impl NodeContext {
@@ -119,24 +122,5 @@ fn refusal_to_error(reply: Reply) -> Result<Reply, WorkFailed> {
     match reply {
         Reply::Refused(refusal) => Err(refusal.into()),
         reply => Ok(reply),
-    }
-}
-
-/// A handle to the node's table of peers that are slow or have failed recently. It keeps the
-/// table's owner alive and exposes nothing else of it.
-#[derive(Clone)]
-pub(crate) struct PeerHealth(Arc<dyn AsRef<NodeHealth> + Send + Sync>);
-
-impl PeerHealth {
-    pub fn new(owner: Arc<impl AsRef<NodeHealth> + Send + Sync + 'static>) -> Self {
-        PeerHealth(owner)
-    }
-}
-
-impl Deref for PeerHealth {
-    type Target = NodeHealth;
-
-    fn deref(&self) -> &NodeHealth {
-        (*self.0).as_ref()
     }
 }

@@ -106,7 +106,7 @@ pub struct LeaseWorker {
 }
 
 impl LeaseWorker {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, leases: Leases) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, leases: Leases) -> Self {
         LeaseWorker { ctx, leases }
     }
 

@@ -139,7 +139,7 @@ pub struct RedundancyScanner {
 }
 
 impl RedundancyScanner {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, health: FailureDetector, cache: RedundancyCache) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, health: FailureDetector, cache: RedundancyCache) -> Self {
         RedundancyScanner { ctx, health, cache, scan: None }
     }
 }

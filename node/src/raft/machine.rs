@@ -275,6 +275,7 @@ mod tests {
     use farshore_core::id::NodeId;
     use farshore_core::limits::{RAFT_CATCH_UP_MS, RAFT_SNAPSHOT_TRANSFER_MS};
     use openraft::CommittedLeaderId;
+    use std::sync::Arc;
 
     /// Otherwise a slow replica would be sent one snapshot after another.
     #[tokio::test(start_paused = true)]

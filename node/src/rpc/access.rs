@@ -4,7 +4,6 @@ use super::auth::Gate;
 use super::probe::applied_index;
 use super::{answer, internal};
 use crate::maintain::context::NodeContext;
-use crate::maintain::denials::Denials;
 use bytes::Bytes;
 use farshore_core::catalogue::access::BadRole;
 use farshore_core::catalogue::{Command, Reach, Refusal, Reply, Right};
@@ -30,8 +29,8 @@ pub struct AccessService {
 }
 
 impl AccessService {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, denials: Arc<Denials>) -> Self {
-        AccessService { gate: Gate::from_parts(&ctx, denials), ctx }
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
+        AccessService { gate: Gate::new(&ctx), ctx }
     }
 
     async fn grant(&self, caller: Caller, request: GrantRequest) -> Result<GrantReply, ApiError> {

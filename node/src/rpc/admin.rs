@@ -7,7 +7,6 @@ use super::progress::{ReplyStream, forward_stream, spawn_stream};
 use super::status::StatusSources;
 use super::{answer, explain, internal, maintenance, topology, what_if};
 use crate::maintain::context::NodeContext;
-use crate::maintain::denials::Denials;
 use crate::maintain::gc::collect::{dry_run, request_collection};
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::GcRequests;
@@ -48,14 +47,9 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    pub(crate) fn from_parts(
-        sources: StatusSources,
-        denials: Arc<Denials>,
-        reports: Arc<Reports>,
-        gc_requests: GcRequests,
-    ) -> Self {
+    pub(crate) fn new(sources: StatusSources, reports: Arc<Reports>, gc_requests: GcRequests) -> Self {
         let ctx = sources.ctx.clone();
-        AdminService { gate: Gate::from_parts(&ctx, denials), ctx, sources, reports, gc_requests }
+        AdminService { gate: Gate::new(&ctx), ctx, sources, reports, gc_requests }
     }
 
     /// The leader's status if it replies in time, otherwise this node's.

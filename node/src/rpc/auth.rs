@@ -10,7 +10,7 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::denials::Denials;
 use crate::maintain::export::awaited::is_awaited;
 use crate::raft::Consensus;
-use crate::rpc::export_wait::wait_after;
+use crate::rpc::export_wait::{Change, wait_for_export};
 use crate::rpc::internal;
 use farshore_core::catalogue::{Actor, Command, Reach, Refusal, Reply, Right};
 use farshore_core::topology::Name;
@@ -140,7 +140,8 @@ pub struct Gate {
 
 impl Gate {
     /// Creates the gate of a node that has a catalogue replica.
-    pub(crate) fn from_parts(ctx: &NodeContext, denials: Arc<Denials>) -> Self {
+    pub(crate) fn new(ctx: &NodeContext) -> Self {
+        let denials = ctx.denials.clone();
         let consensus = Some(ctx.consensus.clone());
         let admins = ctx.admins.clone();
         Gate { consensus, admins, denials, confirming: Mutex::default() }
@@ -230,7 +231,7 @@ impl Gate {
             // Refuse locally: each denial by the leader would leave a permanent audit record.
             return Ok(Err(refusal));
         }
-        let waits = ctx.waits_for_export && is_awaited(&command);
+        let waits = ctx.timing.wait_for_export && is_awaited(&command);
         let change = Change::of(&command);
         match ctx.consensus.propose_as(actor, command).await? {
             Reply::Refused(refusal) => {

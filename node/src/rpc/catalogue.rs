@@ -5,8 +5,7 @@
 use super::auth::Gate;
 use super::{answer, internal, jobs};
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::context::{NodeContext, PeerHealth};
-use crate::maintain::denials::Denials;
+use crate::maintain::context::NodeContext;
 use crate::maintain::gc::stronger::readable_chunks;
 use crate::maintain::leases::Leases;
 use crate::maintain::scrub::listing::{list_store, missing_of};
@@ -36,19 +35,12 @@ pub struct CatalogueService {
     ctx: Arc<NodeContext>,
     gate: Gate,
     leases: Leases,
-    peer_health: PeerHealth,
     reports: Arc<Reports>,
 }
 
 impl CatalogueService {
-    pub(crate) fn from_parts(
-        ctx: Arc<NodeContext>,
-        denials: Arc<Denials>,
-        leases: Leases,
-        peer_health: PeerHealth,
-        reports: Arc<Reports>,
-    ) -> Self {
-        CatalogueService { gate: Gate::from_parts(&ctx, denials), ctx, leases, peer_health, reports }
+    pub(crate) fn new(ctx: Arc<NodeContext>, leases: Leases, reports: Arc<Reports>) -> Self {
+        CatalogueService { gate: Gate::new(&ctx), ctx, leases, reports }
     }
 
     /// Proposes a command on behalf of a client.
@@ -142,7 +134,7 @@ impl CatalogueService {
             nodes: view.nodes().map_err(internal)?.into_iter().map(Into::into).collect(),
             leader: self.ctx.consensus.leader().map_or(0, |node| node.0),
             applied: view.applied(),
-            slow: self.peer_health.slow().into_iter().map(|node| node.0).collect(),
+            slow: self.ctx.peer_health.slow().into_iter().map(|node| node.0).collect(),
             feature_level: view.level(),
         })
     }

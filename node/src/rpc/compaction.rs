@@ -3,7 +3,7 @@
 use super::auth::Gate;
 use super::progress::{ReplyStream, spawn_stream};
 use super::{answer, internal};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::gc::copy::{self, Order};
 use farshore_core::catalogue::Reach;
 use farshore_proto::wire::{CopyOrder, CopyState, compaction_server};
@@ -14,7 +14,6 @@ use tonic::{Request, Response, Status};
 pub(super) struct CompactionService {
     pub ctx: Arc<NodeContext>,
     pub gate: Gate,
-    pub peer_health: PeerHealth,
 }
 
 #[tonic::async_trait]
@@ -28,9 +27,8 @@ impl compaction_server::Compaction for CompactionService {
         self.gate.allow(&request, Reach::Cluster).await?;
         let order = Order::from_wire(request.into_inner())?;
         let ctx = self.ctx.clone();
-        let peer_health = self.peer_health.clone();
         answer(Ok(spawn_stream(|sender| async move {
-            copy::run(&ctx, &peer_health, &order, |state| sender.progress(state)).await.map_err(internal)
+            copy::run(&ctx, &order, |state| sender.progress(state)).await.map_err(internal)
         })))
     }
 }

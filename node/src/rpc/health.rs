@@ -32,7 +32,7 @@ pub fn unready(leader: Option<NodeId>, own: Option<NodeState>) -> Vec<&'static s
 pub struct HealthService(Arc<NodeContext>);
 
 impl HealthService {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         HealthService(ctx)
     }
 }

@@ -1,7 +1,7 @@
 //! The leader's side of the membership calls: heartbeats, and requests to give up a vote.
 
 use super::internal;
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::membership::call_back::uncallable;
 use crate::maintain::membership::failure_detector::{FailureDetector, Load};
 use crate::maintain::membership::slow_nodes::Latency;
@@ -20,7 +20,6 @@ use tokio::time::Instant;
 pub(super) struct Heartbeats {
     pub ctx: Arc<NodeContext>,
     pub health: FailureDetector,
-    pub peer_health: PeerHealth,
 }
 
 #[async_trait]
@@ -69,7 +68,7 @@ impl HeartbeatSink for Heartbeats {
             let load = Load { used, free, shards, bad_found, pace };
             self.health.record_heartbeat(beat.node, beat.incarnation, beat.level, load, Instant::now());
         }
-        let slow = self.peer_health.slow().into_iter().map(|node| node.0).collect();
+        let slow = self.ctx.peer_health.slow().into_iter().map(|node| node.0).collect();
         let suspect_after_ms = ctx.timing.suspect_after.as_millis() as u64;
         Ok(HeartbeatReply { incarnation, retired, leader: None, feature_level, slow, suspect_after_ms })
     }

@@ -74,13 +74,16 @@ use std::sync::{Arc, LazyLock};
 pub use tonic::service::{Routes, RoutesBuilder};
 use tonic::{Response, Status};
 
+/// Indexing the descriptors is a large part of a node's start, so the nodes of a process share the result.
+static REFLECTION: LazyLock<Routes> = LazyLock::new(|| Routes::new(serve::reflection()));
+
 /// All services of a running node.
-pub fn routes(shared: &Arc<Shared>) -> Routes {
+pub fn routes(shared: &Shared) -> Routes {
     routes_with(shared, None)
 }
 
 /// Like [`routes`], with side channels if the node's network has a place for their sockets.
-pub(crate) fn routes_with_side_channels(shared: &Arc<Shared>) -> Routes {
+pub(crate) fn routes_with_side_channels(shared: &Shared) -> Routes {
     let bind = |dir| SideListener::bind(dir, shared.own.id, shared.host.entropy.clone());
     let side = shared.host.net.socket_dir().map(bind).transpose();
     let side = side
@@ -88,81 +91,51 @@ pub(crate) fn routes_with_side_channels(shared: &Arc<Shared>) -> Routes {
     routes_with(shared, side.ok().flatten())
 }
 
-/// Indexing the descriptors is a large part of a node's start, so the nodes of a process share the result.
-static REFLECTION: LazyLock<Routes> = LazyLock::new(|| Routes::new(serve::reflection()));
-
-fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
-    let ctx = shared.context();
-    let heartbeats =
-        Heartbeats { ctx: ctx.clone(), health: shared.health.clone(), peer_health: shared.peer_health() };
+fn routes_with(shared: &Shared, side: Option<SideListener>) -> Routes {
+    let Shared { ctx, health, reports, exports, collecting, .. } = shared;
+    let heartbeats = Heartbeats { ctx: ctx.clone(), health: health.clone() };
     let raft = raft::RaftService::new(ctx.consensus.clone(), Arc::new(heartbeats));
-    let access = access::AccessService::from_parts(ctx.clone(), shared.refused.clone());
+    let writer = shard::Writer {
+        ctx: ctx.clone(),
+        builder: shared.builder.clone(),
+        foreground: shared.foreground.clone(),
+    };
+    let shards = shard::ShardService::new(writer, reports.clone()).with_side_channels(side);
+    let catalogue = catalogue::CatalogueService::new(ctx.clone(), shared.leases.clone(), reports.clone());
     let observer = observer::ObserverService::new(
         ctx.clone(),
-        shared.refused.clone(),
-        shared.reports.clone(),
-        shared.health.call_backs.clone(),
-        shared.exports.clone(),
+        reports.clone(),
+        health.call_backs.clone(),
+        exports.clone(),
     );
-    let gate = Gate::from_parts(&ctx, shared.refused.clone());
-    let history = history::HistoryService { ctx: ctx.clone(), gate, exports: shared.exports.clone() };
-    let gate = Gate::from_parts(&ctx, shared.refused.clone());
-    let rewrite = rewrite::RewriteService { ctx: ctx.clone(), gate, gc_requests: shared.collecting.clone() };
-    let members =
-        members::MembersService { ctx: ctx.clone(), gate: Gate::from_parts(&ctx, shared.refused.clone()) };
-    let gate = Gate::from_parts(&ctx, shared.refused.clone());
-    let compaction =
-        compaction::CompactionService { ctx: ctx.clone(), gate, peer_health: shared.peer_health() };
+    let sources = status::StatusSources {
+        ctx: ctx.clone(),
+        health: health.clone(),
+        redundancy: shared.surveyed.clone(),
+        repairs: shared.repairs.clone(),
+        exports: exports.clone(),
+    };
+    let admin = admin::AdminService::new(sources, reports.clone(), collecting.clone());
+    let history =
+        history::HistoryService { ctx: ctx.clone(), gate: Gate::new(ctx), exports: exports.clone() };
+    let rewrite =
+        rewrite::RewriteService { ctx: ctx.clone(), gate: Gate::new(ctx), gc_requests: collecting.clone() };
+    let compaction = compaction::CompactionService { ctx: ctx.clone(), gate: Gate::new(ctx) };
+    let members = members::MembersService { ctx: ctx.clone(), gate: Gate::new(ctx) };
     let mut routes = RoutesBuilder::from(REFLECTION.clone());
     routes
         .add_service(serve::raft(Arc::new(raft)))
-        .add_service(serve::shards(Arc::new(shard_service(shared).with_side_channels(side))))
-        .add_service(serve::catalogue(Arc::new(catalogue_service(shared))))
-        .add_service(serve::access(Arc::new(access)))
+        .add_service(serve::shards(Arc::new(shards)))
+        .add_service(serve::catalogue(Arc::new(catalogue)))
+        .add_service(serve::access(Arc::new(access::AccessService::new(ctx.clone()))))
         .add_service(serve::observer(Arc::new(observer)))
-        .add_service(serve::admin(Arc::new(admin_service(shared))))
+        .add_service(serve::admin(Arc::new(admin)))
         .add_service(serve::history(Arc::new(history)))
         .add_service(serve::rewrite(Arc::new(rewrite)))
         .add_service(serve::compaction(Arc::new(compaction)))
         .add_service(serve::members(Arc::new(members)))
-        .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))));
+        .add_service(serve::health(Arc::new(health::HealthService::new(ctx.clone()))));
     routes.routes()
-}
-
-pub(crate) fn shard_service(shared: &Shared) -> shard::ShardService {
-    let writer = shard::Writer {
-        ctx: shared.context(),
-        builder: shared.builder.clone(),
-        foreground: shared.foreground.clone(),
-        denials: shared.refused.clone(),
-    };
-    shard::ShardService::from_parts(writer, shared.reports.clone())
-}
-
-pub(crate) fn catalogue_service(shared: &Arc<Shared>) -> catalogue::CatalogueService {
-    let denials = shared.refused.clone();
-    let leases = shared.leases.clone();
-    catalogue::CatalogueService::from_parts(
-        shared.context(),
-        denials,
-        leases,
-        shared.peer_health(),
-        shared.reports.clone(),
-    )
-}
-
-pub(crate) fn admin_service(shared: &Arc<Shared>) -> admin::AdminService {
-    let sources = status::StatusSources {
-        ctx: shared.context(),
-        health: shared.health.clone(),
-        peer_health: shared.peer_health(),
-        redundancy: shared.surveyed.clone(),
-        repairs: shared.repairs.clone(),
-        exports: shared.exports.clone(),
-    };
-    let denials = shared.refused.clone();
-    let reports = shared.reports.clone();
-    admin::AdminService::from_parts(sources, denials, reports, shared.collecting.clone())
 }
 
 /// The services of a node in recovery mode: shard reads and recovery. The only known clients are

@@ -7,7 +7,6 @@ use super::progress::{ReplyStream, spawn_stream};
 use super::uncommitted::Uncommitted;
 use super::{answer, internal};
 use crate::maintain::context::NodeContext;
-use crate::maintain::denials::Denials;
 use crate::maintain::gc::orphans::is_local_orphan;
 use crate::maintain::repair::rebuild::{BuildFailed, Builder};
 use crate::maintain::repair::throttle::{Foreground, Served};
@@ -68,14 +67,13 @@ pub(crate) struct Writer {
     pub ctx: Arc<NodeContext>,
     pub builder: Builder,
     pub foreground: Arc<Foreground>,
-    pub denials: Arc<Denials>,
 }
 
 impl ShardService {
     /// Creates a service that also accepts uploads and rebuilds shards.
-    pub(crate) fn from_parts(writer: Writer, reports: Arc<Reports>) -> Self {
+    pub(crate) fn new(writer: Writer, reports: Arc<Reports>) -> Self {
         let ctx = &writer.ctx;
-        let gate = Gate::from_parts(ctx, writer.denials.clone());
+        let gate = Gate::new(ctx);
         let reader = ShardService::reading_only(ctx.cluster, ctx.store.clone(), reports, gate);
         ShardService { writer: Some(writer), ..reader }
     }
@@ -228,7 +226,7 @@ impl ShardService {
                 if session.is_some() { "under" } else { "without" }
             )));
         }
-        let Writer { ctx, denials, .. } = self.writer()?;
+        let Writer { ctx, .. } = self.writer()?;
         let header = ShardHeader::decode(&open.header).map_err(|e| ApiError::Invalid(e.to_string()))?;
         if header.cluster != self.cluster {
             return Err(ApiError::Invalid(format!("the shard belongs to cluster {}", header.cluster)));
@@ -248,7 +246,7 @@ impl ShardService {
         let checked =
             self.uncommitted.check(caller, |shard| is_local_orphan(ctx, &view, shard).map_err(internal));
         if let (Err(why), Caller::Client(client)) = (&checked, caller) {
-            denials.note(&client.parse()?, why);
+            ctx.denials.note(&client.parse()?, why);
         }
         checked.map(|()| (header, session))
     }

@@ -4,7 +4,7 @@
 use super::link_bytes;
 use super::{internal, jobs, what_if};
 use crate::catalogue::Safety;
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::redundancy::RedundancyCache;
@@ -24,7 +24,6 @@ use tokio::time::Instant;
 pub(crate) struct StatusSources {
     pub ctx: Arc<NodeContext>,
     pub health: FailureDetector,
-    pub peer_health: PeerHealth,
     pub redundancy: RedundancyCache,
     pub repairs: Repairs,
     pub exports: Exports,
@@ -106,7 +105,7 @@ impl StatusSources {
             clock_offset_ms: clock_offset_ms.unwrap_or(0),
             rtt_us,
             disk_us,
-            slow: self.peer_health.slow().contains(&node.id),
+            slow: self.ctx.peer_health.slow().contains(&node.id),
             flaps: health.flaps,
             held_ms: health.held.as_millis() as u64,
             store_error: self.health.store_error(node.id, Instant::now()).unwrap_or_default(),

@@ -28,8 +28,8 @@ pub fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit
     let restores = site.data.size * site.data.stored * site.data.restored / MONTHS * price.egress;
     let between_regions = (p.cost.total() - p.cost.store) / MONTHS;
     let bill = |(nodes_run, label, timing, is_outside)| {
-        let (timing, options) = parse_timing(timing).map_err(Exit::failure)?;
-        let counts = Model { layout, timing, options, usage, is_on_demand: false }.counts(nodes);
+        let timing = parse_timing(timing).map_err(Exit::failure)?;
+        let counts = Model { layout, timing, usage, is_on_demand: false }.counts(nodes);
         let storage = counts.stored * price.store;
         let requests = prices::S3.requests(counts.month.writes, counts.month.reads);
         let maintenance = counts.month.downloaded * price.egress;

@@ -5,10 +5,9 @@ use crate::files::{make_dir, read, read_pem};
 use crate::provision::bucket_claim;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
-use farshore_bucket::remote::Remote;
 use farshore_core::host::{Disk, Host, WallClock, real};
 use farshore_core::os;
-use farshore_node::config::{Config, Options, Seed, parse_store};
+use farshore_node::config::{Config, Seed};
 use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::disk::mount::Mount;
@@ -77,21 +76,10 @@ pub fn read_config(path: &Path) -> Result<Config, Error> {
     Config::parse(&read(path)?).map_err(|e| Error::failure(format!("{}: {e}", path.display())))
 }
 
-/// Reads the `[store]` of a `node.toml`.
-pub fn read_store(path: &Path) -> Result<Option<Remote>, Error> {
-    parse_store(&read(path)?).map_err(|e| Error::failure(format!("{}: {e}", path.display())))
-}
-
 /// Connects to the `[store]` of a `node.toml`, without claiming it.
 pub async fn open_store(path: &Path, env: &Environment) -> Result<Option<BucketDisk>, Error> {
-    let Some(remote) = read_store(path)? else { return Ok(None) };
+    let Some(remote) = read_config(path)?.store else { return Ok(None) };
     BucketDisk::connect(&remote, env).await.map(Some).map_err(Error::failure)
-}
-
-/// Reads the options in a `node.toml`.
-pub(crate) fn read_options(path: &Path) -> Result<Options, Error> {
-    let parsed = Config::parse_with_options(&read(path)?);
-    parsed.map(|(_, options)| options).map_err(|e| Error::failure(format!("{}: {e}", path.display())))
 }
 
 /// Loads the certificates and the key that a configuration names.

@@ -1,6 +1,6 @@
 //! Runs a node from its `node.toml`, in a process of its own or beside others.
 
-use super::local_node::{Prepared, credentials, prepare_local, read_config, read_options, read_store};
+use super::local_node::{Prepared, credentials, prepare_local, read_config};
 use super::object_lock;
 use crate::error::Error;
 use crate::provision::bucket_claim;
@@ -81,7 +81,7 @@ impl Bucket {
         self.client.get_or_init(|| disk.clone());
         let disk =
             bucket_claim::claim(disk, self.owner.clone(), &RealDisk::new(&self.config.data_dir)).await?;
-        if let Some((versioned, options)) = disk.versioned().zip(self.config.bucket.as_ref()) {
+        if let Some((versioned, options)) = disk.versioned().zip(self.remote.bucket()) {
             let proven = object_lock::prove_once(&versioned, options, &self.env, &self.config.data_dir).await;
             proven.map_err(|error| io::Error::other(error.message))?;
             self.versioned.get_or_init(|| versioned);
@@ -141,7 +141,7 @@ async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Opti
     let owner = prepared.owner()?;
     let config = prepared.config.clone();
     let connections = if let Hosting::Shared { connections, .. } = hosting { *connections } else { None };
-    let bucket = read_store(path)?.map(|remote| {
+    let bucket = config.store.clone().map(|remote| {
         Arc::new(Bucket {
             remote,
             env: env.clone(),
@@ -156,13 +156,12 @@ async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Opti
         prepared.mount(Arc::new(LazyDisk::new(false, move || Box::pin(bucket.clone().connect()))));
     }
     let Prepared { mut host, config, credentials, bootstrap_file } = prepared;
-    let options = read_options(path)?;
     let http = config.http.clone();
     let started = if let Hosting::Shared { net, cohort, .. } = hosting {
         host.net = net.clone();
-        start_in_cohort(cohort, host, config, options, credentials.clone()).await
+        start_in_cohort(cohort, host, config, credentials.clone()).await
     } else {
-        Node::start_with_options(host, config, options, credentials.clone()).await
+        Node::start(host, config, credentials.clone()).await
     };
     let dir = path.parent().unwrap_or(path);
     if matches!(hosting, Hosting::Shared { .. }) {

@@ -247,7 +247,7 @@ mod tests {
         ] {
             let (_, store) = crate::store::parse(address).unwrap();
             let settings = crate::up::layout::settings(&State::new(), Some(&store)).unwrap();
-            let (timing, _) = farshore_node::config::parse_timing(&settings).unwrap();
+            let timing = farshore_node::config::parse_timing(&settings).unwrap();
             assert_eq!(timing.scrub_period.as_secs(), days * 86_400, "{address}");
         }
     }

@@ -162,6 +162,7 @@ impl<'a> Run<'a> {
             scrub_period: SCRUB_PERIOD,
             prove_every: SCRUB_PERIOD,
             export_every: Duration::from_millis(script.export_every_ms),
+            wait_for_export: script.wait_for_export,
             compact_below: if knobs.compact { Timing::default().compact_below } else { 0 },
             ..Timing::default()
         };
@@ -183,7 +184,6 @@ impl<'a> Run<'a> {
         cluster.hub.set_latency(knobs.far_us, knobs.far_us * 2);
         cluster.hub.set_loss(knobs.loss_ppm);
         cluster.history.set_repeat(knobs.duplicate_one_in);
-        cluster.options.wait_for_export = script.wait_for_export;
         cluster.bundle_bytes = knobs.bundle_bytes;
         cluster.indexes = script.patches.then(Default::default);
         if let Some(ordinals) = knobs.part_ordinals {

@@ -143,14 +143,12 @@ impl Home {
 
     fn before_first_start(world: World, stores: usize, line: Option<Arc<Line>>) -> Self {
         let mut rng = Rng::new(world.seed(), 1);
-        let (timing, options) =
-            parse_timing(&default_settings(line.is_some(), line.is_some()).to_string()).unwrap();
+        let timing = parse_timing(&default_settings(line.is_some(), line.is_some()).to_string()).unwrap();
         let files = tree::grow(&mut rng, 0, now_secs(&world));
         let layout = Layout { regions: vec![NODES_PER_STORE; stores], providers: (0..STORES_MAX).collect() };
         let settings = Settings { timing, ..Settings::default() };
-        let mut cluster =
+        let cluster =
             Cluster::with_addresses(world, &layout, settings, |label| format!("home:{label}")).unwrap();
-        cluster.options = options;
         cluster.hub.set_latency(20, 60);
         Home {
             cluster: cluster.into(),

@@ -18,7 +18,9 @@ fn count(status: &ClusterStatus, state: NodeState) -> usize {
 async fn assert_survives(outage: impl AsyncFnOnce(&Home)) {
     let line = office_line();
     let (home, saved) = with_data(Home::with_buckets(4, &line).await).await;
-    home.cluster.borrow_mut().options.store_poll = Some(Duration::from_secs(1));
+    for machine in &mut home.cluster.borrow_mut().machines {
+        machine.config.timing.store_poll = Some(Duration::from_secs(1));
+    }
     for machine in &mut home.cluster.borrow_mut().machines {
         machine.config.timing.grace = GRACE;
         // A new leader would restart every grace period.

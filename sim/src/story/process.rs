@@ -10,7 +10,7 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_core::transfer::Queue;
 use farshore_node::cohort::sharing::start_in_cohort;
 use farshore_node::cohort::{Cohort, Launcher, ShortRun, Supervisor, wait_until_idle};
-use farshore_node::config::{Config, Options};
+use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_node::disk::lazy::LazyDisk;
 use farshore_node::disk::mount::Mount;
@@ -34,7 +34,6 @@ pub struct SimNode {
     bucket: Option<(SimBucket, Queue)>,
     away: Option<Duration>,
     config: Config,
-    options: Options,
     credentials: Credentials,
     kill: Arc<Notify>,
     /// Closes what the node's last run has left open.
@@ -68,7 +67,6 @@ impl SimNode {
             away,
             kill,
             config: machine.config.clone(),
-            options: cluster.options,
             credentials: machine.credentials.clone(),
             close: Box::new(move || {
                 hub.crash(label, false);
@@ -108,8 +106,7 @@ impl SimNode {
             });
             host.disk = Arc::new(Mount::new(host.disk, Arc::new(bucket), SHARDS_DIR, TEMP_DIR));
         }
-        match start_in_cohort(cohort, host, self.config.clone(), self.options, self.credentials.clone()).await
-        {
+        match start_in_cohort(cohort, host, self.config.clone(), self.credentials.clone()).await {
             Err(StartError::Retired) => Ok(None),
             started => Ok(Some(started?)),
         }

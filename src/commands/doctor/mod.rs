@@ -365,7 +365,7 @@ async fn node(path: &Path, checks: &mut Checks) {
             "`farshore node join CODE`",
         ),
     }
-    let remote = local_node::read_store(path).ok().flatten();
+    let remote = &config.store;
     let disk = format!("disk of {}", config.data_dir.display());
     let offered = Bytes(config.capacity);
     let next = "mount the right disk, or set `data_dir` and `capacity` in node.toml";
@@ -384,7 +384,7 @@ async fn node(path: &Path, checks: &mut Checks) {
         let next =
             "check `[store]` in node.toml, the bucket's server, and the credentials of the node's service";
         let list = async { BucketDisk::connect(remote, &Environment::of_process()).await?.list("").await };
-        let kind = if config.bucket.is_some() { "bucket" } else { "store" };
+        let kind = if remote.bucket().is_some() { "bucket" } else { "store" };
         match list.await {
             Ok(_) => checks.pass("storage", format!("{kind} {remote} answers")),
             Err(error) => checks.fail(Code::StoreDown, "storage", error.to_string(), next),

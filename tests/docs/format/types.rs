@@ -11,8 +11,6 @@ use farshore_core::catalogue::{
 use farshore_core::id::{SessionId, unhex};
 use farshore_node::raft::encoding::{Payload, SECOND_VERSION_FROM};
 use farshore_node::raft::types::{Entry as LogEntry, EntryPayload};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_reflection::{
     ContainerFormat, Format, Named, Registry, Samples, Tracer, TracerConfig, VariantFormat,
 };

@@ -1,6 +1,7 @@
 //! Tests of adding, changing, removing and rotating keys, including concurrent changes.
 
 use super::*;
+use crate::crypto::wrap_1;
 use crate::check;
 use crate::crypto::open_slots;
 use crate::format::ChunkSource;

@@ -165,8 +165,7 @@ fn tell_of_moves(members: &mut [Member]) -> Result<(), Exit> {
 /// Whether two configurations differ in more than notifications and administrators, which need no restart.
 fn differ(one: &str, other: &str) -> Result<bool, Exit> {
     let parse = |text| {
-        let (config, options) = Config::parse_with_options(text).map_err(Exit::failure)?;
-        Ok::<_, Exit>((Config { admins: Vec::new(), ..config }, options))
+        Config::parse(text).map(|config| Config { admins: Vec::new(), ..config }).map_err(Exit::failure)
     };
     Ok(parse(one)? != parse(other)?)
 }

@@ -1,6 +1,5 @@
 //! `CommitRevision`: records a snapshot with a past date, or replaces the tree of an existing one.
 
-use super::super::error::CatalogueError;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;

@@ -419,7 +419,9 @@ fn every_command_has_a_fixture() {
         Command: FormCluster, PutNode, SetNodeState, CreateRepository, OpenSession, EndSessions, CommitPacks,
         CommitSnapshot, PlaceShard, ShardBad, Recheck, Swept, CondemnPacks, RevivePacks, DropPacks, CondemnOrphans,
         ChangeRepository, CompactPacks, AdmitNode, StageTopology, ChangeTopology, RecordExport, BeginEra, RaiseLevel,
-        Migrate, EndMigration, RecordVerified, SetUpkeep, Grant, Revoke, ReportJob, CommitLivePart
+        Migrate, EndMigration, RecordVerified, SetUpkeep, Grant, Revoke, ReportJob, CommitLivePart;
+        Tick, CorrectTime, ConfirmTime, RecordGrace, UseDefaultPolicy, ClassifyPolicy, AdaptPolicy, CommitRevision,
+        DropDuplicates, ChangeMembers, ReportFindings
     );
     let shard = ShardId { stripe: STRIPE, index: 3 };
     let packs = vec![PackNo(300)];
@@ -505,7 +507,7 @@ fn every_change_of_a_repository_has_a_fixture() {
 
 #[test]
 fn every_reply_and_refusal_has_a_fixture() {
-    let replies = variants!(Reply: Done, SessionOpen, PacksCommitted, SnapshotCommitted, Refused, Changed, PartsMissing);
+    let replies = variants!(Reply: Done, SessionOpen, PacksCommitted, SnapshotCommitted, Refused, Changed, PartsMissing; TimeDiffers, Outdated);
     let committed = PackCommitted { id: PACK, no: PackNo(300), ordinals: vec![Ordinal(1), Ordinal(300)] };
     let samples = vec![
         Reply::Done,

@@ -35,12 +35,12 @@ fn a_short_file_takes_the_defaults() {
 
 #[test]
 fn options_are_parsed_and_checked_against_the_timing() {
-    let options =
-        |keys: &str| Config::parse_with_options(&format!("{GOOD}{keys}")).map(|(_, options)| options);
-    assert_eq!(options(""), Ok(Options { wait_for_export: false, store_poll: None, ..Options::default() }));
-    let both =
-        Options { wait_for_export: true, store_poll: Some(Duration::from_secs(5)), ..Options::default() };
-    assert_eq!(options("wait_for_export = true\nstore_poll = \"5s\""), Ok(both));
+    let options = |keys: &str| {
+        let timing = Config::parse(&format!("{GOOD}{keys}")).unwrap().timing;
+        (timing.wait_for_export, timing.store_poll)
+    };
+    assert_eq!(options(""), (false, None));
+    assert_eq!(options("wait_for_export = true\nstore_poll = \"5s\""), (true, Some(Duration::from_secs(5))));
     for (keys, named) in [
         ("wait_for_export = true\nexport_every = \"0s\"", "`timing.wait_for_export`"),
         ("store_poll = \"0s\"", "`timing.store_poll`"),
@@ -60,7 +60,9 @@ fn a_witness_offers_nothing() {
 
 #[test]
 fn a_bucket_is_named_without_secrets() {
-    let bucket = |text: &str| Config::parse(&format!("{GOOD}\n[store]\n{text}")).map(|c| c.bucket.unwrap());
+    let bucket = |text: &str| {
+        Config::parse(&format!("{GOOD}\n[store]\n{text}")).map(|c| c.store.unwrap().bucket().unwrap().clone())
+    };
     let plain = bucket("url = \"s3://shards/farshore/a1/\"").unwrap();
     assert_eq!((plain.url.bucket.as_str(), plain.url.prefix.as_str()), ("shards", "farshore/a1"));
     assert_eq!((plain.endpoint, plain.region, plain.allow_http), (None, None, false));

@@ -100,7 +100,7 @@ fn the_reference_page_is_current() {
 #[test]
 fn documented_defaults_are_the_real_ones() {
     let minimal = GOOD.replace("grace = \"20s\"", "") + "[raft]\n[cache]\n[store]\nurl = \"s3://b\"\n";
-    let expected = Config::parse_with_options(&minimal).unwrap();
+    let expected = Config::parse(&minimal).unwrap();
     let assignment = |key: &Field| {
         let literal = key.default?.strip_prefix('`')?.strip_suffix('`')?;
         Some(format!("{} = {literal}\n", key.name))
@@ -111,6 +111,6 @@ fn documented_defaults_are_the_real_ones() {
         assert!(keys.is_empty() || minimal.contains(&header), "add {header} to the minimal file");
         let text =
             assignment(&field).unwrap_or_default() + &minimal.replace(&header, &format!("{header}{keys}"));
-        assert_eq!(Config::parse_with_options(&text).as_ref(), Ok(&expected), "{}", field.name);
+        assert_eq!(Config::parse(&text).as_ref(), Ok(&expected), "{}", field.name);
     }
 }

@@ -32,7 +32,7 @@ async fn interim_increments_are_recoverable_and_a_corrupt_base_is_replaced() {
     let node = start(dir.path(), clock.clone()).await;
     let exports = || node.view().unwrap().exports().unwrap();
     let shared = node.shared();
-    let ctx = node.shared().context();
+    let ctx = node.shared().ctx.clone();
     let failure = || shared.exports.status().failed;
     eventually("a base is tried", async || !exports().is_empty() || failure().is_some()).await;
     assert_eq!(failure(), None);

@@ -33,7 +33,6 @@ use crate::raft::types::seal_entry;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord, StripeRecord};
 use farshore_core::erasure::Scheme;
-use farshore_core::health::NodeHealth;
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ExportId, PackId};
 use farshore_core::limits::{EXPORT_FLUSH_MS, EXPORT_MAKE_MS, EXPORT_MAKE_PACK_US, EXPORT_PARTS_MAX};
@@ -82,12 +81,11 @@ fn targets(ctx: &NodeContext, view: &View) -> Result<Vec<NodeRecord>, WorkFailed
 /// Writes an export and records it in the catalogue. One that `replaces` others is read back first.
 pub(crate) async fn write_export(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     claims: &Claims,
     what: Export,
     replaces: bool,
 ) -> Result<ExportRecord, WorkFailed> {
-    let export = write_unrecorded(ctx, peer_health, claims, what, replaces).await?;
+    let export = write_unrecorded(ctx, claims, what, replaces).await?;
     ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
     if export.base && replaces {
         ctx.store.set_verified_export(export.id)?;
@@ -99,15 +97,14 @@ pub(crate) async fn write_export(
 /// Writes an export. Unless it is recorded, its parts are eventually collected as orphans.
 async fn write_unrecorded(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     claims: &Claims,
     what: Export,
     reads_back: bool,
 ) -> Result<ExportRecord, WorkFailed> {
     let made = async {
         let export = match what {
-            Export::Base => base(ctx, peer_health, claims).await?,
-            Export::Increment { from } => increment(ctx, peer_health, claims, from).await?,
+            Export::Base => base(ctx, claims).await?,
+            Export::Increment { from } => increment(ctx, claims, from).await?,
         };
         if reads_back {
             read_back_export(ctx, &export).await?;
@@ -147,13 +144,9 @@ async fn read_back_export(ctx: &NodeContext, export: &ExportRecord) -> Result<()
     Ok(())
 }
 
-async fn base(
-    ctx: &NodeContext,
-    peer_health: &NodeHealth,
-    claims: &Claims,
-) -> Result<ExportRecord, WorkFailed> {
+async fn base(ctx: &NodeContext, claims: &Claims) -> Result<ExportRecord, WorkFailed> {
     let writer = ImageWriter::begin(ctx.consensus.catalogue())?;
-    let mut upload = Upload::begin(ctx, peer_health, claims, &writer.view()?, None)?;
+    let mut upload = Upload::begin(ctx, claims, &writer.view()?, None)?;
     let mut pages = VerifiedPages::of(writer);
     while let Some(page) = pages.next()? {
         for row in &page {
@@ -188,14 +181,9 @@ impl VerifiedPages {
     }
 }
 
-async fn increment(
-    ctx: &NodeContext,
-    peer_health: &NodeHealth,
-    claims: &Claims,
-    from: u64,
-) -> Result<ExportRecord, WorkFailed> {
+async fn increment(ctx: &NodeContext, claims: &Claims, from: u64) -> Result<ExportRecord, WorkFailed> {
     let view = ctx.view()?;
-    let mut upload = Upload::begin(ctx, peer_health, claims, &view, Some(from))?;
+    let mut upload = Upload::begin(ctx, claims, &view, Some(from))?;
     let mut next = from + 1;
     while next <= view.applied() {
         let entries = ctx.consensus.entries(next)?.unwrap_or_default();
@@ -214,7 +202,6 @@ async fn increment(
 /// An export in progress.
 struct Upload<'a> {
     ctx: &'a NodeContext,
-    peer_health: &'a NodeHealth,
     claims: &'a Claims,
     scheme: Scheme,
     candidates: Vec<Candidate>,
@@ -229,7 +216,6 @@ impl<'a> Upload<'a> {
     /// Starts an export of `view`: a full one, or an increment of the entries after `from`.
     fn begin(
         ctx: &'a NodeContext,
-        peer_health: &'a NodeHealth,
         claims: &'a Claims,
         view: &View,
         from: Option<u64>,
@@ -264,17 +250,7 @@ impl<'a> Upload<'a> {
         let record =
             ExportRecord { id: export, base, from, to, time_ms, made_ms, bytes: 0, parts: Vec::new() };
         let floor = u8::from(candidates.len() > 1);
-        Ok(Upload {
-            ctx,
-            peer_health,
-            claims,
-            scheme,
-            floor,
-            header,
-            builder: PartBuilder::default(),
-            record,
-            candidates,
-        })
+        Ok(Upload { ctx, claims, scheme, floor, header, builder: PartBuilder::default(), record, candidates })
     }
 
     /// Sends the current part if it is full.
@@ -307,7 +283,7 @@ impl<'a> Upload<'a> {
         // One shard per node, so that any third of the nodes is enough, in any regions.
         let per_node = 1;
         let shards = Metered::new(self.ctx, self.ctx.view()?.nodes()?);
-        let sent = scatter(&shards, self.peer_health, per_node, &self.candidates, &puts).await;
+        let sent = scatter(&shards, &self.ctx.peer_health, per_node, &self.candidates, &puts).await;
         self.ctx.budgets.lock().charge(&Traffic { to: self.ctx.own.id, bytes: 0, links: shards.links() });
         if !floor_holds(&sent.shards, scheme, self.floor) {
             let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));

@@ -6,7 +6,7 @@
 use crate::catalogue::View;
 use crate::catalogue::history::Claim;
 use crate::maintain::claim::Claims;
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::export::awaited::{last_awaited, last_entry_where};
 use crate::maintain::export::{targets, write_export, write_unrecorded};
 use crate::plan::export::{
@@ -32,8 +32,6 @@ use tokio::time::Instant;
 pub struct Exports {
     state: Arc<Mutex<State>>,
     wake: Arc<Notify>,
-    /// `timing.wait_for_export`.
-    clients_wait: bool,
 }
 
 #[derive(Default)]
@@ -83,15 +81,6 @@ impl ExportStatus {
 }
 
 impl Exports {
-    pub(crate) fn new(clients_wait: bool) -> Self {
-        Exports { clients_wait, ..Exports::default() }
-    }
-
-    /// Whether clients wait for the export of their changes.
-    pub(crate) fn clients_wait(&self) -> bool {
-        self.clients_wait
-    }
-
     /// Returns the export status. Meaningful only on the leader.
     pub fn status(&self) -> ExportStatus {
         self.state().status.clone()
@@ -190,7 +179,6 @@ struct FullExport {
 /// The leader's worker that runs exports.
 pub struct Exporter {
     ctx: Arc<NodeContext>,
-    peer_health: PeerHealth,
     exports: Exports,
     /// Searches the log after the newest recorded export.
     unrecorded: ChangeCursor,
@@ -219,10 +207,9 @@ struct ForcedBase {
 }
 
 impl Exporter {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, peer_health: PeerHealth, exports: Exports) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, exports: Exports) -> Self {
         Exporter {
             ctx,
-            peer_health,
             exports,
             unrecorded: ChangeCursor::default(),
             unexported: ChangeCursor::default(),
@@ -263,7 +250,7 @@ impl Exporter {
         let writable: Vec<NodeId> = nodes.iter().filter(|n| n.takes_shards()).map(|n| n.id).collect();
         let is_cut = exported < self.awaited && self.ctx.consensus.entries(exported + 1)?.is_none();
         // A new cluster writes its first bases while its nodes are still being admitted.
-        let is_new = self.exports.clients_wait && view.counts().packs == 0;
+        let is_new = self.ctx.timing.wait_for_export && view.counts().packs == 0;
         let is_strong = is_chain_durable(exports, &nodes)
             && chain_keeps(&view.distinct_policies()?, exports, &nodes)
             && (!is_new || is_coded_for(exports, writable.len()));
@@ -322,11 +309,11 @@ impl Exporter {
         }
         let exports = view.exports()?;
         let recorded = exports.last().map(|newest| newest.to);
-        if self.exports.clients_wait {
+        if self.ctx.timing.wait_for_export {
             self.request_awaited(&view, &exports)?;
         }
         let is_cheap = recorded.is_some() && self.ctx.consensus.log_budget(&view.counts()) == 0;
-        if (self.exports.clients_wait || is_cheap) && self.must_force_base(&view, &exports)? {
+        if (self.ctx.timing.wait_for_export || is_cheap) && self.must_force_base(&view, &exports)? {
             return Ok(Some(BASE));
         }
         let large = self.large_view(&view, recorded.unwrap_or(0))?;
@@ -377,7 +364,7 @@ impl Exporter {
     async fn write_interim(&mut self, from: u64) -> Result<(), WorkFailed> {
         // Packs are dropped on the strength of it, and no record of it remains to read it by later.
         let what = Export::Increment { from };
-        let made = write_unrecorded(&self.ctx, &self.peer_health, &Claims::default(), what, true).await;
+        let made = write_unrecorded(&self.ctx, &Claims::default(), what, true).await;
         self.note(&made);
         let ExportRecord { to, made_ms, bytes, .. } = made?;
         let after = self.unrecorded.since;
@@ -394,13 +381,12 @@ impl Exporter {
     fn begin_base(&mut self) {
         let (send, made) = oneshot::channel();
         let ctx = self.ctx.clone();
-        let peer_health = self.peer_health.clone();
         let exports = self.exports.clone();
         let waiters = std::mem::take(&mut exports.state().base);
         let claims = Arc::new(Claims::default());
         exports.state().running_base = Arc::downgrade(&claims);
         let task = Owned::spawn(async move {
-            let made = write_export(&ctx, &peer_health, &claims, Export::Base, true).await;
+            let made = write_export(&ctx, &claims, Export::Base, true).await;
             // The receiver is gone if this node has lost leadership.
             let _ = send.send(made);
             exports.wake.notify_one();
@@ -523,8 +509,7 @@ impl Worker for Exporter {
             Some(Step::Interim { from }) => self.write_interim(from).await?,
             Some(Step::Recorded(increment)) => {
                 let replaces = self.interim_after(self.unrecorded.since).is_some();
-                let made =
-                    write_export(&ctx, &self.peer_health, &Claims::default(), increment, replaces).await;
+                let made = write_export(&ctx, &Claims::default(), increment, replaces).await;
                 self.note(&made);
                 made?;
             }
@@ -534,7 +519,11 @@ impl Worker for Exporter {
 
     /// A client may be waiting, and retries for only a minute.
     fn pause_max(&self) -> Duration {
-        if self.exports.clients_wait { AWAITED_PAUSE_MAX } else { Duration::from_millis(WORKER_PAUSE_MAX_MS) }
+        if self.ctx.timing.wait_for_export {
+            AWAITED_PAUSE_MAX
+        } else {
+            Duration::from_millis(WORKER_PAUSE_MAX_MS)
+        }
     }
 
     fn set_catching_up(&mut self, _: bool) {
@@ -562,7 +551,7 @@ impl Worker for Exporter {
             biased;
             () = self.exports.wake.notified() => {}
             () = tokio::time::sleep(poll) => {}
-            () = news, if self.exports.clients_wait => {}
+            () = news, if self.ctx.timing.wait_for_export => {}
         }
     }
 }

@@ -4,7 +4,7 @@
 //! a backup and keeps no state that must survive a change of leader.
 
 use crate::catalogue::{PackUse, RepoUse, View};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::compact::{Compactor, drop_at_once};
 use crate::maintain::gc::dispatch::Running;
@@ -76,7 +76,6 @@ pub(super) struct Pending {
 pub(crate) struct Collector {
     pub ctx: Arc<NodeContext>,
     pub health: FailureDetector,
-    pub peer_health: PeerHealth,
     pub requests: GcRequests,
     pub repairs: Repairs,
     pub exports: Exports,
@@ -165,7 +164,6 @@ impl Collector {
             let compactor = Compactor {
                 ctx: &self.ctx,
                 health: &self.health,
-                peer_health: &self.peer_health,
                 requests: &self.requests,
                 repairs: &self.repairs,
                 is_widening: false,

@@ -11,7 +11,7 @@ pub use super::dispatch::STORE_TIMEOUT_PASSES;
 use super::dispatch::{Emptied, Job, POLL, Running, lacks_unreachable_nodes};
 use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
 use crate::maintain::budgets::{BudgetExceeded, Budgets, Traffic};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
@@ -48,7 +48,6 @@ pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 pub(crate) struct Compactor<'a> {
     pub ctx: &'a Arc<NodeContext>,
     pub health: &'a FailureDetector,
-    pub peer_health: &'a PeerHealth,
     pub requests: &'a GcRequests,
     /// Compaction shares the budgets and the traffic counters of repair.
     pub repairs: &'a Repairs,
@@ -140,8 +139,11 @@ impl Compactor<'_> {
         let own = &self.ctx.own;
         let host = |node: &NodeRecord| node.addr.rsplit_once(':').map(|(host, _)| host.to_owned());
         let may_help = |node: &NodeRecord| {
-            let is_beside = self.ctx.waits_for_export && host(node) == host(own);
-            level >= LEVEL_MEMBERS && node.takes_shards() && self.peer_health.readable(node.id) && !is_beside
+            let is_beside = self.ctx.timing.wait_for_export && host(node) == host(own);
+            level >= LEVEL_MEMBERS
+                && node.takes_shards()
+                && self.ctx.peer_health.readable(node.id)
+                && !is_beside
         };
         let is_alone = !nodes.iter().any(|node| node.id != own.id && may_help(node));
         let is_leader = |node: &NodeRecord| node.id == own.id && (is_alone || node.takes_shards());
@@ -158,7 +160,7 @@ impl Compactor<'_> {
         let view = self.ctx.view()?;
         let Some(policy) = view.repo(repo)?.map(|repo| repo.policy) else { return Ok(None) };
         let nodes = view.nodes()?;
-        let is_unreachable = |id| self.peer_health.read_penalty(id) == ReadPenalty::Unreachable;
+        let is_unreachable = |id| self.ctx.peer_health.read_penalty(id) == ReadPenalty::Unreachable;
         if lacks_unreachable_nodes(&policy, &nodes, is_unreachable) {
             tracing::debug!(%repo, "compaction postponed until unreachable nodes return");
             return Ok(None);
@@ -197,7 +199,6 @@ impl Compactor<'_> {
         Ok(Some(Job {
             ctx: self.ctx.clone(),
             health: self.health.clone(),
-            peer_health: self.peer_health.clone(),
             repairs: self.repairs.clone(),
             task,
             policy: now.policy,

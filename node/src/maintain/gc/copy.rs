@@ -2,7 +2,7 @@
 //! claims the new stripe before its upload, and commits it afterwards.
 
 use crate::catalogue::history::Claim;
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::metered::Metered;
 use crate::plan::recoding::Recoder;
 use crate::worker::WorkFailed;
@@ -93,21 +93,20 @@ impl Order {
 /// Runs an order, and `report`s its state meanwhile. Returns the last state. Cancel-safe.
 pub(crate) async fn run(
     ctx: &NodeContext,
-    peer_health: &PeerHealth,
     order: &Order,
     report: impl Fn(CopyState) + Sync,
 ) -> Result<CopyState, WorkFailed> {
     let mut nodes = ctx.view()?.nodes()?;
     // This replica may not know the newest of them yet.
     nodes.extend(order.candidates.iter().cloned());
-    let copy = Copy { ctx, peer_health, order, io: Metered::new(ctx, nodes), stripe: OnceLock::new() };
+    let copy = Copy { ctx, order, io: Metered::new(ctx, nodes), stripe: OnceLock::new() };
     let copied = async {
         let stripe = copy.encode().await?;
         let id = *copy.stripe.get_or_init(|| stripe.puts[0].header.id.stripe);
         report(copy.state());
         copy.await_claim(id).await?;
         let candidates = Vec::from_iter(order.candidates.iter().map(Candidate::from));
-        let scattered = scatter(&copy.io, peer_health, order.per_node, &candidates, &stripe.puts).await;
+        let scattered = scatter(&copy.io, &ctx.peer_health, order.per_node, &candidates, &stripe.puts).await;
         Ok(copy.last_state(&stripe, scattered))
     };
     let reporting = async {
@@ -130,7 +129,6 @@ pub(crate) async fn run(
 
 struct Copy<'a> {
     ctx: &'a NodeContext,
-    peer_health: &'a PeerHealth,
     order: &'a Order,
     io: Metered<'a>,
     stripe: OnceLock<StripeId>,
@@ -150,8 +148,15 @@ impl Copy<'_> {
         for (pack, chunks) in &order.sources {
             let range = |chunk: &ChunkSpan| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
             let ranges = Vec::from_iter(chunks.iter().map(range));
-            let read =
-                gather_ranges(&self.io, &pack.stripe, pack.repo, pack.len, &ranges, &cost, self.peer_health);
+            let read = gather_ranges(
+                &self.io,
+                &pack.stripe,
+                pack.repo,
+                pack.len,
+                &ranges,
+                &cost,
+                &self.ctx.peer_health,
+            );
             for (chunk, sealed) in chunks.iter().zip(read.await?.bytes) {
                 sums.push(checksum((chunk.id, &sealed)));
                 new.add(chunk.id, &sealed);
@@ -188,7 +193,7 @@ impl Copy<'_> {
         let failed = || scattered.failed.iter();
         let is_unreachable = |id| {
             scattered.shards.iter().all(|shard| shard.node != Some(id))
-                && (self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
+                && (self.ctx.peer_health.read_penalty(id) == ReadPenalty::Unreachable
                     || failed().any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
         };
         let mut state = self.state();

@@ -4,7 +4,7 @@
 use super::copy::{self, Order, REPORT_EVERY};
 use crate::maintain::budgets::Traffic;
 use crate::maintain::claim::{self, Claims};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::read_back::read_back_all;
 use crate::maintain::repair::status::Repairs;
@@ -107,7 +107,6 @@ impl Running {
 pub(super) struct Job {
     pub ctx: Arc<NodeContext>,
     pub health: FailureDetector,
-    pub peer_health: PeerHealth,
     pub repairs: Repairs,
     pub task: Task,
     pub policy: Policy,
@@ -193,11 +192,11 @@ impl Job {
     async fn copy(&self, state: &watch::Sender<CopyState>) -> Result<(), WorkFailed> {
         let report = |new| _ = state.send_replace(new);
         if self.worker == self.ctx.own.id {
-            return copy::run(&self.ctx, &self.peer_health, &self.order, report).await.map(report);
+            return copy::run(&self.ctx, &self.order, report).await.map(report);
         }
         Ok(self.call(report).await.map_err(|why| ShardError::Unreachable(self.worker, why)).inspect_err(
             // The next order then goes to another node.
-            |error| self.peer_health.record_failure(self.worker, error),
+            |error| self.ctx.peer_health.record_failure(self.worker, error),
         )?)
     }
 

@@ -142,7 +142,7 @@ pub struct OrphanScanner {
 }
 
 impl OrphanScanner {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         let (after, noticed, before, unexplained, is_dirty) = Default::default();
         OrphanScanner {
             ctx,

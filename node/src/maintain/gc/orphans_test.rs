@@ -30,7 +30,7 @@ async fn put(node: &Node, fill: u8, session: Option<SessionId>) -> ShardId {
 
 /// Runs two passes of a scanner that remembers nothing, as after a restart.
 async fn scan(node: &Node) {
-    let mut scanner = OrphanScanner::from_parts(node.shared().context());
+    let mut scanner = OrphanScanner::new(node.shared().ctx.clone());
     for _ in 0..2 {
         while scanner.work().await.unwrap() == Pace::Busy {}
     }

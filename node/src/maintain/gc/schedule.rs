@@ -89,7 +89,7 @@ pub struct GcWorker {
 }
 
 impl GcWorker {
-    pub(crate) fn from_parts(collector: Collector) -> Self {
+    pub(crate) fn new(collector: Collector) -> Self {
         GcWorker {
             collector,
             after: None,
@@ -186,7 +186,7 @@ impl Worker for GcWorker {
             // meanwhile.
             self.collector.requests.clear();
             let next_pass_at = Instant::now() + ctx.timing.collect_every.min(FOLLOWER_POLL_MAX);
-            *self = GcWorker { next_pass_at, ..GcWorker::from_parts(self.collector.clone()) };
+            *self = GcWorker { next_pass_at, ..GcWorker::new(self.collector.clone()) };
             return Ok(Pace::Idle);
         }
         let paused = Instant::now() < self.next_pass_at;

@@ -57,11 +57,12 @@ pub struct Sweeper {
 }
 
 impl Sweeper {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         // A bucket's marker is renewed before the first change, so a run that only reads costs no write.
         // A recovery may have failed to write it, which leaves the old machine free to delete.
         let marker_renewed = (ctx.store.is_in_bucket() && !ctx.is_recently_recovered()).then(Instant::now);
         Sweeper {
+            renew_every: ctx.timing.store_poll.unwrap_or(MARKER_RENEW_EVERY),
             ctx,
             after: None,
             scanned: Duration::ZERO,
@@ -71,13 +72,7 @@ impl Sweeper {
             verifier: ReplacementVerifier::default(),
             keeping: None,
             marker_renewed,
-            renew_every: MARKER_RENEW_EVERY,
         }
-    }
-
-    /// Applies `timing.store_poll`.
-    pub(crate) fn with_store_poll(self, poll: Option<Duration>) -> Self {
-        Sweeper { renew_every: poll.unwrap_or(self.renew_every), ..self }
     }
 
     /// Whether to keep reclaimable copies: this node may hold shards, and repair's time is not up.

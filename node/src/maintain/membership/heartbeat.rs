@@ -3,7 +3,7 @@
 //! decisions.
 
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::membership::default_policy::DefaultPolicies;
 use crate::maintain::membership::failure_detector::{FailureDetector, Known, Load};
 use crate::maintain::membership::feature_level::{grant_admins, raise_feature_level};
@@ -40,7 +40,6 @@ pub(crate) const NAME: &str = "pulse";
 pub struct HeartbeatWorker {
     ctx: Arc<NodeContext>,
     health: FailureDetector,
-    peer_health: PeerHealth,
     reports: Arc<Reports>,
     /// The term in which this node leads, if it does.
     leading: Option<u64>,
@@ -85,16 +84,17 @@ impl<T> Pending<T> {
 type Doubted = BTreeMap<NodeId, String>;
 
 impl HeartbeatWorker {
-    pub(crate) fn from_parts(
-        ctx: Arc<NodeContext>,
-        health: FailureDetector,
-        peer_health: PeerHealth,
-        reports: Arc<Reports>,
-    ) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, health: FailureDetector, reports: Arc<Reports>) -> Self {
+        // A local disk is checked at every heartbeat, which is free.
+        let every = if ctx.store.is_in_bucket() { ctx.timing.store_poll } else { None };
+        let mut store_poll = StorePoll::every(every.unwrap_or_default());
+        if ctx.store.is_attached() {
+            // The start has just checked it.
+            store_poll.start_check(Instant::now());
+        }
         HeartbeatWorker {
             ctx,
             health,
-            peer_health,
             reports,
             leading: None,
             last_contact: None,
@@ -106,20 +106,9 @@ impl HeartbeatWorker {
             disk: Pending(None),
             free: None,
             store_error: String::new(),
-            store_poll: StorePoll::default(),
+            store_poll,
             policies: DefaultPolicies::default(),
         }
-    }
-
-    /// Applies `timing.store_poll`. A local disk is checked at every heartbeat, which is free.
-    pub(crate) fn with_store_poll(self, poll: Option<Duration>) -> Self {
-        let every = poll.filter(|_| self.ctx.store.is_in_bucket()).unwrap_or_default();
-        let mut store_poll = StorePoll::every(every);
-        if self.ctx.store.is_attached() {
-            // The start has just checked it.
-            store_poll.start_check(Instant::now());
-        }
-        HeartbeatWorker { store_poll, ..self }
     }
 
     /// The configured interval, shortened to fit three heartbeats into the leader's timeout.
@@ -218,7 +207,7 @@ impl HeartbeatWorker {
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
         let pausing = self.delays.usual_pause().map(|_| self.ctx.own.id);
-        self.peer_health.set_reported_slow(self.health.slow_beside(&known.nodes, pausing));
+        self.ctx.peer_health.set_reported_slow(self.health.slow_beside(&known.nodes, pausing));
         self.health.resume_grace(&known.nodes, &view.grace_used_ms()?);
         self.health.extend_grace(&known.nodes, now);
         for command in self.health.decide(&known, now) {
@@ -318,7 +307,9 @@ impl HeartbeatWorker {
                 }
                 self.round_trips.note(to, begun.elapsed());
                 self.leader_timeout = Duration::from_millis(answer.suspect_after_ms);
-                self.peer_health.set_reported_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
+                self.ctx
+                    .peer_health
+                    .set_reported_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
                 identity.check_own_incarnation(answer.incarnation);
                 let cluster = answer.feature_level;
                 let own = self.ctx.level;

@@ -11,7 +11,6 @@ use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Condemned, Orphan, PackRecord, StripeRecord, Upkeep};
 use farshore_core::gather::{BuildOrder, gather_shard, plan_sums};
-use farshore_core::health::NodeHealth;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::peer::{ShardError, ShardPut};
@@ -46,11 +45,7 @@ impl Moved {
 }
 
 /// Estimates a task's traffic: one shard's size from each remote region that it reads.
-pub(crate) fn expected_traffic(
-    ctx: &NodeContext,
-    peer_health: &NodeHealth,
-    task: &Rebuild,
-) -> Result<Traffic, WorkFailed> {
+pub(crate) fn expected_traffic(ctx: &NodeContext, task: &Rebuild) -> Result<Traffic, WorkFailed> {
     let nothing = || Traffic { to: task.to, bytes: task.bytes, links: BTreeMap::new() };
     // The task is obsolete. Running it will report the error.
     let Some(pack) = ctx.view()?.pack(task.pack)? else { return Ok(nothing()) };
@@ -58,7 +53,7 @@ pub(crate) fn expected_traffic(
     if task.reclaims && !is_suspect(&pack, task) {
         return Ok(Traffic { bytes: 0, ..nothing() });
     }
-    let Ok((order, home, _)) = order(ctx, peer_health, &pack, task) else { return Ok(nothing()) };
+    let Ok((order, home, _)) = order(ctx, &pack, task) else { return Ok(nothing()) };
     let far = order.sums.into_iter().map(|sum| sum.region).filter(|region| *region != home);
     Ok(Traffic { links: far.map(|region| ((region, home.clone()), task.bytes)).collect(), ..nothing() })
 }
@@ -67,7 +62,6 @@ pub(crate) fn expected_traffic(
 /// number of bytes rebuilt, even on failure.
 pub(crate) async fn execute(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     orders: &GrpcShards,
     task: &Rebuild,
     made: &AtomicU64,
@@ -83,7 +77,7 @@ pub(crate) async fn execute(
         ctx.propose_leading(place.clone()).await?;
     }
     let build_and_place = async {
-        let moved = build(ctx, peer_health, orders, &pack, task, made).await?;
+        let moved = build(ctx, orders, &pack, task, made).await?;
         // The target has just read a copy that it has kept.
         if !moved.kept {
             read_back_all(ctx, pack.repo, &rebuilt_part(&pack, task)).await?;
@@ -98,7 +92,7 @@ pub(crate) async fn execute(
     let mut first = None;
     if is_suspect(&pack, task) {
         check_recoverable(ctx, &pack, task).await?;
-        first = Some(build(ctx, peer_health, orders, &pack, task, made).await?);
+        first = Some(build(ctx, orders, &pack, task, made).await?);
     }
     // Clear the condemnation so that the node keeps the copy. The build order finds out whether it
     // still exists.
@@ -152,13 +146,12 @@ async fn check_recoverable(ctx: &NodeContext, pack: &PackRecord, task: &Rebuild)
 /// Orders the target node to rebuild the shard.
 async fn build(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     orders: &GrpcShards,
     pack: &PackRecord,
     task: &Rebuild,
     made: &AtomicU64,
 ) -> Result<Moved, WorkFailed> {
-    let (order, to, singly) = order(ctx, peer_health, pack, task)?;
+    let (order, to, singly) = order(ctx, pack, task)?;
     match orders.build(task.to, order, made).await {
         Ok(built) => {
             let singly = if built.kept { 0 } else { singly };
@@ -167,7 +160,7 @@ async fn build(
         Err(BuildError::Failed(error)) => Err(error.into()),
         // The target runs an older release without the `Build` call. This traffic is not counted.
         Err(BuildError::Unknown) => {
-            let shard = rebuild_locally(ctx, peer_health, pack, task).await?;
+            let shard = rebuild_locally(ctx, pack, task).await?;
             let receipt = ctx.shards.put(task.to, shard).await?;
             debug_assert_eq!(receipt.node, task.to);
             Ok(Moved { to, crossed: BTreeMap::new(), singly: 0, liars: Vec::new(), kept: false })
@@ -180,7 +173,6 @@ async fn build(
 /// all of its shards.
 fn order(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     pack: &PackRecord,
     task: &Rebuild,
 ) -> Result<(BuildOrder, Region, u64), WorkFailed> {
@@ -190,7 +182,7 @@ fn order(
     for (index, node) in &task.from_holders {
         if let Some(record) = view.node(*node)? {
             let holder = (*index, *node, record.region);
-            if record.state.answers() && peer_health.readable(*node) {
+            if record.state.answers() && ctx.peer_health.readable(*node) {
                 healthy.push(holder.clone());
             }
             holders.push(holder);
@@ -232,13 +224,13 @@ fn cheapest(holders: &[Holder], want: u8, k: usize, upkeep: &Upkeep) -> Vec<Hold
 /// Rebuilds the shard on this node and checks its hash, for targets that cannot rebuild.
 async fn rebuild_locally(
     ctx: &NodeContext,
-    peer_health: &NodeHealth,
     pack: &PackRecord,
     task: &Rebuild,
 ) -> Result<ShardPut, WorkFailed> {
     let nearest = distance(ctx, task)?;
     let gathered =
-        gather_shard(ctx.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, peer_health).await?;
+        gather_shard(ctx.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, &ctx.peer_health)
+            .await?;
     for (index, node, error) in &gathered.bad {
         // The holder has seen the error too, and will recheck and report the shard.
         tracing::warn!(pack = pack.no.0, index, %node, %error, "shard not usable for a rebuild");

@@ -3,7 +3,7 @@
 //! plans again from the catalogue.
 
 use crate::maintain::budgets::{BudgetExceeded, Traffic};
-use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::admission::BudgetGate;
 use crate::maintain::repair::backoff::Backoff;
@@ -47,7 +47,6 @@ type Outcome = (Rebuild, Result<Moved, WorkFailed>, u64, Duration);
 pub struct RepairScheduler {
     ctx: Arc<NodeContext>,
     health: FailureDetector,
-    peer_health: PeerHealth,
     orders: Arc<GrpcShards>,
     status: Repairs,
     /// The term in which this node leads, if it does.
@@ -128,17 +127,15 @@ impl Worker for RepairScheduler {
 }
 
 impl RepairScheduler {
-    pub(crate) fn from_parts(
+    pub(crate) fn new(
         ctx: Arc<NodeContext>,
         health: FailureDetector,
-        peer_health: PeerHealth,
         orders: Arc<GrpcShards>,
         status: Repairs,
     ) -> Self {
         RepairScheduler {
             ctx,
             health,
-            peer_health,
             orders,
             gate: BudgetGate::new(status.budgets()),
             status,
@@ -162,8 +159,7 @@ impl RepairScheduler {
         if term != self.leading {
             let ctx = self.ctx.clone();
             let health = self.health.clone();
-            let peer_health = self.peer_health.clone();
-            *self = Self::from_parts(ctx, health, peer_health, self.orders.clone(), self.status.clone());
+            *self = Self::new(ctx, health, self.orders.clone(), self.status.clone());
             self.leading = term;
             self.status.reset();
         }
@@ -229,7 +225,7 @@ impl RepairScheduler {
                 }
                 if check_budget
                     && !task.is_urgent()
-                    && self.gate.exceeds_daily_limit(&expected_traffic(&self.ctx, &self.peer_health, &task)?)
+                    && self.gate.exceeds_daily_limit(&expected_traffic(&self.ctx, &task)?)
                 {
                     self.gate.defer(task);
                 } else {
@@ -339,7 +335,7 @@ impl RepairScheduler {
             {
                 break;
             }
-            let estimate = |task: &Rebuild| expected_traffic(&self.ctx, &self.peer_health, task);
+            let estimate = |task: &Rebuild| expected_traffic(&self.ctx, task);
             let Some((task, traffic)) = self.gate.admit(&mut self.queue, is_busy, estimate)? else { break };
             load.add(&task);
             self.start(task, traffic);
@@ -350,13 +346,11 @@ impl RepairScheduler {
     fn start(&mut self, task: Rebuild, traffic: Traffic) {
         self.busy.insert(task.pack, (task.clone(), traffic));
         let ctx = self.ctx.clone();
-        let peer_health = self.peer_health.clone();
         let orders = self.orders.clone();
         self.running.push(Box::pin(async move {
             let made = AtomicU64::new(0);
             let began = Instant::now();
-            let result =
-                AssertUnwindSafe(execute(&ctx, &peer_health, &orders, &task, &made)).catch_unwind().await;
+            let result = AssertUnwindSafe(execute(&ctx, &orders, &task, &made)).catch_unwind().await;
             let result = result.unwrap_or_else(|_| Err(WorkFailed("panicked; see the node's log".into())));
             (task, result, made.into_inner(), began.elapsed())
         }));

@@ -31,7 +31,7 @@ pub struct MoveVerifier {
 }
 
 impl MoveVerifier {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         MoveVerifier { ctx, short: BTreeMap::new() }
     }
 

@@ -22,7 +22,7 @@ pub struct CatalogueScrubber {
 }
 
 impl CatalogueScrubber {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         CatalogueScrubber { ctx, pass: None, hash: StateHash::default() }
     }
 

@@ -35,7 +35,7 @@ pub struct SuspectReporter {
 }
 
 impl SuspectReporter {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
         SuspectReporter { ctx, reports, last: None, failed_checks: BTreeMap::new(), dropped: 0 }
     }
 }

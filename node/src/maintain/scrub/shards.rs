@@ -187,7 +187,7 @@ fn next_due(page: Vec<(ShardId, Entry)>, since_ms: u64, now_ms: u64) -> NextDue 
 }
 
 impl ShardScrubber {
-    pub(crate) fn from_parts(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
         ShardScrubber { ctx, reports, after: None, saved: None, is_catching_up: false }
     }
 

@@ -11,7 +11,6 @@ mod snapshot;
 use super::auth::Gate;
 use super::{answer, internal};
 use crate::maintain::context::NodeContext;
-use crate::maintain::denials::Denials;
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::membership::call_back::CallBacks;
 use crate::maintain::scrub::suspects::Reports;
@@ -44,12 +43,11 @@ pub(super) struct ObserverService {
 impl ObserverService {
     pub(super) fn new(
         ctx: Arc<NodeContext>,
-        denials: Arc<Denials>,
         reports: Arc<Reports>,
         call_backs: CallBacks,
         exports: Exports,
     ) -> Self {
-        let gate = Gate::from_parts(&ctx, denials);
+        let gate = Gate::new(&ctx);
         ObserverService {
             gate,
             ctx,
@@ -158,7 +156,7 @@ impl observer_server::Observer for ObserverService {
         if let Some(queue) = self.ctx.host.disk.queue() {
             (reply.is_busy, reply.is_offline) = (queue.is_busy(), queue.scheduler().is_offline());
         }
-        if shard.is_none() && !reply.is_busy && self.ctx.waits_for_export {
+        if shard.is_none() && !reply.is_busy && self.ctx.timing.wait_for_export {
             reply.is_busy = self.exports.is_base_advancing()
                 || (matches!(caller, Caller::Client(_)) && self.is_leader_busy().await == Some(true));
         }
